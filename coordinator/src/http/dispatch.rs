@@ -1,8 +1,14 @@
-//! Takes one request through the middleware to its handler. Handlers read, hand over to the writer and wait; they decide nothing.
+//! Takes one request through the middleware to its handler.
 //!
-//! Refusals come in this order: path and method; origin and host; credentials; names in path, query and headers; the right
-//! over them; body size; media type; JSON and fields; the right over names in them; loading; another store than the known
-//! one; then the state machine's.
+//! 1. Match the path and method against the route table.
+//! 2. Check `Origin` and `Host`.
+//! 3. Authenticate the caller, and apply its rate limit.
+//! 4. Parse the path, query and headers, and check the caller's permissions on the names in them.
+//! 5. Read the body, parse it, and check the caller's permissions on the names in it.
+//! 6. Submit the request to the local writer. In a cluster, route it to the owner of its partition instead.
+//!
+//! The first step that fails determines the error. This layer decides nothing about transactions: the state machine
+//! does, after step 6.
 
 use std::time::Instant;
 
@@ -38,33 +44,38 @@ use super::{
 };
 use crate::ui;
 
-/// Answers a request.
+/// Serves a request for the API or the dashboard, and records its metrics.
+///
+/// `forwarder` is `Some` only in a cluster.
 pub(super) async fn handle_request(frontend: &Frontend, forwarder: Option<Forwarder>, request: Request) -> Response {
-    let began = Instant::now();
+    let started = Instant::now();
     let (parts, body) = request.into_parts();
-    let mut upload = IncomingBody::new(&parts.headers, body);
-    let (at, response) = match RouteMatch::find(parts.uri.path()) {
-        Some(found) => {
-            let served = serve(frontend, forwarder, &found, &parts, &mut upload).await;
-            let response = served.unwrap_or_else(Rejection::into_response);
-            let (status, took) = (response.status().as_u16(), began.elapsed());
-            frontend.metrics().http.record_latency(found.index, status, took);
-            trace_context::record_span(frontend, &parts, found.resource.path, status, took);
-            (found.index, response)
+    let mut body = IncomingBody::new(&parts.headers, body);
+    // `label_index` is a position in `route_match::route_labels`.
+    let (label_index, response) = match RouteMatch::find(parts.uri.path()) {
+        Some(matched) => {
+            let result = serve_api(frontend, forwarder, &matched, &parts, &mut body).await;
+            let response = result.unwrap_or_else(Rejection::into_response);
+            let status = response.status().as_u16();
+            let elapsed = started.elapsed();
+            frontend.metrics().http.record_latency(matched.index, status, elapsed);
+            trace_context::record_span(frontend, &parts, matched.resource.path, status, elapsed);
+            (matched.index, response)
         }
         None => match ui::file(parts.uri.path()) {
             Some(file) => {
-                (RESOURCES.len(), dashboard(frontend, &parts, file).unwrap_or_else(|refused| error_response(&refused)))
+                let result = serve_dashboard_file(frontend, &parts, file);
+                (RESOURCES.len(), result.unwrap_or_else(|problem| error_response(&problem)))
             }
-            None => (route_match::route_labels().count(), no_such_path(&parts)),
+            None => (route_match::route_labels().count(), route_not_found(&parts)),
         },
     };
-    count(frontend, at, &parts.method, &response);
-    finish(frontend, &parts, upload, response).await
+    record_response(frontend, label_index, &parts.method, &response);
+    finish_response(frontend, &parts, body, response).await
 }
 
-/// A file of the dashboard is the same for everybody, and needs no credential.
-fn dashboard(frontend: &Frontend, parts: &Parts, file: &ui::File) -> Result<Response, Problem> {
+/// Serves a static file. The files are the same for every caller, so they need no credential.
+fn serve_dashboard_file(frontend: &Frontend, parts: &Parts, file: &ui::File) -> Result<Response, Problem> {
     if !matches!(parts.method, Method::GET | Method::HEAD) {
         let detail = format!("{} does not support {}", parts.uri.path(), parts.method);
         let mut response = error_response(&Problem::new(Code::MethodNotAllowed, detail));
@@ -75,113 +86,123 @@ fn dashboard(frontend: &Frontend, parts: &Parts, file: &ui::File) -> Result<Resp
     Ok(file.respond(parts.uri.path(), &parts.headers))
 }
 
-fn count(frontend: &Frontend, resource: usize, method: &Method, response: &Response) {
+fn record_response(frontend: &Frontend, label_index: usize, method: &Method, response: &Response) {
     let code = response.extensions().get::<Code>().copied();
-    frontend.metrics().http.record_response(resource, method.as_str(), response.status().as_u16(), code);
+    frontend.metrics().http.record_response(label_index, method.as_str(), response.status().as_u16(), code);
 }
 
-fn no_such_path(parts: &Parts) -> Response {
+fn route_not_found(parts: &Parts) -> Response {
     error_response(&Problem::new(
         Code::RouteNotFound,
         format!("{}: unknown path; /openapi.json lists the routes", parts.uri.path()),
     ))
 }
 
-/// Signs an answer, and leaves the connection where the next request begins, or says that it ends.
-async fn finish(frontend: &Frontend, parts: &Parts, mut upload: IncomingBody, response: Response) -> Response {
+/// Adds the headers that identify the store, and discards the unread part of the request body.
+///
+/// If that part cannot be discarded, the connection cannot carry another request, so the response closes it.
+async fn finish_response(frontend: &Frontend, parts: &Parts, mut body: IncomingBody, response: Response) -> Response {
     let mut response = frontend.add_store_headers(response);
-    if !upload.drain(frontend).await {
+    let is_drained = body.drain(frontend).await;
+    if !is_drained {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        if let Some(end) = ConnectionInfo::of(parts) {
-            end.state.mark_unread_input();
+        if let Some(connection) = ConnectionInfo::of(parts) {
+            connection.state.mark_unread_input();
         }
     }
     response
 }
 
-/// Carries a call out. What few calls wait for is boxed: the future of every call has room for the largest of what it waits for,
-/// and is moved as a whole.
-async fn serve(
+/// Validates and executes an API request, in the steps that the module's header lists.
+///
+/// The futures of rare requests are boxed. Otherwise they would enlarge this future, which every request moves.
+async fn serve_api(
     frontend: &Frontend,
     forwarder: Option<Forwarder>,
-    found: &RouteMatch<'_>,
+    matched: &RouteMatch<'_>,
     parts: &Parts,
-    upload: &mut IncomingBody,
+    incoming: &mut IncomingBody,
 ) -> Result<Response, Rejection> {
-    let resource = found.resource;
+    let resource = matched.resource;
     let route = resource.route(parts.method.as_str());
     if route.is_none() && parts.method != Method::OPTIONS {
         let detail = format!("{} does not support {}", parts.uri.path(), parts.method);
-        return Ok(with_allow(error_response(&Problem::new(Code::MethodNotAllowed, detail)), resource));
+        return Ok(with_allow_header(error_response(&Problem::new(Code::MethodNotAllowed, detail)), resource));
     }
+
     let check_origin = if resource.is_probe() { origin::check_probe } else { origin::check };
     check_origin(&parts.uri, &parts.headers, &|name| frontend.has_server_name(name))?;
     let Some(route) = route else {
-        return Ok(with_allow(empty_response(StatusCode::NO_CONTENT), resource));
+        // Only `OPTIONS` gets here without a route.
+        return Ok(with_allow_header(empty_response(StatusCode::NO_CONTENT), resource));
     };
+
     let caller = permissions::authenticate(frontend, route.permission, parts)?;
-    // What another coordinator sends on was counted there: one call may be one to each partition.
+    // The forwarding coordinator has already counted the request, which may have fanned out to every partition.
     if !forwarded::is_forwarded(frontend, parts) && !caller.try_admit_request() {
         let detail = "the caller exceeded its requests_per_second in token_file; retry later or raise the limit";
         return Err(Problem::new(Code::Overloaded, detail).into());
     }
-    let mut target = RequestParams::parse(&found.path_params()?, route.query_params, parts.uri.query())?;
-    target.remote = forwarded::caller_address(frontend, parts);
-    target.caller = caller.name().cloned();
+
+    let mut params = RequestParams::parse(&matched.path_params()?, route.query_params, parts.uri.query())?;
+    params.remote = forwarded::caller_address(frontend, parts);
+    params.caller = caller.name().cloned();
     let trace = trace_context::parent(parts).map(TraceParent::trace_id);
-    target.trace = trace;
-    let known = match route.handler {
+    params.trace = trace;
+    let known_store = match route.handler {
         Handler::StateMachine(_) | Handler::Monitoring(_) | Handler::Backup => known_store::parse(&parts.headers)?,
         Handler::ServerInfo(_) => None,
     };
-    permissions::check_params(route.permission, &caller, &mut target)?;
-    let received = receive(frontend, route.body, parts, upload).await?;
-    let ask = match route.handler {
-        Handler::ServerInfo(operation) => {
-            return Ok(Box::pin(server_info::respond(frontend, operation, &caller)).await?);
+    permissions::check_params(route.permission, &caller, &mut params)?;
+
+    let body = read_body(frontend, route.body, parts, incoming).await?;
+    let request = match route.handler {
+        Handler::ServerInfo(endpoint) => {
+            return Ok(Box::pin(server_info::respond(frontend, endpoint, &caller)).await?);
         }
         Handler::Backup => {
-            decode_body::<EmptyRequest>(&received.bytes)?;
+            decode_body::<EmptyRequest>(&body.bytes)?;
             let sender = route.permission.sender(&caller, parts, trace);
-            return Ok(Box::pin(backup::start(frontend, known.as_ref(), parts, (sender, &target))).await?);
+            return Ok(Box::pin(backup::start(frontend, known_store.as_ref(), parts, sender, &params)).await?);
         }
-        Handler::Monitoring(view) => PartitionRequest::for_view(view, target),
+        Handler::Monitoring(view) => PartitionRequest::for_view(view, params),
         Handler::StateMachine(parse) => {
-            let mut request = parse(target, &received.bytes)?;
+            let mut request = parse(params, &body.bytes)?;
             permissions::check_body(&caller, &mut request)?;
             PartitionRequest::StateMachine(request)
         }
     };
-    let asked = (route.permission.sender(&caller, parts, trace), ask);
+
+    let sender = route.permission.sender(&caller, parts, trace);
     if let Some(Forwarder(forward)) = forwarder.filter(|_| frontend.peer_client().is_some()) {
-        return Ok(forward(frontend, RoutedRequest::new(frontend, parts, received, known, asked)?).await?);
+        return Ok(forward(frontend, RoutedRequest::new(frontend, parts, body, known_store, sender, request)?).await?);
     }
-    if let Some(refused) = forwarding::reject_if_forwarded(&parts.headers) {
-        return Ok(refused);
+    if let Some(rejection) = forwarding::reject_if_forwarded(&parts.headers) {
+        return Ok(rejection);
     }
-    let bytes = received.bytes.len().saturating_sub(UNCOUNTED_BODY_BYTES);
-    // From here on the request counts as queued.
-    drop(received);
-    let open = frontend.serving_partition(Partition::FIRST)?;
-    Ok(execute(frontend, &open, known, asked, bytes).await?)
+    let queue_bytes = body.bytes.len().saturating_sub(UNCOUNTED_BODY_BYTES);
+    // Release the body budget. From here on, the request counts against the queue's limit instead.
+    drop(body);
+    let partition = frontend.serving_partition(Partition::FIRST)?;
+    Ok(execute(frontend, &partition, known_store, sender, request, queue_bytes).await?)
 }
 
-async fn receive(
+async fn read_body(
     frontend: &Frontend,
-    takes: BodyKind,
+    kind: BodyKind,
     parts: &Parts,
-    upload: &mut IncomingBody,
+    incoming: &mut IncomingBody,
 ) -> Result<BufferedBody, Problem> {
     let limits = frontend.limits();
-    let max_bytes = match takes {
+    let max_bytes = match kind {
         BodyKind::Empty => return Ok(BufferedBody::default()),
         BodyKind::Single => limits.max_body_bytes,
         BodyKind::Batch => limits.max_batch_body_bytes,
     };
-    upload.read(frontend, parts, max_bytes).await
+    incoming.read(frontend, parts, max_bytes).await
 }
 
-fn with_allow(mut response: Response<Body>, resource: &Resource) -> Response {
+fn with_allow_header(mut response: Response<Body>, resource: &Resource) -> Response {
     if let Ok(allow) = HeaderValue::try_from(resource.allowed_methods()) {
         response.headers_mut().insert(header::ALLOW, allow);
     }

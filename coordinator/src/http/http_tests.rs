@@ -1,3 +1,5 @@
+//! Checks that `openapi.json` and the route table describe the same API.
+
 use std::collections::BTreeSet;
 
 use ratified_protocol::Code;
@@ -10,23 +12,25 @@ use super::{
     routes::{BodyKind, Handler, RESOURCES, Resource},
 };
 
-fn document() -> Value {
+fn openapi_document() -> Value {
     serde_json::from_str(OPENAPI).unwrap()
 }
 
-fn calls(document: &Value) -> Vec<(String, &str, &Value)> {
+/// Returns each operation of the document as (`METHOD path`, path, operation object).
+fn operations(document: &Value) -> Vec<(String, &str, &Value)> {
     let paths = document["paths"].as_object().unwrap();
     let methods = ["get", "put", "post", "delete", "patch", "head", "options", "trace"];
-    let mut calls = Vec::new();
+    let mut operations = Vec::new();
     for (path, item) in paths {
-        for (method, call) in item.as_object().unwrap().iter().filter(|(m, _)| methods.contains(&m.as_str())) {
-            calls.push((format!("{} {path}", method.to_uppercase()), path.as_str(), call));
+        for (method, operation) in item.as_object().unwrap().iter().filter(|(m, _)| methods.contains(&m.as_str())) {
+            operations.push((format!("{} {path}", method.to_uppercase()), path.as_str(), operation));
         }
     }
-    calls
+    operations
 }
 
-fn table() -> Vec<(String, &'static routes::Route)> {
+/// Returns each route as (`METHOD path`, route).
+fn all_routes() -> Vec<(String, &'static routes::Route)> {
     let with_path = |resource: &'static Resource| {
         resource.routes.iter().map(|route| (format!("{} {}", route.method, resource.path), route))
     };
@@ -34,68 +38,71 @@ fn table() -> Vec<(String, &'static routes::Route)> {
 }
 
 #[test]
-fn the_document_and_the_router_have_the_same_calls() {
-    let document = document();
-    let described: BTreeSet<_> = calls(&document).into_iter().map(|(call, ..)| call).collect();
-    let routed: BTreeSet<_> = table().into_iter().map(|(call, _)| call).collect();
-    assert_eq!(described, routed);
+fn openapi_and_route_table_have_the_same_operations() {
+    let document = openapi_document();
+    let documented: BTreeSet<_> = operations(&document).into_iter().map(|(name, ..)| name).collect();
+    let routed: BTreeSet<_> = all_routes().into_iter().map(|(name, _)| name).collect();
+    assert_eq!(documented, routed);
 }
 
 #[test]
-fn the_document_has_every_problem_code_and_no_other() {
-    let document = document();
-    let described: Vec<_> = document["components"]["schemas"]["Code"]["enum"].as_array().unwrap().iter().collect();
+fn openapi_lists_exactly_the_problem_codes() {
+    let document = openapi_document();
+    let documented: Vec<_> = document["components"]["schemas"]["Code"]["enum"].as_array().unwrap().iter().collect();
     let codes: Vec<_> = Code::ALL.iter().map(|code| code.as_str()).collect();
-    assert_eq!(described, codes);
-    for (name, _, call) in calls(&document) {
-        for (status, response) in call["responses"].as_object().unwrap().iter().filter(|(s, _)| !s.starts_with('2')) {
+    assert_eq!(documented, codes);
+    for (name, _, operation) in operations(&document) {
+        for (status, response) in
+            operation["responses"].as_object().unwrap().iter().filter(|(s, _)| !s.starts_with('2'))
+        {
             for code in response["description"].as_str().unwrap().split(", ") {
                 let known = Code::ALL.iter().find(|c| c.as_str() == code).unwrap_or_else(|| panic!("{name}: {code}"));
-                // Of a target and of a head the layer below has statuses of its own.
-                let is_of_the_head = *known == Code::TooLarge && matches!(status.as_str(), "414" | "431");
-                assert!(known.status().to_string() == *status || is_of_the_head, "{name}: {status} {code}");
+                // The HTTP parser has its own statuses for an oversized URI and oversized headers.
+                let is_parser_status = *known == Code::TooLarge && matches!(status.as_str(), "414" | "431");
+                assert!(known.status().to_string() == *status || is_parser_status, "{name}: {status} {code}");
             }
         }
     }
 }
 
 #[test]
-fn the_document_and_the_router_take_the_same_parameters() {
-    let document = document();
-    let parameter = |value: &Value| match value["$ref"].as_str() {
+fn openapi_and_route_table_accept_the_same_parameters() {
+    let document = openapi_document();
+    let resolve_ref = |value: &Value| match value["$ref"].as_str() {
         Some(path) => document.pointer(path.strip_prefix('#').unwrap()).unwrap().clone(),
         None => value.clone(),
     };
-    for (name, path, call) in calls(&document) {
-        let own = call["parameters"].as_array().into_iter().flatten();
-        let shared = document["paths"][path]["parameters"].as_array().into_iter().flatten();
-        let all: Vec<Value> = own.chain(shared).map(parameter).collect();
-        let named = |place: &str| -> BTreeSet<String> {
-            let there = all.iter().filter(|p| p["in"] == place);
-            there.map(|p| p["name"].as_str().unwrap().to_owned()).collect()
+    for (name, path, operation) in operations(&document) {
+        let operation_params = operation["parameters"].as_array().into_iter().flatten();
+        let path_item_params = document["paths"][path]["parameters"].as_array().into_iter().flatten();
+        let params: Vec<Value> = operation_params.chain(path_item_params).map(resolve_ref).collect();
+        let names_in = |location: &str| -> BTreeSet<String> {
+            let matching = params.iter().filter(|p| p["in"] == location);
+            matching.map(|p| p["name"].as_str().unwrap().to_owned()).collect()
         };
-        let (_, route) = table().into_iter().find(|(call, _)| *call == name).unwrap();
+        let (_, route) = all_routes().into_iter().find(|(route_name, _)| *route_name == name).unwrap();
         let query: BTreeSet<String> = route.query_params.iter().map(|q| (*q).to_owned()).collect();
-        assert_eq!(named("query"), query, "{name}");
+        assert_eq!(names_in("query"), query, "{name}");
         let segments: BTreeSet<String> =
             path.split('/').filter_map(|s| Some(s.strip_prefix('{')?.strip_suffix('}')?.to_owned())).collect();
-        assert_eq!(named("path"), segments, "{name}");
-        assert_eq!(call["requestBody"].is_object(), route.body != BodyKind::Empty, "{name}");
-        let is_about_the_store = !matches!(route.handler, Handler::ServerInfo(_));
-        let header = BTreeSet::from_iter(is_about_the_store.then(|| "Ratified-Known".to_owned()));
-        assert_eq!(named("header"), header, "{name}");
-        let changed = call["responses"]["409"]["description"].as_str().is_some_and(|d| d.contains("STORE_CHANGED"));
-        assert_eq!(changed, is_about_the_store, "{name}");
+        assert_eq!(names_in("path"), segments, "{name}");
+        assert_eq!(operation["requestBody"].is_object(), route.body != BodyKind::Empty, "{name}");
+        let uses_store = !matches!(route.handler, Handler::ServerInfo(_));
+        let header = BTreeSet::from_iter(uses_store.then(|| "Ratified-Known".to_owned()));
+        assert_eq!(names_in("header"), header, "{name}");
+        let documents_store_changed =
+            operation["responses"]["409"]["description"].as_str().is_some_and(|d| d.contains("STORE_CHANGED"));
+        assert_eq!(documents_store_changed, uses_store, "{name}");
     }
 }
 
 #[test]
-fn the_document_and_the_router_ask_for_the_same_rights() {
-    let document = document();
-    let mut free = Vec::new();
-    for (name, _, call) in calls(&document) {
-        let (_, route) = table().into_iter().find(|(call, _)| *call == name).unwrap();
-        let rights = match route.permission {
+fn openapi_and_route_table_require_the_same_permissions() {
+    let document = openapi_document();
+    let mut public = Vec::new();
+    for (name, _, operation) in operations(&document) {
+        let (_, route) = all_routes().into_iter().find(|(route_name, _)| *route_name == name).unwrap();
+        let scopes = match route.permission {
             RequiredPermission::Public => None,
             RequiredPermission::Authenticated => Some(json!([])),
             RequiredPermission::List | RequiredPermission::OperatorList | RequiredPermission::Read => {
@@ -110,29 +117,29 @@ fn the_document_and_the_router_ask_for_the_same_rights() {
             RequiredPermission::Metrics => Some(json!(["metrics"])),
             RequiredPermission::Admin => Some(json!(["admin"])),
         };
-        let expected = rights.map_or(json!([]), |rights| json!([{"token": rights}]));
-        assert_eq!(call["security"], expected, "{name}");
+        let expected = scopes.map_or(json!([]), |scopes| json!([{"token": scopes}]));
+        assert_eq!(operation["security"], expected, "{name}");
         if route.permission == RequiredPermission::Public {
-            free.push(name);
+            public.push(name);
         }
     }
-    assert_eq!(free, ["GET /healthz", "GET /openapi.json", "GET /readyz"]);
+    assert_eq!(public, ["GET /healthz", "GET /openapi.json", "GET /readyz"]);
 }
 
 #[test]
-fn every_reference_of_the_document_leads_somewhere() {
-    fn walk(document: &Value, value: &Value) {
+fn every_openapi_reference_resolves() {
+    fn check_refs(document: &Value, value: &Value) {
         match value {
             Value::Object(members) => {
                 if let Some(Value::String(path)) = members.get("$ref") {
                     assert!(document.pointer(path.strip_prefix('#').unwrap()).is_some(), "{path}");
                 }
-                members.values().for_each(|v| walk(document, v));
+                members.values().for_each(|v| check_refs(document, v));
             }
-            Value::Array(items) => items.iter().for_each(|v| walk(document, v)),
+            Value::Array(items) => items.iter().for_each(|v| check_refs(document, v)),
             _ => {}
         }
     }
-    let document = document();
-    walk(&document, &document);
+    let document = openapi_document();
+    check_refs(&document, &document);
 }

@@ -14,9 +14,14 @@
 //!
 //! # Validation order
 //!
-//! The first failing check determines the error: route, origin and host, credential, names, permission, body size, media type,
-//! fields, permissions on body names, readiness, store identity, client, decided outcome, unaccepted restore, absence, epoch,
-//! state, limits.
+//! The first check that fails determines the error:
+//!
+//! 1. The route, then `Origin` and `Host`, then the credential and its rate limit.
+//! 2. The names in the path, query and headers, then the caller's permissions on them.
+//! 3. The body's size, media type and fields, then the caller's permissions on the names in it.
+//! 4. Whether the store is loaded, then whether it is the store that the caller expects.
+//! 5. In the state machine: the client, an outcome that is already decided, a restore that no operator has accepted,
+//!    whether the transaction exists, the epoch, the transaction's state, and the limits.
 //!
 //! # Hostile requests
 //!
@@ -67,13 +72,13 @@ impl Frontend {
     /// # Errors
     /// `token_file` is unreadable or invalid.
     pub fn new(config: &Config) -> Result<Self, ConfigError> {
-        let kept =
+        let credentials =
             Credentials { authenticator: Arc::new(Authenticator::load(config)?), tls: None, etcd: Arc::default() };
         let metrics = Arc::new(Metrics::with_routes(route_labels()));
-        Ok(Self::with_partitions(config, PartitionTable::new(Partitions::ONE), kept, metrics))
+        Ok(Self::with_partitions(config, PartitionTable::new(Partitions::ONE), credentials, metrics))
     }
 
-    /// A router that serves the API and the dashboard on any listener.
+    /// Returns a router that serves the API and the dashboard on any listener.
     #[inline] // Compiled only by the programs that call it.
     pub fn router(&self) -> Router {
         let frontend = self.clone();

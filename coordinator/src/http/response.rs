@@ -1,4 +1,4 @@
-//! Answers and refusals as HTTP.
+//! Builds HTTP responses. An error is sent as a [`Problem`], the API's `application/problem+json` body.
 
 use axum::{
     body::Body,
@@ -8,18 +8,18 @@ use axum::{
 use ratified_protocol::{Code, PROBLEM_MEDIA_TYPE, Problem};
 use serde::Serialize;
 
-/// What a caller that may come again is told to wait, in seconds.
+/// The `Retry-After` header of 429 and 503 responses.
 const RETRY_AFTER_SECONDS: &str = "1";
 
-/// Answers about one transaction are no longer, and are written without being moved.
-const USUAL_BYTES: usize = 512;
+/// The initial size of a JSON buffer. A response about one transaction fits without reallocating.
+const INITIAL_BUFFER_BYTES: usize = 512;
 
-/// A JSON answer.
+/// Builds a JSON response.
 ///
 /// # Errors
-/// The answer cannot be written as JSON; a defect.
+/// The body cannot be serialized, which is a bug.
 pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Result<Response, Problem> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    let mut bytes = Vec::with_capacity(INITIAL_BUFFER_BYTES);
     serde_json::to_writer(&mut bytes, body).map_err(|e| {
         tracing::error!(error = %e, "cannot serialize a response");
         Problem::new(Code::StorageUnavailable, "cannot serialize the response; see the coordinator's log")
@@ -27,11 +27,11 @@ pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Resul
     Ok(typed_response(status, "application/json", bytes))
 }
 
-/// A refusal.
+/// Builds the response for a rejected or failed request.
 pub(crate) fn error_response(problem: &Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = typed_response(status, PROBLEM_MEDIA_TYPE, serde_json::to_vec(problem).unwrap_or_default());
-    // For whoever counts refusals.
+    // The dispatcher reads this extension to count errors by code.
     if let Some(code) = problem.code.known() {
         response.extensions_mut().insert(code);
     }
@@ -41,7 +41,6 @@ pub(crate) fn error_response(problem: &Problem) -> Response {
     response
 }
 
-/// An answer without a body.
 pub(crate) fn empty_response(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -49,7 +48,7 @@ pub(crate) fn empty_response(status: StatusCode) -> Response {
     response
 }
 
-/// An answer of this media type.
+/// Builds a response with the given `Content-Type`.
 pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
@@ -57,7 +56,7 @@ pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body:
     response
 }
 
-/// Why nothing is carried out any more.
+/// Returns the error for requests to a coordinator or partition that has stopped. `code` is the reason it stopped.
 pub(crate) fn closed_problem(code: Code) -> Problem {
     let detail = match code {
         Code::ShuttingDown => "the coordinator is shutting down; retry the same request",

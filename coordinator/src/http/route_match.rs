@@ -1,4 +1,4 @@
-//! Which resource a path is, and what it names.
+//! Finds a request's path in the route table (`routes.rs`), and decodes its path parameters.
 
 use std::{borrow::Cow, sync::LazyLock};
 
@@ -9,50 +9,52 @@ use ratified_protocol::{Code, Problem};
 use super::routes::{RESOURCES, Resource};
 use crate::ui;
 
-/// The places of the resources in their table.
-static PATHS: LazyLock<Router<usize>> = LazyLock::new(|| {
-    let mut paths = Router::new();
-    for (at, resource) in RESOURCES.iter().enumerate() {
-        // Refused only where two of them would be one path, which a test looks for.
-        let _ = paths.insert(resource.path, at);
+/// Maps a path to its index in [`RESOURCES`].
+static ROUTER: LazyLock<Router<usize>> = LazyLock::new(|| {
+    let mut router = Router::new();
+    for (index, resource) in RESOURCES.iter().enumerate() {
+        // This fails only if two paths conflict, which a test below rules out.
+        let _ = router.insert(resource.path, index);
     }
-    paths
+    router
 });
 
-/// A path that there is.
+/// The entry of the route table that matches a path.
 pub(super) struct RouteMatch<'a> {
-    /// Its place in the table.
+    /// The resource's index in [`RESOURCES`].
     pub(super) index: usize,
     pub(super) resource: &'static Resource,
     path_params: Params<'static, 'a>,
 }
 
 impl<'a> RouteMatch<'a> {
-    /// Looks for a path.
+    /// Returns `None` if the API has no such path.
     pub(super) fn find(path: &'a str) -> Option<Self> {
-        let found = PATHS.at(path).ok()?;
+        let found = ROUTER.at(path).ok()?;
         Some(Self { index: *found.value, resource: RESOURCES.get(*found.value)?, path_params: found.params })
     }
 
-    /// What stands in the places of the path that have a name.
+    /// Returns the name and percent-decoded value of each placeholder, such as `{clientName}`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: it is no text.
+    /// `INVALID_ARGUMENT` if a value is not valid UTF-8.
     pub(super) fn path_params(&self) -> Result<Vec<(&'static str, Cow<'_, str>)>, Problem> {
-        self.path_params.iter().map(|(name, value)| Ok((name, decode(name, value)?))).collect()
+        self.path_params.iter().map(|(name, value)| Ok((name, percent_decode(name, value)?))).collect()
     }
 }
 
-fn decode<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, Problem> {
-    // Names and ids have nothing to decode.
+fn percent_decode<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, Problem> {
+    // Fast path: valid names and ids need no escaping.
     if !value.contains('%') {
         return Ok(Cow::Borrowed(value));
     }
-    let refused = |_| Problem::new(Code::InvalidArgument, format!("path: Invalid URL: Invalid UTF-8 in `{name}`"));
-    percent_decode_str(value).decode_utf8().map_err(refused)
+    let not_utf8 = |_| Problem::new(Code::InvalidArgument, format!("path: Invalid URL: Invalid UTF-8 in `{name}`"));
+    percent_decode_str(value).decode_utf8().map_err(not_utf8)
 }
 
-/// The paths of the interface, as they are counted by; the files of the dashboard are one.
+/// Returns the route labels of the HTTP metrics: each API path, then one label for all dashboard files.
+///
+/// The index after the last label stands for requests that match no path.
 pub(crate) fn route_labels() -> impl Iterator<Item = &'static str> {
     RESOURCES.iter().map(|resource| resource.path).chain([ui::PATH])
 }
@@ -62,10 +64,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_of_the_table_is_found_and_nothing_else() {
-        for (at, resource) in RESOURCES.iter().enumerate() {
+    fn only_the_paths_in_the_route_table_match() {
+        for (index, resource) in RESOURCES.iter().enumerate() {
             let path = resource.path.replace(['{', '}'], "");
-            assert_eq!(RouteMatch::find(&path).map(|found| found.index), Some(at), "{path}");
+            assert_eq!(RouteMatch::find(&path).map(|found| found.index), Some(index), "{path}");
             assert!(RouteMatch::find(&format!("{path}/")).is_none(), "{path}/");
         }
         for path in ["", "/", "/v2", "/v1/clients/a", "*"] {
@@ -74,15 +76,18 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_were_meant() {
-        let names = |path| {
+    fn path_params_are_percent_decoded() {
+        let params_of = |path| {
             let found = RouteMatch::find(path).unwrap();
-            let named = found.path_params().map_err(|problem| problem.detail)?;
-            Ok::<Vec<_>, String>(named.into_iter().map(|(name, value)| (name, value.into_owned())).collect())
+            let params = found.path_params().map_err(|problem| problem.detail)?;
+            Ok::<Vec<_>, String>(params.into_iter().map(|(name, value)| (name, value.into_owned())).collect())
         };
-        let named = Ok(vec![("clientName", "job.0".to_owned()), ("txnId", "+".to_owned())]);
-        assert_eq!(names("/v1/clients/job%2e0/txns/+"), named);
-        assert_eq!(names("/v1/clients//open"), Ok(vec![("clientName", String::new())]));
-        assert_eq!(names("/v1/clients/%ff/open"), Err("path: Invalid URL: Invalid UTF-8 in `clientName`".to_owned()));
+        let expected = Ok(vec![("clientName", "job.0".to_owned()), ("txnId", "+".to_owned())]);
+        assert_eq!(params_of("/v1/clients/job%2e0/txns/+"), expected);
+        assert_eq!(params_of("/v1/clients//open"), Ok(vec![("clientName", String::new())]));
+        assert_eq!(
+            params_of("/v1/clients/%ff/open"),
+            Err("path: Invalid URL: Invalid UTF-8 in `clientName`".to_owned())
+        );
     }
 }

@@ -1,4 +1,6 @@
-//! The table of calls.
+//! The route table: every path and method of the API, with its permission, parameters, body kind and handler.
+//!
+//! `dispatch.rs` validates each request against its entry. `http_tests.rs` checks the table against `openapi.json`.
 
 use ratified_core::Request;
 use ratified_protocol::Problem;
@@ -12,54 +14,62 @@ use super::{
     request::RequestParams,
 };
 
-/// Makes the state machine's request of what a call says.
+/// Builds a state machine request from an HTTP request's parameters and body.
 pub(super) type ParseRequest = fn(RequestParams, &[u8]) -> Result<Request, Problem>;
 
-/// A path and the calls it takes.
+/// A path, with one route for each method that it supports.
 pub(super) struct Resource {
     pub(super) path: &'static str,
     pub(super) routes: &'static [Route],
 }
 
-/// A call.
+/// One method of one path.
 pub(super) struct Route {
     pub(super) method: &'static str,
     pub(super) permission: RequiredPermission,
+    /// The accepted query parameters. Any other is rejected.
     pub(super) query_params: &'static [&'static str],
     pub(super) body: BodyKind,
     pub(super) handler: Handler,
 }
 
-/// What body a call takes.
+/// Whether a route reads a body, and which size limit applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BodyKind {
+    /// The body is ignored.
     Empty,
+    /// One operation, up to `max_body_bytes`.
     Single,
+    /// Many operations, up to `max_batch_body_bytes`.
     Batch,
 }
 
-/// Who answers a call.
+/// The code that serves a route.
 pub(super) enum Handler {
+    /// The request is parsed by this function and queued for the state machine.
     StateMachine(ParseRequest),
+    /// An endpoint that works before the store is loaded.
     ServerInfo(InfoEndpoint),
+    /// A read-only view that needs a loaded store, but no state machine request.
     Monitoring(MonitoringView),
     Backup,
 }
 
 impl Resource {
-    /// The call with this method; HEAD is GET without the body.
+    /// Returns the route for `method`. `HEAD` uses the `GET` route.
     pub(super) fn route(&self, method: &str) -> Option<&'static Route> {
         let method = if method == "HEAD" { "GET" } else { method };
         self.routes.iter().find(|route| route.method == method)
     }
 
+    /// Returns whether this is the liveness or the readiness probe.
     pub(super) fn is_probe(&self) -> bool {
         self.routes
             .iter()
             .all(|route| matches!(route.handler, Handler::ServerInfo(InfoEndpoint::Health | InfoEndpoint::Ready)))
     }
 
-    /// The `Allow` header.
+    /// Returns the value of the `Allow` header.
     pub(super) fn allowed_methods(&self) -> String {
         let mut methods: Vec<_> = self.routes.iter().map(|route| route.method).collect();
         if methods.contains(&"GET") {
@@ -70,73 +80,63 @@ impl Resource {
     }
 }
 
-const fn post(needs: RequiredPermission, parse: ParseRequest) -> Route {
-    post_with(needs, &[], parse)
+const fn post(permission: RequiredPermission, parse: ParseRequest) -> Route {
+    post_with_query(permission, &[], parse)
 }
 
-const fn post_with(needs: RequiredPermission, query: &'static [&'static str], parse: ParseRequest) -> Route {
+const fn post_with_query(
+    permission: RequiredPermission,
+    query_params: &'static [&'static str],
+    parse: ParseRequest,
+) -> Route {
+    Route { method: "POST", permission, query_params, body: BodyKind::Single, handler: Handler::StateMachine(parse) }
+}
+
+/// Builds the route of an operator action. With `dryRun`, the action is only previewed.
+const fn operator_action(permission: RequiredPermission, parse: ParseRequest) -> Route {
+    post_with_query(permission, &["dryRun"], parse)
+}
+
+const fn post_batch(permission: RequiredPermission, parse: ParseRequest) -> Route {
     Route {
         method: "POST",
-        permission: needs,
-        query_params: query,
-        body: BodyKind::Single,
-        handler: Handler::StateMachine(parse),
-    }
-}
-
-/// What an operator does; it can be tried without effect.
-const fn act(needs: RequiredPermission, parse: ParseRequest) -> Route {
-    post_with(needs, &["dryRun"], parse)
-}
-
-const fn post_batch(needs: RequiredPermission, parse: ParseRequest) -> Route {
-    Route {
-        method: "POST",
-        permission: needs,
+        permission,
         query_params: &[],
         body: BodyKind::Batch,
         handler: Handler::StateMachine(parse),
     }
 }
 
-const fn put(needs: RequiredPermission, parse: ParseRequest) -> Route {
+const fn put(permission: RequiredPermission, parse: ParseRequest) -> Route {
     Route {
         method: "PUT",
-        permission: needs,
+        permission,
         query_params: &[],
         body: BodyKind::Single,
         handler: Handler::StateMachine(parse),
     }
 }
 
-const fn get(needs: RequiredPermission, query: &'static [&'static str], parse: ParseRequest) -> Route {
-    Route {
-        method: "GET",
-        permission: needs,
-        query_params: query,
-        body: BodyKind::Empty,
-        handler: Handler::StateMachine(parse),
-    }
+const fn get(permission: RequiredPermission, query_params: &'static [&'static str], parse: ParseRequest) -> Route {
+    Route { method: "GET", permission, query_params, body: BodyKind::Empty, handler: Handler::StateMachine(parse) }
 }
 
-const fn operation(needs: RequiredPermission, operation: InfoEndpoint) -> Route {
+const fn server_info(permission: RequiredPermission, endpoint: InfoEndpoint) -> Route {
     Route {
         method: "GET",
-        permission: needs,
+        permission,
         query_params: &[],
         body: BodyKind::Empty,
-        handler: Handler::ServerInfo(operation),
+        handler: Handler::ServerInfo(endpoint),
     }
 }
 
-const fn view(needs: RequiredPermission, query: &'static [&'static str], view: MonitoringView) -> Route {
-    Route {
-        method: "GET",
-        permission: needs,
-        query_params: query,
-        body: BodyKind::Empty,
-        handler: Handler::Monitoring(view),
-    }
+const fn monitoring(
+    permission: RequiredPermission,
+    query_params: &'static [&'static str],
+    view: MonitoringView,
+) -> Route {
+    Route { method: "GET", permission, query_params, body: BodyKind::Empty, handler: Handler::Monitoring(view) }
 }
 
 const BACKUP: Route = Route {
@@ -147,67 +147,89 @@ const BACKUP: Route = Route {
     handler: Handler::Backup,
 };
 
-const fn at(path: &'static str, routes: &'static [Route]) -> Resource {
+const fn resource(path: &'static str, routes: &'static [Route]) -> Resource {
     Resource { path, routes }
 }
 
-/// Every call of the protocol.
+/// All paths of the API. The metrics identify a path by its index in this table.
 pub(super) const RESOURCES: &[Resource] = &[
-    at("/v1", &[operation(RequiredPermission::Authenticated, InfoEndpoint::Version)]),
-    at("/v1/whoami", &[operation(RequiredPermission::Authenticated, InfoEndpoint::WhoAmI)]),
-    at("/v1/cluster", &[operation(RequiredPermission::Authenticated, InfoEndpoint::Cluster)]),
-    at("/healthz", &[operation(RequiredPermission::Public, InfoEndpoint::Health)]),
-    at("/readyz", &[operation(RequiredPermission::Public, InfoEndpoint::Ready)]),
-    at("/metrics", &[operation(RequiredPermission::Metrics, InfoEndpoint::Metrics)]),
-    at("/openapi.json", &[operation(RequiredPermission::Public, InfoEndpoint::OpenApi)]),
-    at("/v1/config", &[view(RequiredPermission::Admin, &[], MonitoringView::Config)]),
-    at("/v1/overview", &[view(RequiredPermission::Metrics, &[], MonitoringView::Overview)]),
-    at(
+    resource("/v1", &[server_info(RequiredPermission::Authenticated, InfoEndpoint::Version)]),
+    resource("/v1/whoami", &[server_info(RequiredPermission::Authenticated, InfoEndpoint::WhoAmI)]),
+    resource("/v1/cluster", &[server_info(RequiredPermission::Authenticated, InfoEndpoint::Cluster)]),
+    resource("/healthz", &[server_info(RequiredPermission::Public, InfoEndpoint::Health)]),
+    resource("/readyz", &[server_info(RequiredPermission::Public, InfoEndpoint::Ready)]),
+    resource("/metrics", &[server_info(RequiredPermission::Metrics, InfoEndpoint::Metrics)]),
+    resource("/openapi.json", &[server_info(RequiredPermission::Public, InfoEndpoint::OpenApi)]),
+    resource("/v1/config", &[monitoring(RequiredPermission::Admin, &[], MonitoringView::Config)]),
+    resource("/v1/overview", &[monitoring(RequiredPermission::Metrics, &[], MonitoringView::Overview)]),
+    resource(
         "/v1/events",
-        &[view(RequiredPermission::List, &["after", "waitMs", "clientPrefix", "pageSize"], MonitoringView::Events)],
+        &[monitoring(
+            RequiredPermission::List,
+            &["after", "waitMs", "clientPrefix", "pageSize"],
+            MonitoringView::Events,
+        )],
     ),
-    at("/v1/clients", &[get(RequiredPermission::List, &["prefix", "sink", "pageSize", "pageToken"], clients::list)]),
-    at("/v1/clients/{clientName}/open", &[post_with(RequiredPermission::Write, &["ifEpoch"], clients::open)]),
-    at("/v1/clients/{clientName}/accept", &[act(RequiredPermission::OperateClient, operators::accept)]),
-    at("/v1/clients/{clientName}/forget", &[act(RequiredPermission::OperateClient, operators::forget)]),
-    at("/v1/clients/{clientName}/batch", &[post_batch(RequiredPermission::Write, batch::single_client)]),
-    at("/v1/backup", &[BACKUP]),
-    at("/v1/batch", &[post_batch(RequiredPermission::Authenticated, batch::multi_client)]),
-    at(
+    resource(
+        "/v1/clients",
+        &[get(RequiredPermission::List, &["prefix", "sink", "pageSize", "pageToken"], clients::list)],
+    ),
+    resource(
+        "/v1/clients/{clientName}/open",
+        &[post_with_query(RequiredPermission::Write, &["ifEpoch"], clients::open)],
+    ),
+    resource(
+        "/v1/clients/{clientName}/accept",
+        &[operator_action(RequiredPermission::OperateClient, operators::accept)],
+    ),
+    resource(
+        "/v1/clients/{clientName}/forget",
+        &[operator_action(RequiredPermission::OperateClient, operators::forget)],
+    ),
+    resource("/v1/clients/{clientName}/batch", &[post_batch(RequiredPermission::Write, batch::single_client)]),
+    resource("/v1/backup", &[BACKUP]),
+    resource("/v1/batch", &[post_batch(RequiredPermission::Authenticated, batch::multi_client)]),
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}",
         &[
             put(RequiredPermission::Write, transactions::begin),
             get(RequiredPermission::Read, &["waitMs"], transactions::get),
         ],
     ),
-    at("/v1/clients/{clientName}/txns/{txnId}/prepare", &[post(RequiredPermission::Write, transactions::prepare)]),
-    at(
+    resource(
+        "/v1/clients/{clientName}/txns/{txnId}/prepare",
+        &[post(RequiredPermission::Write, transactions::prepare)],
+    ),
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/commit",
-        &[post_with(RequiredPermission::Write, &["waitMs"], transactions::commit)],
+        &[post_with_query(RequiredPermission::Write, &["waitMs"], transactions::commit)],
     ),
-    at(
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/abort",
-        &[post_with(RequiredPermission::Write, &["waitMs"], transactions::abort)],
+        &[post_with_query(RequiredPermission::Write, &["waitMs"], transactions::abort)],
     ),
-    at(
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/keep-alive",
         &[post(RequiredPermission::Write, transactions::keep_alive)],
     ),
-    at("/v1/clients/{clientName}/txns/{txnId}/resolve", &[act(RequiredPermission::OperateClient, operators::resolve)]),
-    at(
+    resource(
+        "/v1/clients/{clientName}/txns/{txnId}/resolve",
+        &[operator_action(RequiredPermission::OperateClient, operators::resolve)],
+    ),
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/check",
         &[post(RequiredPermission::ApplyAsNamedInBody, check_back::check)],
     ),
-    at("/v1/groups/{group}/checks", &[get(RequiredPermission::Apply, &["waitMs", "max"], check_back::checks)]),
-    at(
+    resource("/v1/groups/{group}/checks", &[get(RequiredPermission::Apply, &["waitMs", "max"], check_back::checks)]),
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/participants/{participant}",
         &[put(RequiredPermission::Enlist, transactions::register)],
     ),
-    at(
+    resource(
         "/v1/clients/{clientName}/txns/{txnId}/participants/{participant}/ack",
         &[post(RequiredPermission::Apply, transactions::ack)],
     ),
-    at(
+    resource(
         "/v1/txns",
         &[get(
             RequiredPermission::List,
@@ -215,7 +237,7 @@ pub(super) const RESOURCES: &[Resource] = &[
             transactions::list,
         )],
     ),
-    at(
+    resource(
         "/v1/stuck",
         &[get(
             RequiredPermission::OperatorList,
@@ -223,23 +245,26 @@ pub(super) const RESOURCES: &[Resource] = &[
             operators::stuck,
         )],
     ),
-    at(
+    resource(
         "/v1/participants",
         &[get(RequiredPermission::OperatorList, &["prefix", "pageSize", "pageToken"], operators::participants)],
     ),
-    at(
+    resource(
         "/v1/participants/{participant}/decisions",
         &[get(RequiredPermission::Decisions, &["waitMs", "after"], participants::decisions)],
     ),
-    at("/v1/participants/{participant}/retire", &[act(RequiredPermission::OperateParticipant, operators::retire)]),
-    at(
-        "/v1/participants/{participant}/reinstate",
-        &[act(RequiredPermission::OperateParticipant, operators::reinstate)],
+    resource(
+        "/v1/participants/{participant}/retire",
+        &[operator_action(RequiredPermission::OperateParticipant, operators::retire)],
     ),
-    at(
+    resource(
+        "/v1/participants/{participant}/reinstate",
+        &[operator_action(RequiredPermission::OperateParticipant, operators::reinstate)],
+    ),
+    resource(
         "/v1/audit",
         &[get(RequiredPermission::OperatorList, &["after", "newest", "pageSize", "pageToken"], operators::audit)],
     ),
-    at("/v1/preserver/{clientName}", &[get(RequiredPermission::Read, &[], preserver::list)]),
-    at("/v1/preserver/{clientName}/{txnId}", &[get(RequiredPermission::Read, &[], preserver::lookup)]),
+    resource("/v1/preserver/{clientName}", &[get(RequiredPermission::Read, &[], preserver::list)]),
+    resource("/v1/preserver/{clientName}/{txnId}", &[get(RequiredPermission::Read, &[], preserver::lookup)]),
 ];

@@ -1,4 +1,6 @@
-//! What each address has of something bounded, so that none takes all of it.
+//! A limit per remote address, so that one host cannot use up a shared resource.
+//!
+//! The listener uses it for connections, and the body budget for memory.
 
 use std::{
     collections::HashMap,
@@ -6,19 +8,19 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// Who is at the other end.
+/// A caller's IP address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RemoteAddress {
     address: IpAddr,
-    counted: Counted,
+    key: HostKey,
 }
 
-/// Whom a bound counts as one: an IPv4 address, or the network of 64 bits that a host with IPv6 has for itself.
+/// Identifies a host for the limit: its IPv4 address, or its IPv6 /64 network. One IPv6 host usually has a whole /64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Counted(IpAddr);
+struct HostKey(IpAddr);
 
 impl RemoteAddress {
-    /// Its address, for people.
+    /// Returns the full address, for display and for forwarding.
     pub(crate) const fn address(self) -> IpAddr {
         self.address
     }
@@ -27,57 +29,56 @@ impl RemoteAddress {
 impl From<IpAddr> for RemoteAddress {
     fn from(address: IpAddr) -> Self {
         let address = address.to_canonical();
-        let counted = match address {
+        let key = match address {
             IpAddr::V6(v6) if !v6.is_loopback() => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & (u128::MAX << 64))),
             other => other,
         };
-        Self { address, counted: Counted(counted) }
+        Self { address, key: HostKey(key) }
     }
 }
 
-/// What is taken, by peer.
+/// Tracks how much of a resource each host holds.
 #[derive(Debug)]
 pub(crate) struct AddressLimit {
-    taken: Mutex<HashMap<Counted, usize>>,
-    max_per_peer: usize,
+    usage: Mutex<HashMap<HostKey, usize>>,
+    max_per_address: usize,
 }
 
 impl AddressLimit {
-    /// None is taken; a peer may have this much.
-    pub(crate) fn new(max_per_peer: usize) -> Arc<Self> {
-        Arc::new(Self { taken: Mutex::default(), max_per_peer })
+    pub(crate) fn new(max_per_address: usize) -> Arc<Self> {
+        Arc::new(Self { usage: Mutex::default(), max_per_address })
     }
 
-    /// Nothing yet, of this peer.
-    pub(crate) fn permit_for(self: &Arc<Self>, peer: RemoteAddress) -> AddressPermit {
-        AddressPermit { shares: self.clone(), peer: peer.counted, amount: 0 }
+    /// Returns an empty permit, which [`AddressPermit::try_grow`] enlarges.
+    pub(crate) fn permit_for(self: &Arc<Self>, remote: RemoteAddress) -> AddressPermit {
+        AddressPermit { limit: self.clone(), key: remote.key, amount: 0 }
     }
 
-    // A panic elsewhere leaves whole numbers.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Counted, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HashMap<HostKey, usize>> {
+        // Poisoning is harmless: each update is a single map operation.
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What one thing of a peer has; given back when dropped.
+/// The part of a host's limit that one connection or body holds. Dropping the permit releases it.
 #[derive(Debug)]
 pub(crate) struct AddressPermit {
-    shares: Arc<AddressLimit>,
-    peer: Counted,
+    limit: Arc<AddressLimit>,
+    key: HostKey,
     amount: usize,
 }
 
 impl AddressPermit {
-    /// Takes this much more, or nothing if the peer would have too much.
-    pub(crate) fn try_grow(&mut self, more: usize) -> bool {
-        let mut taken = self.shares.lock();
-        let now = taken.get(&self.peer).copied().unwrap_or_default().saturating_add(more);
-        if now > self.shares.max_per_peer {
+    /// Adds `amount` to the permit. Returns `false`, and changes nothing, if the host would exceed its limit.
+    pub(crate) fn try_grow(&mut self, amount: usize) -> bool {
+        let mut usage = self.limit.lock();
+        let total = usage.get(&self.key).copied().unwrap_or_default().saturating_add(amount);
+        if total > self.limit.max_per_address {
             return false;
         }
-        taken.insert(self.peer, now);
-        drop(taken);
-        self.amount += more;
+        usage.insert(self.key, total);
+        drop(usage);
+        self.amount += amount;
         true
     }
 }
@@ -87,12 +88,12 @@ impl Drop for AddressPermit {
         if self.amount == 0 {
             return;
         }
-        let mut taken = self.shares.lock();
-        let left = taken.get(&self.peer).copied().unwrap_or_default().saturating_sub(self.amount);
-        if left == 0 {
-            taken.remove(&self.peer);
+        let mut usage = self.limit.lock();
+        let remaining = usage.get(&self.key).copied().unwrap_or_default().saturating_sub(self.amount);
+        if remaining == 0 {
+            usage.remove(&self.key);
         } else {
-            taken.insert(self.peer, left);
+            usage.insert(self.key, remaining);
         }
     }
 }
@@ -101,30 +102,30 @@ impl Drop for AddressPermit {
 mod tests {
     use super::*;
 
-    fn peer(address: &str) -> RemoteAddress {
+    fn remote(address: &str) -> RemoteAddress {
         RemoteAddress::from(address.parse::<IpAddr>().unwrap())
     }
 
     #[test]
-    fn a_host_is_one_peer_whatever_it_calls_itself() {
-        assert_eq!(peer("::ffff:10.0.0.1").counted, peer("10.0.0.1").counted);
-        assert_eq!(peer("2001:db8:1:2:3::4").counted, peer("2001:db8:1:2::9").counted);
-        assert_ne!(peer("2001:db8:1:2::9").counted, peer("2001:db8:1:3::9").counted);
-        assert_ne!(peer("10.0.0.1").counted, peer("10.0.0.2").counted);
-        assert_ne!(peer("::1").counted, peer("::2").counted);
+    fn addresses_of_one_host_share_a_key() {
+        assert_eq!(remote("::ffff:10.0.0.1").key, remote("10.0.0.1").key);
+        assert_eq!(remote("2001:db8:1:2:3::4").key, remote("2001:db8:1:2::9").key);
+        assert_ne!(remote("2001:db8:1:2::9").key, remote("2001:db8:1:3::9").key);
+        assert_ne!(remote("10.0.0.1").key, remote("10.0.0.2").key);
+        assert_ne!(remote("::1").key, remote("::2").key);
     }
 
     #[test]
-    fn a_peer_has_its_part_and_no_more_and_gives_it_back() {
-        let shares = AddressLimit::new(3);
-        let mut one = shares.permit_for(peer("10.0.0.1"));
-        let mut two = shares.permit_for(peer("10.0.0.1"));
-        assert!(one.try_grow(2) && two.try_grow(1));
-        assert!(!one.try_grow(1));
-        assert!(shares.permit_for(peer("10.0.0.2")).try_grow(3));
-        drop(one);
-        assert!(two.try_grow(2) && !two.try_grow(1));
-        drop(two);
-        assert!(shares.lock().is_empty());
+    fn usage_is_limited_per_address_and_released_on_drop() {
+        let limit = AddressLimit::new(3);
+        let mut first = limit.permit_for(remote("10.0.0.1"));
+        let mut second = limit.permit_for(remote("10.0.0.1"));
+        assert!(first.try_grow(2) && second.try_grow(1));
+        assert!(!first.try_grow(1));
+        assert!(limit.permit_for(remote("10.0.0.2")).try_grow(3));
+        drop(first);
+        assert!(second.try_grow(2) && !second.try_grow(1));
+        drop(second);
+        assert!(limit.lock().is_empty());
     }
 }

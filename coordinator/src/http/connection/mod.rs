@@ -1,4 +1,4 @@
-//! What is known about one accepted connection. The listener creates these values, and middleware reads them.
+//! The values that describe one accepted connection. The listener creates these values, and middleware reads them.
 //!
 //! - `info.rs`: the caller's address and certificate, attached to each request.
 //! - `state.rs`: whether a request is running, which decides how the connection may be closed.

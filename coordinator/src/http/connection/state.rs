@@ -1,17 +1,20 @@
 //! Tracks whether a connection is idle, handling a request or sending a response.
+//!
+//! The phase cycles from `AWAITING_REQUEST` through `HANDLING` and `RESPONDING`, and ends at `CLOSING`. The listener
+//! uses it to close idle connections at shutdown, and to recognize errors that the HTTP parser writes by itself.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
-/// No request runs: nothing, or not all of a head, has come.
-const WAITING: u8 = 0;
-/// A request runs, or its body is being read.
-const RUNNING: u8 = 1;
-/// It is answered, and the answer may not have left yet.
-const ANSWERED: u8 = 2;
-/// Nothing more will be said.
-const ENDING: u8 = 3;
+/// No complete request head has arrived.
+const AWAITING_REQUEST: u8 = 0;
+/// A request is being handled, which includes reading its body.
+const HANDLING: u8 = 1;
+/// The response is complete, but may not be flushed yet.
+const RESPONDING: u8 = 2;
+/// The write side is shut down.
+const CLOSING: u8 = 3;
 
-/// How far a connection is, for all that serve it.
+/// The phase of a connection, shared by its task, its stream and its requests.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionState {
     phase: AtomicU8,
@@ -20,26 +23,26 @@ pub(crate) struct ConnectionState {
 
 impl ConnectionState {
     pub(crate) fn begin_request(&self) {
-        self.phase.store(RUNNING, Ordering::Relaxed);
+        self.phase.store(HANDLING, Ordering::Relaxed);
     }
 
     pub(crate) fn mark_responded(&self) {
-        self.phase.store(ANSWERED, Ordering::Relaxed);
+        self.phase.store(RESPONDING, Ordering::Relaxed);
     }
 
-    /// The sender has not come to the end of what it sends: when its answer is sent, what follows has to be read, since a
-    /// connection that is closed with something unread takes back what was said last.
+    /// Records that the client may still be sending. The stream then discards input for a while before it closes,
+    /// because closing with unread input resets the connection, which can destroy the last response.
     pub(crate) fn mark_unread_input(&self) {
         self.has_unread_input.store(true, Ordering::Relaxed);
     }
 
-    /// Whether nobody loses an answer when the connection is cut.
+    /// Returns whether the connection can be dropped without losing a response.
     pub(crate) fn is_idle(&self) -> bool {
-        matches!(self.phase.load(Ordering::Relaxed), WAITING | ENDING)
+        matches!(self.phase.load(Ordering::Relaxed), AWAITING_REQUEST | CLOSING)
     }
 
     pub(crate) fn is_awaiting_request(&self) -> bool {
-        self.phase.load(Ordering::Relaxed) == WAITING
+        self.phase.load(Ordering::Relaxed) == AWAITING_REQUEST
     }
 
     pub(crate) fn has_unread_input(&self) -> bool {
@@ -47,14 +50,16 @@ impl ConnectionState {
     }
 
     pub(crate) fn mark_closing(&self) {
-        self.phase.store(ENDING, Ordering::Relaxed);
+        self.phase.store(CLOSING, Ordering::Relaxed);
     }
 
+    /// Ends the `RESPONDING` phase. A flush in any other phase changes nothing.
     pub(crate) fn mark_flushed(&self) {
-        let _ = self.phase.compare_exchange(ANSWERED, WAITING, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self.phase.compare_exchange(RESPONDING, AWAITING_REQUEST, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// Of an answer whose body is still being made when it begins to leave.
+/// A response extension for a body that is produced while it is sent. Such a body calls
+/// [`ConnectionState::mark_responded`] itself, when it ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamedBody;

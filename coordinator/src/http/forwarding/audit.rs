@@ -1,4 +1,7 @@
 //! `GET /v1/audit` across partitions.
+//!
+//! Each partition has its own numbered log of operator actions. This file reads a page from each, has `audit_rows.rs`
+//! merge them, and computes where each partition's next read starts.
 
 use std::mem::take;
 
@@ -23,67 +26,73 @@ use crate::{
 /// Extra records read from each partition, to find the copies of actions that were recorded in a different order.
 const LOOKAHEAD: usize = 64;
 
-/// One page of operator actions.
+/// Returns one page of the merged audit log.
 pub(super) async fn page(
     frontend: &Frontend,
-    call: &RoutedRequest,
-    (from, visible): (&AuditFrom, &NameSet),
+    routed: &RoutedRequest,
+    from: &AuditFrom,
+    visible: &NameSet,
     size: usize,
 ) -> Result<Response, Problem> {
-    let query = Query { frontend, call, visible, size };
+    let query = AuditQuery { frontend, routed, visible, size };
     match from {
-        AuditFrom::Oldest => query.forward(None).await,
-        AuditFrom::After(cursor) => query.forward(Some(cursor)).await,
-        AuditFrom::Newest => query.backward(None).await,
-        AuditFrom::Before(token) => query.backward(Some(token)).await,
+        AuditFrom::Oldest => query.read_forward(None).await,
+        AuditFrom::After(cursor) => query.read_forward(Some(cursor)).await,
+        AuditFrom::Newest => query.read_backward(None).await,
+        AuditFrom::Before(token) => query.read_backward(Some(token)).await,
     }
 }
 
-struct Query<'a> {
+struct AuditQuery<'a> {
     frontend: &'a Frontend,
-    call: &'a RoutedRequest,
+    routed: &'a RoutedRequest,
     visible: &'a NameSet,
     size: usize,
 }
 
-impl Query<'_> {
-    async fn forward(&self, after: Option<&str>) -> Result<Response, Problem> {
+impl AuditQuery<'_> {
+    /// Reads the records after the cursor, or from the oldest record if there is none.
+    async fn read_forward(&self, after: Option<&str>) -> Result<Response, Problem> {
         let mut cursors = parse_cursors(self.frontend, after)?;
-        let calls = self.frontend.partition_table().partitions().all().map(|partition| {
+        let requests = self.frontend.partition_table().partitions().all().map(|partition| {
             let after = cursors.of(partition).map(str::to_owned);
-            (partition, self.part(after.clone().map_or(AuditFrom::Oldest, AuditFrom::After), ("after", after)))
+            let from = after.clone().map_or(AuditFrom::Oldest, AuditFrom::After);
+            (partition, self.partition_request(from, ("after", after)))
         });
         let direction = Direction::Forward { now: SystemClock::new().now().wall };
-        let answers = request_all(self.frontend, calls).await;
-        let store = merged_store_id(&answers);
-        let mut feeds = match parse_all::<Feed<AuditItem>>(answers) {
+        let responses = request_all(self.frontend, requests).await;
+        let store = merged_store_id(&responses);
+        let mut feeds = match parse_all::<Feed<AuditItem>>(responses) {
             Ok(feeds) => feeds,
-            Err(error) => return Ok(error),
+            Err(failure) => return Ok(failure),
         };
         let records = feeds.iter_mut().map(|(partition, feed)| (*partition, take(&mut feed.items))).collect();
         let page = audit_rows::merge_page(records, self.size, direction);
-        let gap = feeds.values().any(|feed| feed.gap);
+        let has_gap = feeds.values().any(|feed| feed.gap);
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
+            // A cursor is exclusive, so the next read starts with the first record that this page omits.
             cursors.set(partition, unread.map_or(feed.cursor, |next| next.saturating_sub(1).to_string()));
         }
-        let mut feed = Feed::new(page.rows, cursors.to_string(), gap);
+        let mut feed = Feed::new(page.rows, cursors.to_string(), has_gap);
         feed.visible = self.visible.visible_patterns("");
         merged_response(&feed, store)
     }
 
-    async fn backward(&self, token: Option<&str>) -> Result<Response, Problem> {
-        let mut places = PartitionPageTokens::parse(token, self.frontend.partition_table().partitions())
+    /// Reads the records before the page token, or the newest records if there is none.
+    async fn read_backward(&self, token: Option<&str>) -> Result<Response, Problem> {
+        let mut tokens = PartitionPageTokens::parse(token, self.frontend.partition_table().partitions())
             .map_err(|error| Problem::new(Code::InvalidArgument, error.to_string()))?;
-        let calls = places.iter().map(|(partition, place)| {
-            let place = place.map(str::to_owned);
-            (partition, self.part(place.clone().map_or(AuditFrom::Newest, AuditFrom::Before), ("pageToken", place)))
+        let requests = tokens.iter().map(|(partition, token)| {
+            let token = token.map(str::to_owned);
+            let from = token.clone().map_or(AuditFrom::Newest, AuditFrom::Before);
+            (partition, self.partition_request(from, ("pageToken", token)))
         });
-        let answers = request_all(self.frontend, calls).await;
-        let store = merged_store_id(&answers);
-        let mut feeds = match parse_all::<Feed<AuditItem>>(answers) {
+        let responses = request_all(self.frontend, requests).await;
+        let store = merged_store_id(&responses);
+        let mut feeds = match parse_all::<Feed<AuditItem>>(responses) {
             Ok(feeds) => feeds,
-            Err(error) => return Ok(error),
+            Err(failure) => return Ok(failure),
         };
         let records = feeds.iter_mut().map(|(partition, feed)| (*partition, take(&mut feed.items))).collect();
         let page = audit_rows::merge_page(records, self.size, Direction::Backward);
@@ -91,18 +100,21 @@ impl Query<'_> {
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
             cursors.set(partition, feed.cursor);
-            places.advance(partition, unread.map(|next| (next + 1).to_string()).or(feed.next_page_token));
+            // A page token is exclusive too: the next read returns the records below it.
+            tokens.advance(partition, unread.map(|next| (next + 1).to_string()).or(feed.next_page_token));
         }
         let mut feed = Feed::new(page.rows, cursors.to_string(), false);
-        (feed.visible, feed.next_page_token) = (self.visible.visible_patterns(""), places.token());
+        feed.visible = self.visible.visible_patterns("");
+        feed.next_page_token = tokens.token();
         merged_response(&feed, store)
     }
 
-    /// The request for one partition's records.
-    fn part(&self, from: AuditFrom, position: (&str, Option<String>)) -> RoutedRequest {
+    /// Builds one partition's request. `position_param` is `from` as a query parameter.
+    fn partition_request(&self, from: AuditFrom, position_param: (&str, Option<String>)) -> RoutedRequest {
         let size = self.size + LOOKAHEAD;
-        let target = with_query(self.call.path_and_query(), &[position, ("pageSize", Some(size.to_string()))]);
+        let path_and_query =
+            with_query(self.routed.path_and_query(), &[position_param, ("pageSize", Some(size.to_string()))]);
         let request = Request::Audit { from, visible: self.visible.clone(), size: Some(size as u64) };
-        self.call.with_request(PartitionRequest::StateMachine(request), target, Bytes::new())
+        self.routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     }
 }

@@ -1,7 +1,8 @@
 //! Merges the audit records of all partitions into one row per operator action.
 //!
-//! Every partition records a retire or reinstate. Stored records carry no action id, so copies are recognised by their
-//! content and time. A record is never dropped: one that cannot be merged gets its own row.
+//! Retiring or reinstating a participant leaves a record, or copy, in every partition. Stored records carry no action
+//! id, so copies are recognized by their content and time. A record is never dropped: one that cannot be merged gets
+//! its own row.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use ratified_cluster::{Partition, routing::merge_by_rank};
 use ratified_protocol::{AuditItem, WallTime};
 
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.
-const SAME_ACTION_MS: u64 = 60_000;
+const MAX_COPY_DISTANCE_MS: u64 = 60_000;
 
 /// How long a reader that follows the log waits for an action to reach the remaining partitions.
 const SETTLE_MS: u64 = 2_000;
@@ -32,9 +33,11 @@ pub(super) struct Page {
 
 /// Builds a page of at most `size` rows from each partition's records, which are given oldest first.
 pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size: usize, direction: Direction) -> Page {
-    let partitions = records.len();
+    let partition_count = records.len();
     for (partition, records) in &mut records {
-        records.iter_mut().for_each(|record| record.partition = Some(partition.number()));
+        for record in records {
+            record.partition = Some(partition.number());
+        }
     }
     let mut records = merge_by_rank(records);
     if direction == Direction::Backward {
@@ -42,36 +45,38 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
     }
     let mut actions = Actions::group(&records, size);
     if let Direction::Forward { now } = direction {
-        actions.drop_unsettled(partitions, now);
+        actions.drop_unsettled(partition_count, now);
     }
-    // A cursor cannot skip a record, so a page ends where it splits no action. Only a page too small for a run of
-    // overlapping actions has no such end.
-    let most = actions.copies.len();
-    let count = (1..=most).rev().find(|count| !actions.is_split_at(*count)).unwrap_or(most);
-    let mut page = actions.take(count);
+    // A cursor cannot skip a record, so the page must take a prefix of each partition's records. Pick the longest page
+    // for which that splits no action. If overlapping actions do not fit in one page, there is none, and one is split.
+    let max_count = actions.copies.len();
+    let count = (1..=max_count).rev().find(|count| !actions.is_split_at(*count)).unwrap_or(max_count);
+    let mut page = actions.to_page(count);
     if direction == Direction::Backward {
         page.rows.reverse();
     }
     page
 }
 
+/// Records grouped by the operator action that they belong to.
 struct Actions<'a> {
     /// The records of each action, in reading order.
     copies: Vec<Vec<&'a AuditItem>>,
     /// Each partition's records in reading order, with the index of their action.
-    partitions: BTreeMap<u16, Vec<(usize, &'a AuditItem)>>,
+    by_partition: BTreeMap<u16, Vec<(usize, &'a AuditItem)>>,
 }
 
 impl<'a> Actions<'a> {
-    /// Finds the first `limit` actions. Records of later ones get the index `limit`.
+    /// Groups `records` into the first `limit` actions. Records of later actions get the index `limit`.
     fn group(records: &'a [AuditItem], limit: usize) -> Self {
-        let mut actions = Self { copies: Vec::new(), partitions: BTreeMap::new() };
+        let mut actions = Self { copies: Vec::new(), by_partition: BTreeMap::new() };
         let mut by_participant: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for record in records {
+            // Only an action on a participant has copies, and they all name that participant.
             let candidates = record.subject.participant.as_ref().map(|name| by_participant.entry(name).or_default());
             let matches = |index: &usize| actions.copies.get(*index).is_some_and(|copies| is_copy(record, copies));
-            let known = candidates.as_ref().and_then(|candidates| candidates.iter().copied().find(matches));
-            let index = known.unwrap_or(actions.copies.len());
+            let existing = candidates.as_ref().and_then(|candidates| candidates.iter().copied().find(matches));
+            let index = existing.unwrap_or(actions.copies.len());
             if let Some(copies) = actions.copies.get_mut(index) {
                 copies.push(record);
             } else if index < limit {
@@ -80,61 +85,67 @@ impl<'a> Actions<'a> {
                     candidates.push(index);
                 }
             }
-            actions.partitions.entry(record.partition.unwrap_or_default()).or_default().push((index, record));
+            actions.by_partition.entry(record.partition.unwrap_or_default()).or_default().push((index, record));
         }
         actions
     }
 
-    /// Leaves an action that is still reaching partitions, and all after it, to the next read.
-    fn drop_unsettled(&mut self, partitions: usize, now: WallTime) {
-        let is_recent = |copy: &&AuditItem| copy.subject.participant.is_some() && distance(copy.time, now) < SETTLE_MS;
-        let is_unsettled = |copies: &Vec<&AuditItem>| copies.len() < partitions && copies.iter().any(is_recent);
+    /// Drops the first action that may still be reaching partitions, and all after it. The next read returns them.
+    fn drop_unsettled(&mut self, partition_count: usize, now: WallTime) {
+        let is_recent =
+            |copy: &&AuditItem| copy.subject.participant.is_some() && distance_ms(copy.time, now) < SETTLE_MS;
+        let is_unsettled = |copies: &Vec<&AuditItem>| copies.len() < partition_count && copies.iter().any(is_recent);
         if let Some(first) = self.copies.iter().position(is_unsettled) {
             self.copies.truncate(first);
         }
     }
 
+    /// Returns whether some partition has a record of the first `count` actions after a record of a later action.
     fn is_split_at(&self, count: usize) -> bool {
-        self.partitions.values().any(|records| !records.is_sorted_by_key(|(index, _)| *index >= count))
+        self.by_partition.values().any(|records| !records.is_sorted_by_key(|(index, _)| *index >= count))
     }
 
-    fn take(&self, count: usize) -> Page {
-        let (mut rows, mut unread) = (BTreeMap::new(), BTreeMap::new());
-        for (&partition, records) in &self.partitions {
+    /// Builds the rows of the first `count` actions. Each partition is read up to its first record of a later action.
+    fn to_page(&self, count: usize) -> Page {
+        let mut rows = BTreeMap::new();
+        let mut unread = BTreeMap::new();
+        for (&partition, records) in &self.by_partition {
             for &(index, record) in records {
                 if index >= count {
                     unread.insert(partition, record.number);
                     break;
                 }
-                rows.entry(index).and_modify(|row| absorb(row, record)).or_insert_with(|| record.clone());
+                rows.entry(index).and_modify(|row| merge_into_row(row, record)).or_insert_with(|| record.clone());
             }
         }
         Page { rows: rows.into_values().collect(), unread }
     }
 }
 
-fn distance(one: WallTime, other: WallTime) -> u64 {
+fn distance_ms(one: WallTime, other: WallTime) -> u64 {
     one.as_unix_millis().abs_diff(other.as_unix_millis())
 }
 
-/// Whether a record belongs with these, which concern the same participant.
+/// Returns whether `record` is another copy of the action in `copies`, which concerns the same participant. A partition
+/// has at most one copy of an action.
 fn is_copy(record: &AuditItem, copies: &[&AuditItem]) -> bool {
-    let is_same = |first: &&AuditItem| {
+    let is_same_action = |first: &&AuditItem| {
         (&first.act, &first.reason) == (&record.act, &record.reason)
             && (&first.by.name, &first.by.actor) == (&record.by.name, &record.by.actor)
-            && distance(first.time, record.time) <= SAME_ACTION_MS
+            && distance_ms(first.time, record.time) <= MAX_COPY_DISTANCE_MS
     };
-    copies.first().is_some_and(is_same) && copies.iter().all(|copy| copy.partition != record.partition)
+    copies.first().is_some_and(is_same_action) && copies.iter().all(|copy| copy.partition != record.partition)
 }
 
-fn absorb(row: &mut AuditItem, copy: &AuditItem) {
+fn merge_into_row(row: &mut AuditItem, copy: &AuditItem) {
     row.affected += copy.affected;
     row.time = row.time.min(copy.time);
-    // Without `peers`, a forwarded copy has the forwarding coordinator's address, and nothing says which is which.
+    // Without the `peers` setting, a forwarded copy has the forwarding coordinator's address. The caller's own address
+    // cannot be identified, so the row lists all of them.
     if let Some(address) = &copy.by.address {
-        let all = row.by.address.get_or_insert_with(|| address.clone());
-        if !all.split(", ").any(|known| known == address) {
-            *all = format!("{all}, {address}");
+        let addresses = row.by.address.get_or_insert_with(|| address.clone());
+        if !addresses.split(", ").any(|known| known == address) {
+            *addresses = format!("{addresses}, {address}");
         }
     }
 }

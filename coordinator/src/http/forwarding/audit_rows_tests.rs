@@ -1,3 +1,5 @@
+//! Tests of merging the partitions' audit records into pages.
+
 use ratified_cluster::Partitions;
 use ratified_protocol::{OperatorActionKind, SubjectState};
 
@@ -9,20 +11,22 @@ fn forward(now: u64) -> Direction {
     Direction::Forward { now: WallTime::from_unix_millis(now) }
 }
 
-/// Each record is a time and a participant that was retired, or reinstated if its name starts with `+`.
+/// Builds one log per partition. Each record is a time and a participant that was retired, or reinstated if its name
+/// starts with `+`.
 fn log(partitions: &[&[(u64, &str)]]) -> Log {
     let record = |(number, &(time, name)): (u64, &(u64, &str))| {
-        let act = if name.starts_with('+') { OperatorActionKind::Reinstate } else { OperatorActionKind::Retire };
+        let kind = if name.starts_with('+') { OperatorActionKind::Reinstate } else { OperatorActionKind::Retire };
         let mut record =
-            AuditItem::new(number, WallTime::from_unix_millis(time), act, SubjectState::Active, SubjectState::Retired);
-        (record.subject.participant, record.affected) = (name.trim_start_matches('+').parse().ok(), 1);
+            AuditItem::new(number, WallTime::from_unix_millis(time), kind, SubjectState::Active, SubjectState::Retired);
+        record.subject.participant = name.trim_start_matches('+').parse().ok();
+        record.affected = 1;
         record
     };
     Partitions::MAX.all().zip(partitions.iter().map(|records| (1..).zip(*records).map(record).collect())).collect()
 }
 
-/// Reads page by page. Returns how many records each row stands for.
-fn read(mut log: Log, size: usize, direction: Direction) -> Vec<u64> {
+/// Reads the whole log page by page. Returns how many records were merged into each row.
+fn read_all_pages(mut log: Log, size: usize, direction: Direction) -> Vec<u64> {
     let mut rows = Vec::new();
     loop {
         let page = merge_page(log.clone(), size, direction);
@@ -48,7 +52,7 @@ fn repeated_actions_are_one_row_each_despite_clock_skew() {
     let log = log(&[&[(1, "p"), (2, "+p"), (3, "p")], &[(901, "p"), (902, "+p"), (903, "p")]]);
     for size in 1..=4 {
         for direction in [forward(0), Direction::Backward] {
-            assert_eq!(read(log.clone(), size, direction), [2, 2, 2], "{size} {direction:?}");
+            assert_eq!(read_all_pages(log.clone(), size, direction), [2, 2, 2], "{size} {direction:?}");
         }
     }
 }
@@ -57,8 +61,8 @@ fn repeated_actions_are_one_row_each_despite_clock_skew() {
 fn overlapping_actions_stay_on_one_page_if_they_fit_and_no_record_is_lost_otherwise() {
     let log = log(&[&[(1, "a"), (2, "b"), (5, "c"), (6, "d")], &[(1, "a"), (3, "c"), (4, "b"), (6, "d")]]);
     for direction in [forward(u64::from(u32::MAX)), Direction::Backward] {
-        assert_eq!(read(log.clone(), 2, direction), [2; 4]);
-        assert_eq!(read(log.clone(), 1, direction).iter().sum::<u64>(), 8);
+        assert_eq!(read_all_pages(log.clone(), 2, direction), [2; 4]);
+        assert_eq!(read_all_pages(log.clone(), 1, direction).iter().sum::<u64>(), 8);
     }
 }
 
@@ -68,19 +72,19 @@ fn records_of_another_operator_reason_or_time_are_not_merged() {
         |record| record.by.name = Some("other".to_owned()),
         |record| record.by.actor = Some("other".to_owned()),
         |record| record.reason = Some("other".to_owned()),
-        |record| record.time = WallTime::from_unix_millis(SAME_ACTION_MS + 1),
+        |record| record.time = WallTime::from_unix_millis(MAX_COPY_DISTANCE_MS + 1),
     ];
     for change in changes {
         let mut log = log(&[&[(0, "p")], &[(0, "p")]]);
         log.values_mut().flatten().take(1).for_each(change);
-        assert_eq!(read(log, 9, Direction::Backward), [1, 1]);
+        assert_eq!(read_all_pages(log, 9, Direction::Backward), [1, 1]);
     }
 }
 
 #[test]
-fn an_action_that_reached_only_some_partitions_is_listed_after_a_moment() {
+fn partially_recorded_action_is_listed_after_the_settle_time() {
     let log = log(&[&[], &[(0, "p")]]);
     let early = merge_page(log.clone(), 9, forward(SETTLE_MS - 1));
     assert_eq!((early.rows, early.unread), (vec![], [(1, 1)].into()));
-    assert_eq!(read(log, 9, forward(SETTLE_MS)), [1]);
+    assert_eq!(read_all_pages(log, 9, forward(SETTLE_MS)), [1]);
 }

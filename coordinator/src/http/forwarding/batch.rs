@@ -1,61 +1,65 @@
-//! `POST /v1/batch` over clients of several partitions.
+//! `POST /v1/batch` with clients in several partitions.
+//!
+//! The batch is split into one batch per partition. These run concurrently and fail independently, and their results
+//! are returned in the order of the original items.
 
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use ratified_cluster::{
-    Partition,
-    routing::{RoutingError, SplitBatch},
-};
+use ratified_cluster::routing::{RoutingError, SplitBatch};
 use ratified_core::Request;
 use ratified_protocol::{BatchResult, Code, ManyAnswer, ManyItem, Problem};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    fan_out::{PartitionResponse, merged_response, merged_store_id, request_all},
+    fan_out::{merged_response, merged_store_id, request_all},
     routed_request::RoutedRequest,
 };
 use crate::http::{frontend::Frontend, handlers::submit::PartitionRequest};
 
-/// The operations as they came.
+/// A batch body with each operation as unparsed JSON, so that it is forwarded unchanged.
 #[derive(Deserialize, Serialize)]
 struct Operations<'a> {
     #[serde(borrow)]
     operations: Vec<&'a RawValue>,
 }
 
-/// Gives each owner what is for its partitions. An item that no partition was asked for is answered here.
+/// Sends each item to its partition, and joins the results. An item that failed validation keeps its error.
 pub(super) async fn split_by_partition(
     frontend: &Frontend,
-    call: &RoutedRequest,
+    routed: &RoutedRequest,
     items: &[Result<ManyItem, Problem>],
 ) -> Result<Response, Problem> {
     let partitions = frontend.partition_table().partitions();
-    let of = |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
-    let parts = SplitBatch::new(items.iter().map(of));
-    let refused = |(place, item): (usize, &Result<ManyItem, Problem>)| {
-        item.as_ref().err().map(|problem| (place, BatchResult::rejected(problem.clone())))
-    };
-    let known = items.iter().enumerate().filter_map(refused).collect();
-    let whole: Operations<'_> = serde_json::from_slice(call.body())
-        .map_err(|error| Problem::new(Code::InvalidArgument, format!("operations: {error}")))?;
-    let mut calls = Vec::new();
-    for (partition, places) in parts.iter() {
-        let operations = places.iter().filter_map(|place| whole.operations.get(*place).copied()).collect();
-        let body = serde_json::to_vec(&Operations { operations }).unwrap_or_default();
-        let its = Request::Many { items: places.iter().filter_map(|place| items.get(*place).cloned()).collect() };
-        calls.push((
-            partition,
-            call.with_request(PartitionRequest::StateMachine(its), call.path_and_query().to_owned(), body.into()),
-        ));
+    let partition_of =
+        |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
+    let split = SplitBatch::new(items.iter().map(partition_of));
+    let mut rejected = BTreeMap::new();
+    for (index, item) in items.iter().enumerate() {
+        if let Err(problem) = item {
+            rejected.insert(index, BatchResult::rejected(problem.clone()));
+        }
     }
-    let answers = request_all(frontend, calls).await;
-    let store = merged_store_id(&answers);
-    let said = |(partition, told): (Partition, PartitionResponse)| {
-        let problem = || serde_json::from_slice(&told.body).unwrap_or_else(|_| RoutingError::Unknown.problem());
-        (partition, told.parse::<ManyAnswer>().ok_or_else(problem))
-    };
-    let said: BTreeMap<_, _> = answers.into_iter().map(said).collect();
-    merged_response(&parts.join(known, said), store)
+
+    let raw: Operations<'_> = serde_json::from_slice(routed.body())
+        .map_err(|error| Problem::new(Code::InvalidArgument, format!("operations: {error}")))?;
+    let mut requests = Vec::new();
+    for (partition, indexes) in split.iter() {
+        let operations = indexes.iter().filter_map(|index| raw.operations.get(*index).copied()).collect();
+        let body = serde_json::to_vec(&Operations { operations }).unwrap_or_default();
+        let partition_items = indexes.iter().filter_map(|index| items.get(*index).cloned()).collect();
+        let request = PartitionRequest::StateMachine(Request::Many { items: partition_items });
+        requests.push((partition, routed.with_request(request, routed.path_and_query().to_owned(), body.into())));
+    }
+
+    let responses = request_all(frontend, requests).await;
+    let store = merged_store_id(&responses);
+    let mut results = BTreeMap::new();
+    for (partition, response) in responses {
+        // If the error is unreadable too, the items may have been applied.
+        let problem = || serde_json::from_slice(&response.body).unwrap_or_else(|_| RoutingError::Unknown.problem());
+        results.insert(partition, response.parse::<ManyAnswer>().ok_or_else(problem));
+    }
+    merged_response(&split.join(rejected, results), store)
 }

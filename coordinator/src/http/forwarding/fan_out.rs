@@ -1,6 +1,8 @@
-//! Calls about several partitions: each owner is asked, and one answer is made of theirs.
+//! Helpers that send requests to several partitions concurrently, and collect and parse the responses.
 //!
-//! A list has all or nothing: what is not listed would be taken for absent. Who pulls what is new hears what there is.
+//! A list needs every partition's response, because the caller would take a missing item for nonexistent
+//! ([`request_all`], [`parse_all`]). A poll returns the responses that arrive in time, because the next poll delivers
+//! the rest ([`collect_until`], [`parse_available`]).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,10 +32,10 @@ use crate::http::{
     response::{error_response, json_response},
 };
 
-/// How long a partition may be late when the others are not to wait for it.
+/// How long a slow partition may delay a response that can do without it.
 pub(super) const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a partition has answered.
+/// One partition's buffered response.
 pub(super) struct PartitionResponse {
     status: StatusCode,
     headers: HeaderMap,
@@ -42,145 +44,165 @@ pub(super) struct PartitionResponse {
 
 pub(super) type Responses = BTreeMap<Partition, PartitionResponse>;
 
-/// What each partition says, and which loads of them.
+/// Each partition's parsed response, and their [merged store id](merged_store_id).
 pub(super) type ParsedResponses<T> = (BTreeMap<Partition, T>, Option<StoreId>);
 
 impl PartitionResponse {
-    fn nothing() -> Self {
+    /// Returns the error that stands in for a response that never arrived.
+    fn missing() -> Self {
         let body = serde_json::to_vec(&RoutingError::Unknown.problem()).unwrap_or_default().into();
         Self { status: StatusCode::SERVICE_UNAVAILABLE, headers: HeaderMap::new(), body }
     }
 
-    async fn of(response: Response) -> Self {
+    async fn buffer(response: Response) -> Self {
         let (parts, body) = response.into_parts();
-        // It is in memory already.
+        // The body is already in memory, so it needs no limit.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         Self { status: parts.status, headers: parts.headers, body }
     }
 
+    /// Parses the JSON body. Returns `None` if the response is an error or cannot be parsed.
     pub(super) fn parse<T: DeserializeOwned>(&self) -> Option<T> {
-        self.status.is_success().then(|| serde_json::from_slice(&self.body).ok()).flatten()
+        if self.status.is_success() { serde_json::from_slice(&self.body).ok() } else { None }
     }
 
-    /// The same answer, to the caller.
-    fn again(self) -> Response {
+    fn into_response(self) -> Response {
         let mut response = Response::new(self.body.into());
-        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers);
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
         response
     }
 }
 
-/// Asks each partition its own, at once.
+/// Starts one task for each partition's request. Dropping the set cancels the tasks.
 pub(super) fn spawn_requests(
     frontend: &Frontend,
-    calls: impl IntoIterator<Item = (Partition, RoutedRequest)>,
+    requests: impl IntoIterator<Item = (Partition, RoutedRequest)>,
 ) -> JoinSet<(Partition, PartitionResponse)> {
-    let mut asked = JoinSet::new();
-    for (partition, call) in calls {
+    let mut tasks = JoinSet::new();
+    for (partition, request) in requests {
         let frontend = frontend.clone();
-        asked.spawn(async move {
-            let answer = send_to_owner(&frontend, partition, call).await;
-            (partition, PartitionResponse::of(answer.unwrap_or_else(|problem| error_response(&problem))).await)
+        tasks.spawn(async move {
+            let result = send_to_owner(&frontend, partition, request).await;
+            let response = result.unwrap_or_else(|problem| error_response(&problem));
+            (partition, PartitionResponse::buffer(response).await)
         });
     }
-    asked
+    tasks
 }
 
-/// Asks each partition its own, and waits for every answer.
+/// Sends each partition its request, and waits for all responses.
 pub(super) async fn request_all(
     frontend: &Frontend,
-    calls: impl IntoIterator<Item = (Partition, RoutedRequest)>,
+    requests: impl IntoIterator<Item = (Partition, RoutedRequest)>,
 ) -> Responses {
-    let calls: Vec<_> = calls.into_iter().collect();
-    // One that does not come back is none that has nothing to say.
-    let mut answers: Responses =
-        calls.iter().map(|(partition, _)| (*partition, PartitionResponse::nothing())).collect();
-    let mut asked = spawn_requests(frontend, calls);
-    while let Some(answer) = asked.join_next().await {
-        answers.extend(answer.ok());
+    let requests: Vec<_> = requests.into_iter().collect();
+    // Start with an error for each partition, so that a task that panics does not look like an empty partition.
+    let mut responses: Responses =
+        requests.iter().map(|(partition, _)| (*partition, PartitionResponse::missing())).collect();
+    let mut tasks = spawn_requests(frontend, requests);
+    while let Some(joined) = tasks.join_next().await {
+        if let Ok((partition, response)) = joined {
+            responses.insert(partition, response);
+        }
     }
-    answers
+    responses
 }
 
-/// The answers that have come by a moment, which each of them may bring closer.
+/// Collects the responses that arrive before `deadline`. After each one, `earlier_deadline` may shorten the wait.
 pub(super) async fn collect_until(
-    mut asked: JoinSet<(Partition, PartitionResponse)>,
-    mut end: Instant,
-    sooner: impl Fn(&PartitionResponse) -> Option<Instant>,
+    mut tasks: JoinSet<(Partition, PartitionResponse)>,
+    mut deadline: Instant,
+    earlier_deadline: impl Fn(&PartitionResponse) -> Option<Instant>,
 ) -> Responses {
-    let mut answers = Responses::new();
-    while let Ok(Some(answer)) = timeout_at(end, asked.join_next()).await {
-        let Ok((partition, told)) = answer else { continue };
-        end = sooner(&told).map_or(end, |sooner| sooner.min(end));
-        answers.insert(partition, told);
+    let mut responses = Responses::new();
+    while let Ok(Some(joined)) = timeout_at(deadline, tasks.join_next()).await {
+        let Ok((partition, response)) = joined else { continue };
+        if let Some(earlier) = earlier_deadline(&response) {
+            deadline = deadline.min(earlier);
+        }
+        responses.insert(partition, response);
     }
-    answers
+    responses
 }
 
-/// What all of them say.
+/// Parses every response.
 ///
 /// # Errors
-/// The answer of one that says nothing of use: there is none of all then.
-pub(super) fn parse_all<T: DeserializeOwned>(mut answers: Responses) -> Result<BTreeMap<Partition, T>, Response> {
-    let silent = answers.iter().find(|(_, told)| !told.status.is_success()).map(|(partition, _)| *partition);
-    if let Some(told) = silent.and_then(|partition| answers.remove(&partition)) {
-        return Err(told.again());
+/// The response for the caller, if any partition failed or cannot be parsed.
+pub(super) fn parse_all<T: DeserializeOwned>(mut responses: Responses) -> Result<BTreeMap<Partition, T>, Response> {
+    let first_failed =
+        responses.iter().find(|(_, response)| !response.status.is_success()).map(|(partition, _)| *partition);
+    if let Some(failure) = first_failed.and_then(|partition| responses.remove(&partition)) {
+        return Err(failure.into_response());
     }
-    let parsed = answers.iter().map(|(partition, told)| Some((*partition, told.parse()?))).collect::<Option<_>>();
-    let unread = "cannot parse another coordinator's response; check that their versions are compatible";
-    parsed.ok_or_else(|| error_response(&Problem::new(Code::StorageUnavailable, unread)))
+    let parsed =
+        responses.iter().map(|(partition, response)| Some((*partition, response.parse()?))).collect::<Option<_>>();
+    let detail = "cannot parse another coordinator's response; check that their versions are compatible";
+    parsed.ok_or_else(|| error_response(&Problem::new(Code::StorageUnavailable, detail)))
 }
 
-/// What those say that say anything.
+/// Parses the successful responses, and skips the others.
 ///
 /// # Errors
-/// The answer of one of them, if none does.
-pub(super) fn parse_available<T: DeserializeOwned>(mut answers: Responses) -> Result<BTreeMap<Partition, T>, Response> {
-    let said: BTreeMap<_, _> =
-        answers.iter().filter_map(|(partition, told)| Some((*partition, told.parse()?))).collect();
-    if said.is_empty() {
-        return Err(answers.pop_first().map_or_else(|| routing_error(RoutingError::Loading), |(_, told)| told.again()));
+/// The response for the caller, if no partition succeeded.
+pub(super) fn parse_available<T: DeserializeOwned>(
+    mut responses: Responses,
+) -> Result<BTreeMap<Partition, T>, Response> {
+    let parsed: BTreeMap<_, _> =
+        responses.iter().filter_map(|(partition, response)| Some((*partition, response.parse()?))).collect();
+    if parsed.is_empty() {
+        return Err(match responses.pop_first() {
+            Some((_, failure)) => failure.into_response(),
+            None => routing_error(RoutingError::Loading),
+        });
     }
-    Ok(said)
+    Ok(parsed)
 }
 
-/// Which loads of which partitions have answered.
-pub(super) fn merged_store_id(answers: &Responses) -> Option<StoreId> {
-    let of = |told: &PartitionResponse| told.headers.get(STORE_HEADER)?.to_str().ok()?.parse().ok();
-    StoreId::merged(answers.values().filter_map(of))
+/// Merges the responses' store ids into one, which has the load count of each partition that responded. Callers use
+/// these counts to detect a rollback of the store.
+pub(super) fn merged_store_id(responses: &Responses) -> Option<StoreId> {
+    let store_id = |response: &PartitionResponse| response.headers.get(STORE_HEADER)?.to_str().ok()?.parse().ok();
+    StoreId::merged(responses.values().filter_map(store_id))
 }
 
-/// An answer of several partitions.
-pub(super) fn merged_response<T: Serialize>(answer: &T, store: Option<StoreId>) -> Result<Response, Problem> {
-    let mut response = json_response(StatusCode::OK, answer)?;
+/// Builds the caller's response from a merged body and store id.
+pub(super) fn merged_response<T: Serialize>(body: &T, store: Option<StoreId>) -> Result<Response, Problem> {
+    let mut response = json_response(StatusCode::OK, body)?;
     if let Some(value) = store.and_then(|store| HeaderValue::try_from(store.to_string()).ok()) {
         response.headers_mut().insert(HeaderName::from_static(STORE_HEADER), value);
     }
     Ok(response)
 }
 
-/// The first so many items of all pages; `part` asks a partition once more, for as many as have room. One that is left out stays
-/// where it was.
+/// Reduces the partitions' pages to the first `size` items overall.
+///
+/// A page's token points only to its end, so a page cannot be cut here. A page that fits partly is requested again with
+/// a smaller size, through `request_for`. A partition with no item that fits is left out, and so keeps its position.
 pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     frontend: &Frontend,
     pages: BTreeMap<Partition, T>,
     size: usize,
-    part: impl Fn(Partition, usize) -> RoutedRequest,
+    request_for: impl Fn(Partition, usize) -> RoutedRequest,
 ) -> Result<BTreeMap<Partition, T>, Response> {
-    let PageAllocation { whole: mut pages, again } = allocate_page(pages, size);
-    let again: Vec<_> = again.into_iter().map(|(partition, size)| (partition, part(partition, size))).collect();
-    pages.extend(parse_all::<T>(request_all(frontend, again).await)?);
+    let PageAllocation { whole: mut pages, again: smaller_sizes } = allocate_page(pages, size);
+    let requests: Vec<_> =
+        smaller_sizes.into_iter().map(|(partition, size)| (partition, request_for(partition, size))).collect();
+    pages.extend(parse_all::<T>(request_all(frontend, requests).await)?);
     Ok(pages)
 }
 
-/// A target with other parameters; one without a value is left out.
-pub(super) fn with_query(target: &str, parameters: &[(&str, Option<String>)]) -> String {
-    // Only path and query are of interest.
-    let Ok(mut url) = reqwest::Url::parse(&format!("http://localhost{target}")) else { return target.to_owned() };
-    let is_kept = |name: &str| parameters.iter().all(|(other, _)| *other != name);
+/// Returns `path_and_query` with the given query parameters replaced. A value of `None` removes the parameter.
+pub(super) fn with_query(path_and_query: &str, overrides: &[(&str, Option<String>)]) -> String {
+    // `Url` needs a scheme and host, which the result omits.
+    let Ok(mut url) = reqwest::Url::parse(&format!("http://localhost{path_and_query}")) else {
+        return path_and_query.to_owned();
+    };
+    let is_kept = |name: &str| overrides.iter().all(|(overridden, _)| *overridden != name);
     let kept: Vec<_> = url.query_pairs().into_owned().filter(|(name, _)| is_kept(name)).collect();
-    let given = parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-    url.query_pairs_mut().clear().extend_pairs(kept).extend_pairs(given);
+    let added = overrides.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
+    url.query_pairs_mut().clear().extend_pairs(kept).extend_pairs(added);
     format!("{}?{}", url.path(), url.query().unwrap_or_default())
 }
 
@@ -189,9 +211,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_asked_with_other_parameters() {
-        let target = "/v1/participants/a:b~c/decisions?after=0%3A1.2&waitMs=30000";
-        let changed = with_query(target, &[("after", None), ("waitMs", Some("1000".to_owned()))]);
+    fn with_query_replaces_removes_and_escapes_parameters() {
+        let original = "/v1/participants/a:b~c/decisions?after=0%3A1.2&waitMs=30000";
+        let changed = with_query(original, &[("after", None), ("waitMs", Some("1000".to_owned()))]);
         assert_eq!(changed, "/v1/participants/a:b~c/decisions?waitMs=1000");
         let changed = with_query("/v1/stuck?clientPrefix=a%26b", &[("pageToken", Some("17,a.0;x".to_owned()))]);
         assert_eq!(changed, "/v1/stuck?clientPrefix=a%26b&pageToken=17%2Ca.0%3Bx");

@@ -1,5 +1,9 @@
-//! What is new in all partitions: decisions for a participant, changes of transactions. Whoever asks has a
-//! cursor for each partition.
+//! Long polls across all partitions: a participant's decisions, a group's check-backs, and transaction events.
+//!
+//! 1. The first round polls every partition without waiting, and collects all responses.
+//! 2. If none has items, further rounds long-poll every partition, until one has items or the caller's wait is over.
+//! 3. The results are merged. The returned cursor holds one cursor per partition, so a partition that did not respond
+//!    keeps its position. Check-backs need no cursor: the partition offers them again until they are resolved.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -26,171 +30,186 @@ use crate::http::{
     handlers::{monitoring::EventsQuery, submit::PartitionRequest},
 };
 
-/// Longest wait for what is new in one partition: others may have some meanwhile.
-const ROUND: Duration = Duration::from_secs(1);
-/// How long the others are waited for once a partition has something. What they say is asked for again, by the first question
-/// of the next call, which waits for all.
-const GRACE: Duration = Duration::from_millis(20);
+/// The longest wait of one round. Other partitions may get items meanwhile.
+const MAX_ROUND_WAIT: Duration = Duration::from_secs(1);
+/// How long the other partitions may still respond once one has returned items. Later responses lose nothing: the first
+/// round of the caller's next poll requests the same items, and waits for all partitions.
+const GRACE_PERIOD: Duration = Duration::from_millis(20);
 
-/// What the caller may be shown, if that is not all it asked for.
-type Visible = Option<Vec<String>>;
+/// The name patterns that the caller may read; `None` if its permissions hide nothing from the result.
+type VisiblePatterns = Option<Vec<String>>;
 
+/// Splits the `after` parameter into one cursor per partition.
 pub(super) fn parse_cursors(frontend: &Frontend, after: Option<&str>) -> Result<Cursors, Problem> {
-    let parsed =
-        after.map_or(Ok(Cursors::default()), |after| Cursors::parse(after, frontend.partition_table().partitions()));
+    let Some(after) = after else { return Ok(Cursors::default()) };
+    let parsed = Cursors::parse(after, frontend.partition_table().partitions());
     parsed.map_err(|error: CursorsError| Problem::new(Code::InvalidArgument, error.to_string()))
 }
 
-/// Asks all partitions until one has something, or the wait is over. A partition that is silent holds nobody up.
-async fn poll<T: DeserializeOwned>(
+/// Polls all partitions in rounds until one has items or `wait` is over. An unresponsive partition is skipped.
+///
+/// `request_for` builds a partition's request, given how long it may wait.
+async fn poll_partitions<T: DeserializeOwned>(
     frontend: &Frontend,
     wait: Duration,
-    part: impl Fn(Partition, Duration) -> RoutedRequest,
-    has_some: impl Fn(&T) -> bool,
+    request_for: impl Fn(Partition, Duration) -> RoutedRequest,
+    has_items: impl Fn(&T) -> bool,
 ) -> Result<ParsedResponses<T>, Response> {
-    let (end, partitions) = (Instant::now() + wait, frontend.partition_table().partitions());
-    let mut round = Duration::ZERO;
+    let deadline = Instant::now() + wait;
+    let partitions = frontend.partition_table().partitions();
+    let mut round_wait = Duration::ZERO;
     loop {
-        let asked = spawn_requests(frontend, partitions.all().map(|partition| (partition, part(partition, round))));
-        let is_first = round.is_zero();
-        let sooner = |told: &PartitionResponse| {
-            let ends = !is_first && told.parse::<T>().is_some_and(|said| has_some(&said));
-            ends.then(|| Instant::now() + GRACE)
+        let tasks =
+            spawn_requests(frontend, partitions.all().map(|partition| (partition, request_for(partition, round_wait))));
+        let is_first_round = round_wait.is_zero();
+        // The first round never ends early, so that a busy partition cannot starve a slower one.
+        let earlier_deadline = |response: &PartitionResponse| {
+            let ends_round = !is_first_round && response.parse::<T>().is_some_and(|result| has_items(&result));
+            ends_round.then(|| Instant::now() + GRACE_PERIOD)
         };
-        let answers = collect_until(asked, Instant::now() + round + STRAGGLER_TIMEOUT, sooner).await;
-        let store = merged_store_id(&answers);
-        let said = parse_available::<T>(answers)?;
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() || said.values().any(&has_some) {
-            return Ok((said, store));
+        let responses = collect_until(tasks, Instant::now() + round_wait + STRAGGLER_TIMEOUT, earlier_deadline).await;
+        let store = merged_store_id(&responses);
+        let results = parse_available::<T>(responses)?;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if remaining.is_zero() || results.values().any(&has_items) {
+            return Ok((results, store));
         }
-        round = left.min(ROUND);
+        round_wait = remaining.min(MAX_ROUND_WAIT);
     }
 }
 
-/// What a participant still has to apply; in order for each client.
+/// Returns the decisions that a participant has yet to apply. Each client's decisions stay in order.
 pub(super) async fn decisions(
     frontend: &Frontend,
-    call: &RoutedRequest,
+    routed: &RoutedRequest,
     participant: &ParticipantName,
     after: Option<&str>,
     wait: Duration,
 ) -> Result<Response, Problem> {
     let cursors = parse_cursors(frontend, after)?;
-    let part = |partition: Partition, wait: Duration| {
-        let (after, wait_ms) = (cursors.of(partition).map(str::to_owned), millis(wait));
-        let target =
-            with_query(call.path_and_query(), &[("after", after.clone()), ("waitMs", Some(wait_ms.to_string()))]);
-        let asked = Request::Decisions { participant: participant.clone(), after, wait_ms };
-        call.with_request(PartitionRequest::StateMachine(asked), target, Bytes::new())
+    let request_for = |partition: Partition, wait: Duration| {
+        let after = cursors.of(partition).map(str::to_owned);
+        let wait_ms = millis(wait);
+        let overrides = [("after", after.clone()), ("waitMs", Some(wait_ms.to_string()))];
+        let path_and_query = with_query(routed.path_and_query(), &overrides);
+        let request = Request::Decisions { participant: participant.clone(), after, wait_ms };
+        routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     };
-    let has_some = |answer: &DecisionsAnswer| !answer.decisions.is_empty();
-    match poll(frontend, wait, part, has_some).await {
-        Ok((said, store)) => merged_response(&cursors.clone().merge_decisions(said, frontend.next_rotation()), store),
-        Err(refused) => Ok(refused),
+    let has_items = |result: &DecisionsAnswer| !result.decisions.is_empty();
+    match poll_partitions(frontend, wait, request_for, has_items).await {
+        Ok((results, store)) => {
+            merged_response(&cursors.clone().merge_decisions(results, frontend.next_rotation()), store)
+        }
+        Err(failure) => Ok(failure),
     }
 }
 
-/// The transactions whose outcome a group is asked for. What has no room, or comes too late, is told again.
+/// Returns the prepared transactions whose outcome a producer group must report.
+///
+/// A check that exceeds `max_checks` or arrives too late is dropped here. Its partition offers it again later.
 pub(super) async fn checks(
     frontend: &Frontend,
-    call: &RoutedRequest,
+    routed: &RoutedRequest,
     group: &ParticipantName,
-    most: Option<u64>,
+    max_checks: Option<u64>,
     wait: Duration,
 ) -> Result<Response, Problem> {
-    let most = most.unwrap_or(100).clamp(1, 1000);
-    // So that few are told and left out.
-    let share = (most / (frontend.partition_table().partitions().all().count() as u64).max(1)).max(1);
-    let part = |_: Partition, wait: Duration| {
+    let max_checks = max_checks.unwrap_or(100).clamp(1, 1000);
+    // Each partition gets an equal share of the limit, so that few checks are dropped.
+    let partition_count = frontend.partition_table().partitions().all().count() as u64;
+    let max_per_partition = (max_checks / partition_count.max(1)).max(1);
+    let request_for = |_: Partition, wait: Duration| {
         let wait_ms = millis(wait);
-        let changed = [("max", Some(share.to_string())), ("waitMs", Some(wait_ms.to_string()))];
-        let asked = Request::Checks { group: group.clone(), most: Some(share), wait_ms };
-        call.with_request(
-            PartitionRequest::StateMachine(asked),
-            with_query(call.path_and_query(), &changed),
-            Bytes::new(),
-        )
+        let overrides = [("max", Some(max_per_partition.to_string())), ("waitMs", Some(wait_ms.to_string()))];
+        let path_and_query = with_query(routed.path_and_query(), &overrides);
+        let request = Request::Checks { group: group.clone(), most: Some(max_per_partition), wait_ms };
+        routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     };
-    let has_some = |answer: &ChecksAnswer| !answer.checks.is_empty();
-    match poll(frontend, wait, part, has_some).await {
-        Ok((said, store)) => {
-            let checks = said.into_values().flat_map(|answer| answer.checks);
-            merged_response(&ChecksAnswer::new(checks.take(usize::try_from(most).unwrap_or(1)).collect()), store)
+    let has_items = |result: &ChecksAnswer| !result.checks.is_empty();
+    match poll_partitions(frontend, wait, request_for, has_items).await {
+        Ok((results, store)) => {
+            let checks = results.into_values().flat_map(|result| result.checks);
+            merged_response(&ChecksAnswer::new(checks.take(usize::try_from(max_checks).unwrap_or(1)).collect()), store)
         }
-        Err(refused) => Ok(refused),
+        Err(failure) => Ok(failure),
     }
 }
 
-/// Changes of transactions.
+/// Returns transaction state changes, ordered by time: those after the cursor, or the newest if there is no cursor.
 pub(super) async fn events(
     frontend: &Frontend,
-    call: &RoutedRequest,
-    watch: &EventsQuery,
+    routed: &RoutedRequest,
+    query: &EventsQuery,
 ) -> Result<Response, Problem> {
-    let cursors = parse_cursors(frontend, watch.after.as_deref())?;
-    let part = |partition: Partition, size: usize, wait: Duration| {
+    let cursors = parse_cursors(frontend, query.after.as_deref())?;
+    let request_for = |partition: Partition, size: usize, wait: Duration| {
         let after = cursors.of(partition).map(str::to_owned);
-        let changed = [
+        let overrides = [
             ("after", after.clone()),
             ("waitMs", Some(millis(wait).to_string())),
             ("pageSize", Some(size.to_string())),
         ];
-        let watch = EventsQuery { after, size, wait, ..watch.clone() };
-        call.with_request(PartitionRequest::Events(watch), with_query(call.path_and_query(), &changed), Bytes::new())
+        let path_and_query = with_query(routed.path_and_query(), &overrides);
+        let partition_query = EventsQuery { after, size, wait, ..query.clone() };
+        routed.with_request(PartitionRequest::Events(partition_query), path_and_query, Bytes::new())
     };
-    let has_some = |feed: &Feed<EventItem>| feed.gap || !feed.items.is_empty();
-    // Without a cursor, how things stand is told at once.
-    let wait = if watch.after.is_some() { watch.wait } else { Duration::ZERO };
-    let polled = poll(frontend, wait, |partition, wait| part(partition, watch.size, wait), has_some).await;
-    let (said, store) = match polled {
+    // A gap means that the caller has missed events, which it must learn without delay.
+    let has_items = |feed: &Feed<EventItem>| feed.gap || !feed.items.is_empty();
+    // A request without a cursor returns immediately.
+    let wait = if query.after.is_some() { query.wait } else { Duration::ZERO };
+    let full_page_request = |partition, wait| request_for(partition, query.size, wait);
+    let (feeds, store) = match poll_partitions(frontend, wait, full_page_request, has_items).await {
         Ok(polled) => polled,
-        Err(refused) => return Ok(refused),
+        Err(failure) => return Ok(failure),
     };
-    let visible = watch.visible.visible_patterns(&watch.client_prefix);
-    if watch.after.is_none() {
-        return newest(cursors, said, watch.size, (visible, store));
+    let visible = query.visible.visible_patterns(&query.client_prefix);
+    if query.after.is_none() {
+        return merge_newest(cursors, feeds, query.size, visible, store);
     }
-    match fit_to_page_size(frontend, said, watch.size, |partition, size| part(partition, size, Duration::ZERO)).await {
-        Ok(said) => joined(cursors, said, (visible, store)),
-        Err(refused) => Ok(refused),
+    let smaller_page_request = |partition, size| request_for(partition, size, Duration::ZERO);
+    match fit_to_page_size(frontend, feeds, query.size, smaller_page_request).await {
+        Ok(feeds) => merge_feeds(cursors, feeds, visible, store),
+        Err(failure) => Ok(failure),
     }
 }
 
-/// Everything in order, and where each partition goes on.
-fn joined<T: Ranked + Serialize>(
+/// Merges all items of the feeds in order, and advances each partition's cursor.
+fn merge_feeds<T: Ranked + Serialize>(
     mut cursors: Cursors,
-    said: BTreeMap<Partition, Feed<T>>,
-    (visible, store): (Visible, Option<StoreId>),
-) -> Result<Response, Problem> {
-    let (mut items, mut gap) = (BTreeMap::new(), false);
-    for (partition, feed) in said {
-        cursors.set(partition, feed.cursor);
-        gap |= feed.gap;
-        items.insert(partition, feed.items);
-    }
-    let mut feed = Feed::new(merge_by_rank(items), cursors.to_string(), gap);
-    feed.visible = visible;
-    merged_response(&feed, store)
-}
-
-/// The newest of all: what is older is not asked for.
-fn newest<T: Ranked + Serialize>(
-    mut cursors: Cursors,
-    said: BTreeMap<Partition, Feed<T>>,
-    size: usize,
-    (visible, store): (Visible, Option<StoreId>),
+    feeds: BTreeMap<Partition, Feed<T>>,
+    visible: VisiblePatterns,
+    store: Option<StoreId>,
 ) -> Result<Response, Problem> {
     let mut items = BTreeMap::new();
-    for (partition, feed) in said {
+    let mut has_gap = false;
+    for (partition, feed) in feeds {
+        cursors.set(partition, feed.cursor);
+        has_gap |= feed.gap;
+        items.insert(partition, feed.items);
+    }
+    let mut merged = Feed::new(merge_by_rank(items), cursors.to_string(), has_gap);
+    merged.visible = visible;
+    merged_response(&merged, store)
+}
+
+/// Merges the feeds and keeps the newest `size` items. Older items were not requested, so they are not a gap.
+fn merge_newest<T: Ranked + Serialize>(
+    mut cursors: Cursors,
+    feeds: BTreeMap<Partition, Feed<T>>,
+    size: usize,
+    visible: VisiblePatterns,
+    store: Option<StoreId>,
+) -> Result<Response, Problem> {
+    let mut items = BTreeMap::new();
+    for (partition, feed) in feeds {
         cursors.set(partition, feed.cursor);
         items.insert(partition, feed.items);
     }
     let mut items = merge_by_rank(items);
     items.drain(..items.len().saturating_sub(size));
-    let mut feed = Feed::new(items, cursors.to_string(), false);
-    feed.visible = visible;
-    merged_response(&feed, store)
+    let mut merged = Feed::new(items, cursors.to_string(), false);
+    merged.visible = visible;
+    merged_response(&merged, store)
 }
 
 fn millis(wait: Duration) -> u64 {

@@ -1,4 +1,6 @@
-//! What there is in all partitions, and what is done to participants, who are in any.
+//! Merges the cluster-wide requests that do not poll: lists, operator actions on a participant, and the overview.
+//!
+//! Lists and actions fail if any partition fails. The overview instead reports which parts are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +9,8 @@ use bytes::Bytes;
 use ratified_cluster::{
     Partition,
     routing::{
-        Listed, PageTokenError, PartitionLocation, PartitionPageTokens, merge_by_name, merge_by_rank,
-        merge_overviews as add_up, merge_participant_responses, page_size,
+        Listed, PageTokenError, PartitionLocation, PartitionPageTokens, merge_by_name, merge_by_rank, merge_overviews,
+        merge_participant_responses, page_size,
     },
 };
 use ratified_core::{Page, Request, StuckFilter, describe_retirement};
@@ -24,6 +26,7 @@ use super::{
         parse_all, request_all, spawn_requests, with_query,
     },
     routed_request::RoutedRequest,
+    to_owner::observed_location,
 };
 use crate::{
     http::{
@@ -33,127 +36,136 @@ use crate::{
     partitions::PartitionRoute,
 };
 
-/// One page of what is listed by names.
+/// Returns one page of a list that is sorted by name: clients, transactions or participants.
 pub(super) async fn list_by_name<T: Listed + Serialize + DeserializeOwned>(
     frontend: &Frontend,
-    call: &RoutedRequest,
+    routed: &RoutedRequest,
     size: usize,
 ) -> Result<Response, Problem> {
     let partitions = frontend.partition_table().partitions();
-    let answers = request_all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
-    let store = merged_store_id(&answers);
-    let pages: BTreeMap<Partition, List<T>> = match parse_all(answers) {
+    let responses = request_all(frontend, partitions.all().map(|partition| (partition, routed.clone()))).await;
+    let store = merged_store_id(&responses);
+    let pages: BTreeMap<Partition, List<T>> = match parse_all(responses) {
         Ok(pages) => pages,
-        Err(refused) => return Ok(refused),
+        Err(failure) => return Ok(failure),
     };
-    let page = merge_by_name(pages.into_values().collect(), size);
-    merged_response(&page.map_err(|error| Problem::new(Code::StorageUnavailable, error.to_string()))?, store)
+    let page = merge_by_name(pages.into_values().collect(), size)
+        .map_err(|error| Problem::new(Code::StorageUnavailable, error.to_string()))?;
+    merged_response(&page, store)
 }
 
-/// One page of what is unfinished, the longest in its state first.
+/// Returns one page of unfinished transactions, longest in their current state first.
+///
+/// The page token holds one token for each partition that has more items.
 pub(super) async fn stuck(
     frontend: &Frontend,
-    call: &RoutedRequest,
-    (filter, visible): (&StuckFilter, &NameSet),
+    routed: &RoutedRequest,
+    filter: &StuckFilter,
+    visible: &NameSet,
     page: &Page,
 ) -> Result<Response, Problem> {
     let invalid = |error: PageTokenError| Problem::new(Code::InvalidArgument, error.to_string());
-    let mut places =
+    let mut tokens =
         PartitionPageTokens::parse(page.token.as_deref(), frontend.partition_table().partitions()).map_err(invalid)?;
     let size = page_size(page.size);
-    let from: BTreeMap<_, _> = places.iter().map(|(partition, place)| (partition, place.map(str::to_owned))).collect();
-    let part = |partition: Partition, size: usize| {
-        let token = from.get(&partition).cloned().flatten();
-        let target =
-            with_query(call.path_and_query(), &[("pageSize", Some(size.to_string())), ("pageToken", token.clone())]);
+    let start_tokens: BTreeMap<_, _> =
+        tokens.iter().map(|(partition, token)| (partition, token.map(str::to_owned))).collect();
+    let request_for = |partition: Partition, size: usize| {
+        let token = start_tokens.get(&partition).cloned().flatten();
+        let overrides = [("pageSize", Some(size.to_string())), ("pageToken", token.clone())];
+        let path_and_query = with_query(routed.path_and_query(), &overrides);
         let page = Page { size: Some(size as u64), token };
-        call.with_request(
-            PartitionRequest::StateMachine(Request::Stuck { filter: filter.clone(), visible: visible.clone(), page }),
-            target,
-            Bytes::new(),
-        )
+        let request = Request::Stuck { filter: filter.clone(), visible: visible.clone(), page };
+        routed.with_request(PartitionRequest::StateMachine(request), path_and_query, Bytes::new())
     };
-    let answers = request_all(frontend, from.keys().map(|partition| (*partition, part(*partition, size)))).await;
-    let store = merged_store_id(&answers);
-    let pages = match parse_all::<List<StuckItem>>(answers) {
-        Ok(pages) => fit_to_page_size(frontend, pages, size, part).await,
-        Err(refused) => Err(refused),
-    };
-    let pages = match pages {
+    let requests = start_tokens.keys().map(|partition| (*partition, request_for(*partition, size)));
+    let responses = request_all(frontend, requests).await;
+    let store = merged_store_id(&responses);
+    let pages = match parse_all::<List<StuckItem>>(responses) {
         Ok(pages) => pages,
-        Err(refused) => return Ok(refused),
+        Err(failure) => return Ok(failure),
+    };
+    let pages = match fit_to_page_size(frontend, pages, size, request_for).await {
+        Ok(pages) => pages,
+        Err(failure) => return Ok(failure),
     };
     let mut items = BTreeMap::new();
     for (partition, page) in pages {
-        places.advance(partition, page.next_page_token);
+        tokens.advance(partition, page.next_page_token);
         items.insert(partition, page.items);
     }
-    let mut list = List::new(merge_by_rank(items), places.token());
+    let mut list = List::new(merge_by_rank(items), tokens.token());
     list.visible = visible.visible_patterns(&filter.client_prefix);
     merged_response(&list, store)
 }
 
-/// Retires a participant everywhere, or takes it back. What a partition has recorded is recorded again by a repeat: until all
-/// have answered, it is not done.
-pub(super) async fn participant_action(frontend: &Frontend, call: &RoutedRequest) -> Result<Response, Problem> {
+/// Retires or reinstates a participant in every partition, because it may be enlisted in transactions of any of them.
+///
+/// The action succeeds only if all partitions respond. A retry is recorded again by those that had already applied it.
+pub(super) async fn participant_action(frontend: &Frontend, routed: &RoutedRequest) -> Result<Response, Problem> {
     let partitions = frontend.partition_table().partitions();
-    let answers = request_all(frontend, partitions.all().map(|partition| (partition, call.clone()))).await;
-    let store = merged_store_id(&answers);
-    let answers: BTreeMap<Partition, ParticipantAnswer> = match parse_all(answers) {
-        Ok(answers) => answers,
-        Err(refused) => return Ok(refused),
+    let responses = request_all(frontend, partitions.all().map(|partition| (partition, routed.clone()))).await;
+    let store = merged_store_id(&responses);
+    let results: BTreeMap<Partition, ParticipantAnswer> = match parse_all(responses) {
+        Ok(results) => results,
+        Err(failure) => return Ok(failure),
     };
-    let nobody = || Problem::new(Code::StorageUnavailable, "no partition responded; retry the request");
-    let mut answer = merge_participant_responses(answers.into_values()).ok_or_else(nobody)?;
-    if let Some(preview) = &mut answer.dry_run
+    let no_response = || Problem::new(Code::StorageUnavailable, "no partition responded; retry the request");
+    let mut merged = merge_participant_responses(results.into_values()).ok_or_else(no_response)?;
+    // The text of a dry run has one partition's transaction count. Rebuild it with the total.
+    if let Some(preview) = &mut merged.dry_run
         && preview.changes()
         && preview.act.known() == Some(OperatorActionKind::Retire)
     {
-        preview.means = describe_retirement(&answer.name, preview.affected);
+        preview.means = describe_retirement(&merged.name, preview.affected);
     }
-    merged_response(&answer, store)
+    merged_response(&merged, store)
 }
 
-/// How all coordinators are together. It is for people whom something worries: what is missing is said, and the rest is shown.
-pub(super) async fn overview(frontend: &Frontend, call: &RoutedRequest) -> Result<Response, Problem> {
-    let (doors, seen) = (frontend.partition_table(), frontend.partition_table().observation());
-    // One partition of each other coordinator that has any.
-    let (mut others, mut unserved) = (BTreeMap::new(), Vec::new());
-    for (partition, door) in doors.routes() {
-        let place = seen.as_ref().map_or(PartitionLocation::Nowhere, |seen| seen.view.locate(partition, seen.node));
-        match (door, place) {
+/// Returns the sum of all coordinators' overviews.
+///
+/// Operators read it during incidents, so a missing coordinator or partition adds a warning instead of failing it.
+pub(super) async fn overview(frontend: &Frontend, routed: &RoutedRequest) -> Result<Response, Problem> {
+    let table = frontend.partition_table();
+    let observation = table.observation();
+    // An overview covers a whole coordinator, so one partition of each peer is enough to reach it.
+    let mut partition_by_peer_url = BTreeMap::new();
+    let mut unserved = Vec::new();
+    for (partition, route) in table.routes() {
+        match (route, observed_location(observation.as_ref(), partition)) {
             (PartitionRoute::Serving(_), _) => {}
             (PartitionRoute::NotLocal, PartitionLocation::There(owner)) => {
-                others.entry(owner.url).or_insert(partition);
+                partition_by_peer_url.entry(owner.url).or_insert(partition);
             }
             _ => unserved.push(partition.to_string()),
         }
     }
-    let asked = spawn_requests(frontend, others.values().map(|partition| (*partition, call.clone())));
-    let own = monitoring::overview(frontend).await;
-    let answers = collect_until(asked, Instant::now() + STRAGGLER_TIMEOUT, |_| None).await;
-    let mut all = vec![own];
+    let tasks = spawn_requests(frontend, partition_by_peer_url.values().map(|partition| (*partition, routed.clone())));
+    let local = monitoring::overview(frontend).await;
+    let responses = collect_until(tasks, Instant::now() + STRAGGLER_TIMEOUT, |_| None).await;
+
+    let mut overviews = vec![local];
     let mut warnings = Vec::new();
-    for (url, partition) in others {
-        match answers.get(&partition).and_then(|told| told.parse::<OverviewAnswer>()) {
-            Some(answer) => all.push(answer),
-            None => warnings.push(missing_peer(frontend, &url, answers.get(&partition))),
+    for (url, partition) in partition_by_peer_url {
+        match responses.get(&partition).and_then(|response| response.parse::<OverviewAnswer>()) {
+            Some(overview) => overviews.push(overview),
+            None => warnings.push(missing_peer_warning(frontend, &url, responses.get(&partition))),
         }
     }
     if !unserved.is_empty() {
         warnings.push(format!("partitions without a serving coordinator: {}", unserved.join(", ")));
     }
-    let mut answer = add_up(all).unwrap_or_else(|| OverviewAnswer::new(String::new(), 0));
-    answer.ready &= warnings.is_empty();
-    answer.warnings.extend(warnings);
-    // Every coordinator reports the problems of the etcd that they share.
+    let mut merged = merge_overviews(overviews).unwrap_or_else(|| OverviewAnswer::new(String::new(), 0));
+    merged.ready &= warnings.is_empty();
+    merged.warnings.extend(warnings);
+    // Remove duplicates: every coordinator reports the problems of the etcd that they share.
     let mut reported = BTreeSet::new();
-    answer.warnings.retain(|warning| reported.insert(warning.clone()));
-    merged_response(&answer, merged_store_id(&answers).or_else(|| call.local_store_id(frontend)))
+    merged.warnings.retain(|warning| reported.insert(warning.clone()));
+    merged_response(&merged, merged_store_id(&responses).or_else(|| routed.local_store_id(frontend)))
 }
 
-fn missing_peer(frontend: &Frontend, url: &str, response: Option<&PartitionResponse>) -> String {
-    let returned = || serde_json::from_slice::<Problem>(&response?.body).ok().map(|problem| problem.detail);
-    let cause = frontend.peer_client().and_then(|relay| relay.last_failure(url)).or_else(returned);
+fn missing_peer_warning(frontend: &Frontend, url: &str, response: Option<&PartitionResponse>) -> String {
+    let error_detail = || serde_json::from_slice::<Problem>(&response?.body).ok().map(|problem| problem.detail);
+    let cause = frontend.peer_client().and_then(|client| client.last_failure(url)).or_else(error_detail);
     format!("the totals exclude the coordinator at {url}: {}", cause.as_deref().unwrap_or("it is not responding"))
 }

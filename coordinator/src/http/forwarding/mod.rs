@@ -1,5 +1,7 @@
 //! Only in a cluster: routes a request to the owner of its partition, or to all owners.
 //!
+//! A partition is a set of clients. One coordinator owns it at a time, but any coordinator accepts requests for it.
+//!
 //! 1. The dispatcher wraps the validated request in a [`RoutedRequest`] (`routed_request.rs`).
 //! 2. A request for one partition runs locally, is forwarded, or waits for the partition to get an owner
 //!    (`to_owner.rs`).
@@ -26,68 +28,73 @@ use self::to_owner::{routing_error, send_to_owner};
 pub(super) use self::{routed_request::RoutedRequest, to_owner::reject_if_forwarded};
 use super::{frontend::Frontend, handlers::submit::PartitionRequest};
 
-type Forwarded<'a> = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send + 'a>>;
 
 /// The entry to this module. Only a member of a cluster has one, so other programs do not compile the module's futures.
 #[derive(Clone, Copy)]
-pub(crate) struct Forwarder(pub(super) fn(&Frontend, RoutedRequest) -> Forwarded<'_>);
+pub(crate) struct Forwarder(pub(super) fn(&Frontend, RoutedRequest) -> ResponseFuture<'_>);
 
 impl Forwarder {
-    pub(crate) const TO_OWNERS: Self = Self(|frontend, call| Box::pin(route_request(frontend, call)));
+    pub(crate) const TO_OWNERS: Self = Self(|frontend, routed| Box::pin(route_request(frontend, routed)));
 }
 
-/// Has a call carried out: by the owner of its partition, or by those of all.
+/// Executes a request on the owner of its partition, or on the owners of all partitions that it spans.
 ///
 /// # Errors
-/// What it asks for is malformed, or this coordinator is stopping.
-async fn route_request(frontend: &Frontend, call: RoutedRequest) -> Result<Response, Problem> {
-    let doors = frontend.partition_table();
-    let partitions = doors.partitions();
-    if let Some(named) = &call.forwarded_for {
-        let cluster = doors.observation().map(|seen| seen.view.meta.record.cluster_id);
-        let meant =
-            cluster.ok_or(RoutingError::NotOwner).and_then(|cluster| target_partition(cluster, partitions, named));
-        return match meant {
-            Ok(partition) if call.request.belongs_to(partition, partitions) => {
-                send_to_owner(frontend, partition, call).await
+/// The request is malformed, or this coordinator is stopping.
+async fn route_request(frontend: &Frontend, routed: RoutedRequest) -> Result<Response, Problem> {
+    let table = frontend.partition_table();
+    let partitions = table.partitions();
+    // A request from another coordinator names its partition, and never fans out again.
+    if let Some(target) = &routed.forwarded_for {
+        let cluster_id = table.observation().map(|observation| observation.view.meta.record.cluster_id);
+        let partition = cluster_id.and_then(|cluster_id| target_partition(cluster_id, partitions, target).ok());
+        return match partition {
+            Some(partition) if routed.request.belongs_to(partition, partitions) => {
+                send_to_owner(frontend, partition, routed).await
             }
             _ => Ok(routing_error(RoutingError::NotOwner)),
         };
     }
-    match call.request.single_partition(partitions) {
-        Some(partition) => send_to_owner(frontend, partition, call).await,
-        None => spread(frontend, call).await,
+    match routed.request.single_partition(partitions) {
+        Some(partition) => send_to_owner(frontend, partition, routed).await,
+        None => route_to_many(frontend, routed).await,
     }
 }
 
-/// Asks all partitions that a call is about.
+/// Sends a request to all partitions that it spans, and merges their responses.
 ///
 /// # Errors
-/// What it asks for is malformed, or this coordinator is stopping.
-async fn spread(frontend: &Frontend, call: RoutedRequest) -> Result<Response, Problem> {
-    let request = match &call.request {
-        PartitionRequest::Config => return fan_out::merged_response(frontend.config(), call.local_store_id(frontend)),
-        PartitionRequest::Overview => return lists::overview(frontend, &call).await,
-        PartitionRequest::Events(watch) => return feeds::events(frontend, &call, watch).await,
+/// The request is malformed, or this coordinator is stopping.
+async fn route_to_many(frontend: &Frontend, routed: RoutedRequest) -> Result<Response, Problem> {
+    let request = match &routed.request {
+        // Each coordinator reports its own configuration.
+        PartitionRequest::Config => {
+            return fan_out::merged_response(frontend.config(), routed.local_store_id(frontend));
+        }
+        PartitionRequest::Overview => return lists::overview(frontend, &routed).await,
+        PartitionRequest::Events(query) => return feeds::events(frontend, &routed, query).await,
         PartitionRequest::StateMachine(request) => request,
     };
     match request {
-        Request::Clients { page, .. } => lists::list_by_name::<ClientItem>(frontend, &call, page_size(page.size)).await,
-        Request::Txns { page, .. } => lists::list_by_name::<Txn>(frontend, &call, page_size(page.size)).await,
-        Request::Participants { page, .. } => {
-            lists::list_by_name::<ParticipantItem>(frontend, &call, page_size(page.size)).await
+        Request::Clients { page, .. } => {
+            lists::list_by_name::<ClientItem>(frontend, &routed, page_size(page.size)).await
         }
-        Request::Stuck { filter, visible, page } => lists::stuck(frontend, &call, (filter, visible), page).await,
-        Request::Audit { from, visible, size } => audit::page(frontend, &call, (from, visible), page_size(*size)).await,
+        Request::Txns { page, .. } => lists::list_by_name::<Txn>(frontend, &routed, page_size(page.size)).await,
+        Request::Participants { page, .. } => {
+            lists::list_by_name::<ParticipantItem>(frontend, &routed, page_size(page.size)).await
+        }
+        Request::Stuck { filter, visible, page } => lists::stuck(frontend, &routed, filter, visible, page).await,
+        Request::Audit { from, visible, size } => audit::page(frontend, &routed, from, visible, page_size(*size)).await,
         Request::Decisions { participant, after, wait_ms } => {
             let wait = Duration::from_millis(*wait_ms);
-            feeds::decisions(frontend, &call, participant, after.as_deref(), wait).await
+            feeds::decisions(frontend, &routed, participant, after.as_deref(), wait).await
         }
         Request::Checks { group, most, wait_ms } => {
-            feeds::checks(frontend, &call, group, *most, Duration::from_millis(*wait_ms)).await
+            feeds::checks(frontend, &routed, group, *most, Duration::from_millis(*wait_ms)).await
         }
-        Request::Many { items } => batch::split_by_partition(frontend, &call, items).await,
-        // What is about one client has one partition: only acts upon participants are left.
-        _ => lists::participant_action(frontend, &call).await,
+        Request::Many { items } => batch::split_by_partition(frontend, &routed, items).await,
+        // A request about one client has a single partition, so only operator actions on participants remain.
+        _ => lists::participant_action(frontend, &routed).await,
     }
 }

@@ -23,82 +23,72 @@ use crate::{
     writer::Sender,
 };
 
-/// What of a head concerns who carries the call out.
-const SENT_ON: [HeaderName; 4] = [
+/// The request headers that are passed on to the partition's owner.
+const FORWARDED_HEADERS: [HeaderName; 4] = [
     header::CONTENT_TYPE,
     header::AUTHORIZATION,
     HeaderName::from_static(KNOWN_HEADER),
     HeaderName::from_static(TRACE_HEADER),
 ];
 
-/// A call that was read and understood.
+/// A request that has passed validation and is ready to be routed.
 #[derive(Clone)]
 pub(crate) struct RoutedRequest {
+    /// The parsed form, for a local partition.
     pub(super) request: PartitionRequest,
     pub(super) sender: Sender,
+    /// The store that the caller expects, from its `Ratified-Known` header.
     pub(super) known_store: Option<KnownStore>,
+    /// The HTTP form, for another coordinator.
     pub(super) forwarded: ForwardedRequest,
-    /// The store and partition that whoever has sent it on takes this coordinator for the owner of.
+    /// Set if another coordinator forwarded the request: the cluster and partition that it expects this one to own.
     pub(super) forwarded_for: Option<StoreId>,
-    /// What its body has of the budget.
+    /// Keeps the body counted against the memory budget while the request is routed.
     pub(super) buffered_body: Arc<BufferedBody>,
 }
 
 impl RoutedRequest {
-    /// Notes how the call is sent on.
+    /// Combines the parsed request with the HTTP form in which it would be forwarded.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`: it was sent on, and does not say for which partition.
+    /// `INVALID_ARGUMENT` if another coordinator forwarded the request without naming a partition.
     pub(crate) fn new(
         frontend: &Frontend,
         parts: &Parts,
-        received: BufferedBody,
-        known: Option<KnownStore>,
-        (sender, ask): (Sender, PartitionRequest),
+        body: BufferedBody,
+        known_store: Option<KnownStore>,
+        sender: Sender,
+        request: PartitionRequest,
     ) -> Result<Self, Problem> {
         let mut headers = HeaderMap::new();
-        for name in SENT_ON {
+        for name in FORWARDED_HEADERS {
             if let Some(value) = parts.headers.get(&name) {
                 headers.insert(name, value.clone());
             }
         }
-        if frontend.peer_names().is_some() {
-            let end = ConnectionInfo::of(parts);
-            let address = end.map(|end| format!("{ADDRESS_PREFIX}{}", end.remote.address()));
-            // Who shows a token is known by that alone.
-            let is_shown = !headers.contains_key(header::AUTHORIZATION);
-            let shown = end.and_then(|end| end.certificate_names.as_ref()).filter(|_| is_shown);
-            let known = address.into_iter().chain(shown.iter().flat_map(|shown| shown.to_header_values()));
-            for known in known.filter_map(|known| HeaderValue::try_from(known).ok()) {
-                headers.append(CALLER_HEADER, known);
-            }
+        // The owner trusts the caller header only if coordinators authenticate each other (`middleware/forwarded.rs`).
+        if frontend.peer_names().is_some()
+            && let Some(connection) = ConnectionInfo::of(parts)
+        {
+            add_caller_headers(&mut headers, connection);
         }
-        let sent_for = if is_forwarded(frontend, parts) { Some(sent_for(&parts.headers)?) } else { None };
-        let target = parts.uri.path_and_query().map_or_else(|| parts.uri.path().to_owned(), ToString::to_string);
-        let errand = ForwardedRequest {
-            method: parts.method.clone(),
-            path_and_query: target,
-            headers,
-            body: received.bytes.clone(),
-        };
-        let received = Arc::new(received);
-        Ok(Self {
-            request: ask,
-            sender,
-            known_store: known,
-            forwarded: errand,
-            forwarded_for: sent_for,
-            buffered_body: received,
-        })
+        let forwarded_for =
+            if is_forwarded(frontend, parts) { Some(parse_partition_header(&parts.headers)?) } else { None };
+        let path_and_query =
+            parts.uri.path_and_query().map_or_else(|| parts.uri.path().to_owned(), ToString::to_string);
+        let forwarded =
+            ForwardedRequest { method: parts.method.clone(), path_and_query, headers, body: body.bytes.clone() };
+        Ok(Self { request, sender, known_store, forwarded, forwarded_for, buffered_body: Arc::new(body) })
     }
 
-    /// The store id for a response that this coordinator builds alone, which older SDKs require. Ownership is not confirmed
-    /// here and a stale load would look like a rollback, so it is withheld in an outage and from callers that know a load.
+    /// Returns the store id for a response that this coordinator builds alone. Older SDKs require one.
+    ///
+    /// Ownership is not confirmed here, so the id may be stale, which would look like a rollback of the store. It is
+    /// therefore withheld during an outage, and from callers that already know a store id.
     pub(super) fn local_store_id(&self, frontend: &Frontend) -> Option<StoreId> {
         frontend.store_id().filter(|_| self.known_store.is_none() && frontend.partition_table().outage().is_none())
     }
 
-    /// Path and query.
     pub(super) fn path_and_query(&self) -> &str {
         &self.forwarded.path_and_query
     }
@@ -107,25 +97,40 @@ impl RoutedRequest {
         &self.forwarded.body
     }
 
-    /// The same caller asks this: here as it is given, elsewhere by this target and body.
-    pub(super) fn with_request(&self, ask: PartitionRequest, target: String, body: Bytes) -> Self {
-        let errand = ForwardedRequest { path_and_query: target, body, ..self.forwarded.clone() };
-        Self { request: ask, forwarded: errand, ..self.clone() }
+    /// Derives another request from the same caller. `path_and_query` and `body` must be the HTTP form of `request`.
+    pub(super) fn with_request(&self, request: PartitionRequest, path_and_query: String, body: Bytes) -> Self {
+        let forwarded = ForwardedRequest { path_and_query, body, ..self.forwarded.clone() };
+        Self { request, forwarded, ..self.clone() }
     }
 
-    /// The same call once more, if that takes no memory that is not counted.
+    /// Returns a copy to keep for a retry; `None` if the body is large, because no memory limit would count the copy.
     pub(super) fn clone_for_retry(&self) -> Option<Self> {
-        (self.forwarded.body.len() <= UNCOUNTED_BODY_BYTES)
-            .then(|| Self { buffered_body: Arc::default(), ..self.clone() })
+        let is_small = self.forwarded.body.len() <= UNCOUNTED_BODY_BYTES;
+        is_small.then(|| Self { buffered_body: Arc::default(), ..self.clone() })
     }
 }
 
-/// The partition that a call was sent on for.
+/// Adds the original caller's address and certificate names to the headers of a forwarded request.
+fn add_caller_headers(headers: &mut HeaderMap, connection: &ConnectionInfo) {
+    let has_token = headers.contains_key(header::AUTHORIZATION);
+    let mut append = |value: String| {
+        if let Ok(value) = HeaderValue::try_from(value) {
+            headers.append(CALLER_HEADER, value);
+        }
+    };
+    append(format!("{ADDRESS_PREFIX}{}", connection.remote.address()));
+    // A caller that sends a token is identified by the token alone.
+    if !has_token && let Some(names) = &connection.certificate_names {
+        names.to_header_values().for_each(append);
+    }
+}
+
+/// Returns the cluster and partition that a forwarded request is meant for.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT`: it does not say for which.
-fn sent_for(headers: &HeaderMap) -> Result<StoreId, Problem> {
-    let named = headers.get(PARTITION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let missing = || Problem::new(Code::InvalidArgument, "Ratified-Partition: must be <clusterId>.<partition>:<loads>");
-    named.ok_or_else(missing)
+/// `INVALID_ARGUMENT` if the header is missing or malformed.
+fn parse_partition_header(headers: &HeaderMap) -> Result<StoreId, Problem> {
+    let target = headers.get(PARTITION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let invalid = || Problem::new(Code::InvalidArgument, "Ratified-Partition: must be <clusterId>.<partition>:<loads>");
+    target.ok_or_else(invalid)
 }

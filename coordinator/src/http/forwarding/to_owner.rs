@@ -1,4 +1,9 @@
-//! Calls to a store that several coordinators share: whoever is asked, the owner carries out.
+//! Gets a request executed by the owner of its partition, whichever coordinator of the cluster that is.
+//!
+//! 1. Look up the partition in the local table, and in this node's last observation of the cluster's state in etcd.
+//! 2. [`RequestRouter`] picks the next step: execute locally, forward to the owner, wait for an owner, or reject.
+//! 3. If the request certainly was not applied, start again, until [`OWNER_WAIT_TIMEOUT`]. If it may have been applied,
+//!    return an error and leave the retry to the caller.
 
 use std::time::Duration;
 
@@ -30,10 +35,10 @@ use crate::{
     partitions::{ClusterObservation, PartitionRoute, ServingPartition},
 };
 
-/// How long a call waits for an owner. The SDK waits ten seconds for an answer.
-const HOLD: Duration = Duration::from_secs(8);
-/// What of an answer's head concerns the caller.
-const SENT_BACK: [HeaderName; 5] = [
+/// How long a request waits for its partition to get an owner. It is below the SDK's request timeout of ten seconds.
+const OWNER_WAIT_TIMEOUT: Duration = Duration::from_secs(8);
+/// The headers of the owner's response that are passed back to the caller.
+const RELAYED_HEADERS: [HeaderName; 5] = [
     header::CONTENT_TYPE,
     header::RETRY_AFTER,
     header::WWW_AUTHENTICATE,
@@ -41,138 +46,155 @@ const SENT_BACK: [HeaderName; 5] = [
     HeaderName::from_static(LOAD_HEADER),
 ];
 
-/// What a coordinator with a store of its own says to a call that was sent on to it.
+/// Rejects a forwarded request, for a coordinator that is not in a cluster. Returns `None` for other requests.
 pub(crate) fn reject_if_forwarded(headers: &HeaderMap) -> Option<Response> {
     headers.contains_key(&HOPS).then(|| routing_error(RoutingError::NotOwner))
 }
 
-/// Has the owner of this partition carry a call out.
+/// Executes a request on the owner of `partition`. Routing failures are returned as error responses.
 ///
 /// # Errors
 /// This coordinator is stopping.
 pub(super) async fn send_to_owner(
     frontend: &Frontend,
     partition: Partition,
-    mut call: RoutedRequest,
+    mut routed: RoutedRequest,
 ) -> Result<Response, Problem> {
-    let end = Instant::now() + HOLD;
-    let mut way = RequestRouter::new(call.forwarded_for.is_some());
+    let deadline = Instant::now() + OWNER_WAIT_TIMEOUT;
+    let mut router = RequestRouter::new(routed.forwarded_for.is_some());
     let mut changes = frontend.partition_table().subscribe();
-    let (metrics, mut is_held) = (frontend.metrics().cluster(), false);
+    let metrics = frontend.metrics().cluster();
+    let mut has_waited = false;
     loop {
-        let seen = changes.borrow_and_update().clone();
-        let door = frontend.partition_table().route(partition);
-        let place = match &door {
+        let observation = changes.borrow_and_update().clone();
+        let route = frontend.partition_table().route(partition);
+        let location = match &route {
             PartitionRoute::Serving(_) => PartitionLocation::Here,
             PartitionRoute::Loading => PartitionLocation::Loading,
-            PartitionRoute::NotLocal => {
-                seen.as_ref().map_or(PartitionLocation::Nowhere, |seen| seen.view.locate(partition, seen.node))
-            }
+            PartitionRoute::NotLocal => observed_location(observation.as_ref(), partition),
             PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
         };
-        let looks = seen.as_ref().map_or(0, |seen| seen.poll_count);
-        let refusal = match (way.next(&place, looks, Instant::now() >= end), door, seen) {
-            (RoutingStep::Serve, PartitionRoute::Serving(open), _) => {
-                let spare = call.clone_for_retry();
-                if let Some(response) = here(frontend, &open, call).await {
+        let poll_count = observation.as_ref().map_or(0, |observation| observation.poll_count);
+        let is_late = Instant::now() >= deadline;
+        // `None` means that the loop tries again.
+        let rejection = match (router.next(&location, poll_count, is_late), route, observation) {
+            (RoutingStep::Serve, PartitionRoute::Serving(serving), _) => {
+                let retry = routed.clone_for_retry();
+                if let Some(response) = execute_locally(frontend, &serving, routed).await {
                     return Ok(response);
                 }
-                // It was given up before the call was carried out: whoever has it next may.
-                match spare.filter(|_| Instant::now() < end) {
-                    Some(spare) => call = spare,
+                // This node released the partition before it applied the request, so the next owner may apply it.
+                match retry.filter(|_| Instant::now() < deadline) {
+                    Some(retry) => routed = retry,
                     None => return Ok(routing_error(RoutingError::Loading)),
                 }
-                hold(frontend, end, &mut changes).await
+                wait_for_change(frontend, deadline, &mut changes).await
             }
-            (RoutingStep::Forward(owner), _, Some(seen)) => {
-                match send(frontend, &call.forwarded, partition, &owner, &seen, changes.clone()).await {
+            (RoutingStep::Forward(owner), _, Some(observation)) => {
+                match forward(frontend, &routed.forwarded, partition, &owner, &observation, changes.clone()).await {
                     Ok(response) => return Ok(response),
-                    Err(heard) => way.on_forward_failure(heard).map(|refusal| explained(frontend, refusal, &place)),
+                    Err(failure) => router
+                        .on_forward_failure(failure)
+                        .map(|error| routing_error_with_cause(frontend, error, &location)),
                 }
             }
-            (RoutingStep::Refuse(refusal), ..) => Some(explained(frontend, refusal, &place)),
+            (RoutingStep::Refuse(error), ..) => Some(routing_error_with_cause(frontend, error, &location)),
+            // `RoutingStep::Wait`. The metric counts each request once.
             _ => {
-                if !std::mem::replace(&mut is_held, true) {
-                    metrics.iter().for_each(|metrics| metrics.record_wait_for_owner());
+                if !has_waited && let Some(metrics) = metrics {
+                    metrics.record_wait_for_owner();
                 }
-                hold(frontend, end, &mut changes).await
+                has_waited = true;
+                wait_for_change(frontend, deadline, &mut changes).await
             }
         };
-        if let Some(refusal) = refusal {
-            return Ok(refusal);
+        if let Some(rejection) = rejection {
+            return Ok(rejection);
         }
     }
 }
 
-/// Waits until this node has seen something new, or it is time. Where it hears nothing of its cluster any more the caller is told so:
-/// others may know who has the partition.
-async fn hold(
+/// Returns which other node owns `partition` according to an observation of the cluster, if there is one yet.
+pub(super) fn observed_location(observation: Option<&ClusterObservation>, partition: Partition) -> PartitionLocation {
+    observation.map_or(PartitionLocation::Nowhere, |observation| observation.view.locate(partition, observation.node))
+}
+
+/// Waits for a new observation, a change of a local partition, or the deadline, and then returns `None`.
+///
+/// Returns an error response instead if this node loses contact with etcd. Another coordinator may know the owner.
+async fn wait_for_change(
     frontend: &Frontend,
-    end: Instant,
+    deadline: Instant,
     changes: &mut watch::Receiver<Option<ClusterObservation>>,
 ) -> Option<Response> {
     tokio::select! {
         biased;
-        _ = timeout_at(end, changes.changed()) => None,
-        () = frontend.partition_table().wait_for_lost_contact() => Some(error_response(&Problem::new(Code::StorageUnavailable, frontend.partition_table().outage_detail()))),
+        _ = timeout_at(deadline, changes.changed()) => None,
+        () = frontend.partition_table().wait_for_lost_contact() => Some(error_response(&outage_problem(frontend))),
     }
 }
 
-/// Carries a call out; nothing if the partition is given up, and it was not.
-async fn here(frontend: &Frontend, open: &ServingPartition, call: RoutedRequest) -> Option<Response> {
-    let RoutedRequest { request: ask, sender, known_store: known, buffered_body: received, forwarded: errand, .. } =
-        call;
-    let bytes = errand.body.len().saturating_sub(UNCOUNTED_BODY_BYTES);
-    // From here on the request counts as queued.
-    drop((received, errand));
-    let answer = tokio::select! {
+fn outage_problem(frontend: &Frontend) -> Problem {
+    Problem::new(Code::StorageUnavailable, frontend.partition_table().outage_detail())
+}
+
+/// Executes a request on a local partition. Returns `None` if this node released the partition without applying it.
+async fn execute_locally(frontend: &Frontend, partition: &ServingPartition, routed: RoutedRequest) -> Option<Response> {
+    let RoutedRequest { request, sender, known_store, buffered_body, forwarded, .. } = routed;
+    let queue_bytes = forwarded.body.len().saturating_sub(UNCOUNTED_BODY_BYTES);
+    // Release the body budget. From here on, the request counts against the queue's limit instead.
+    drop(buffered_body);
+    drop(forwarded);
+    let result = tokio::select! {
         biased;
-        answer = execute(frontend, open, known, (sender, ask), bytes) => answer,
-        () = frontend.partition_table().wait_for_lost_contact() => Err(Problem::new(Code::StorageUnavailable, frontend.partition_table().outage_detail())),
+        result = execute(frontend, partition, known_store, sender, request, queue_bytes) => result,
+        () = frontend.partition_table().wait_for_lost_contact() => Err(outage_problem(frontend)),
     };
+    // `SHUTTING_DOWN` while the frontend is open means that only this partition was stopped.
     let is_released = |problem: &Problem| problem.code.known() == Some(Code::ShuttingDown) && !frontend.is_closed();
-    if answer.as_ref().is_err_and(is_released) {
+    if result.as_ref().is_err_and(is_released) {
         return None;
     }
-    let mut response = answer.unwrap_or_else(|problem| error_response(&problem));
-    if let Some(signature) = &open.store_headers {
-        signature.add_to(response.headers_mut());
+    let mut response = result.unwrap_or_else(|problem| error_response(&problem));
+    if let Some(store_headers) = &partition.store_headers {
+        store_headers.add_to(response.headers_mut());
     }
     Some(response)
 }
 
-/// Sends a call on, as long as the partition has this owner.
-async fn send(
+/// Forwards a request to `owner`. Waits for the response as long as that node owns the partition and is alive.
+async fn forward(
     frontend: &Frontend,
-    errand: &ForwardedRequest,
+    request: &ForwardedRequest,
     partition: Partition,
     owner: &Owner,
-    seen: &ClusterObservation,
+    observation: &ClusterObservation,
     mut changes: watch::Receiver<Option<ClusterObservation>>,
 ) -> Result<Response, ForwardFailure> {
-    let named = forwarding_target(seen.view.meta.record.cluster_id, partition, owner);
-    let Some((relay, named)) = frontend.peer_client().zip(named) else { return Err(ForwardFailure::Unreached) };
-    let is_overtaken = |seen: &Option<ClusterObservation>| {
-        seen.as_ref()
-            .is_none_or(|seen| seen.view.locate(partition, seen.node) != PartitionLocation::There(owner.clone()))
+    let target = forwarding_target(observation.view.meta.record.cluster_id, partition, owner);
+    let Some((peer_client, target)) = frontend.peer_client().zip(target) else { return Err(ForwardFailure::Unreached) };
+    let has_owner_changed = |latest: &Option<ClusterObservation>| {
+        observed_location(latest.as_ref(), partition) != PartitionLocation::There(owner.clone())
     };
-    let heard = tokio::select! {
-        brought = relay.send(errand, owner, &named) => brought,
-        // Who holds it does not answer any more, or only what is of no use.
-        Ok(_) = changes.wait_for(is_overtaken) => Err(ForwardFailure::Cut),
-        // It may have its lease all the same, and answer those who reach it.
-        () = relay.wait_until_unresponsive(&owner.url) => Err(ForwardFailure::Cut),
+    let result = tokio::select! {
+        result = peer_client.send(request, owner, &target) => result,
+        // A node that has lost the partition will not respond, or only with an error.
+        Ok(_) = changes.wait_for(has_owner_changed) => Err(ForwardFailure::Cut),
+        // An owner that is unreachable from here may still keep its lease and serve others.
+        () = peer_client.wait_until_unresponsive(&owner.url) => Err(ForwardFailure::Cut),
     };
-    frontend.metrics().cluster().iter().for_each(|metrics| metrics.record_forward(heard.as_ref().err().copied()));
-    heard.map(|brought| passed_on(brought, owner))
+    if let Some(metrics) = frontend.metrics().cluster() {
+        metrics.record_forward(result.as_ref().err().copied());
+    }
+    result.map(|peer_response| relay_response(peer_response, owner))
 }
 
-/// The answer of another coordinator, with its name: the caller may go there at once the next time.
-fn passed_on(brought: PeerResponse, owner: &Owner) -> Response {
-    let mut response = Response::new(Body::from(brought.body));
-    *response.status_mut() = StatusCode::from_u16(brought.status).unwrap_or(StatusCode::BAD_GATEWAY);
-    for name in SENT_BACK {
-        if let Some(value) = brought.headers.get(&name) {
+/// Converts the owner's response, and adds the owner's URL so that the caller can send its next request there directly.
+fn relay_response(peer_response: PeerResponse, owner: &Owner) -> Response {
+    let mut response = Response::new(Body::from(peer_response.body));
+    *response.status_mut() = StatusCode::from_u16(peer_response.status).unwrap_or(StatusCode::BAD_GATEWAY);
+    for name in RELAYED_HEADERS {
+        if let Some(value) = peer_response.headers.get(&name) {
             response.headers_mut().insert(name, value.clone());
         }
     }
@@ -183,22 +205,24 @@ fn passed_on(brought: PeerResponse, owner: &Owner) -> Response {
 }
 
 /// Like [`routing_error`], with the reason why etcd or the owner is unreachable, if one is known.
-fn explained(frontend: &Frontend, refusal: RoutingError, place: &PartitionLocation) -> Response {
-    let of_owner = match place {
-        PartitionLocation::There(owner) => frontend.peer_client().and_then(|relay| relay.last_failure(&owner.url)),
+fn routing_error_with_cause(frontend: &Frontend, error: RoutingError, location: &PartitionLocation) -> Response {
+    let owner_failure = match location {
+        PartitionLocation::There(owner) => frontend.peer_client().and_then(|client| client.last_failure(&owner.url)),
         _ => None,
     };
-    let cause = frontend.partition_table().outage().or(of_owner).filter(|_| refusal != RoutingError::NotOwner);
-    let Some(cause) = cause else { return routing_error(refusal) };
-    let mut problem = refusal.problem();
+    // `NotOwner` goes to the forwarding coordinator, which needs the header from `routing_error` and no cause.
+    let cause = frontend.partition_table().outage().or(owner_failure).filter(|_| error != RoutingError::NotOwner);
+    let Some(cause) = cause else { return routing_error(error) };
+    let mut problem = error.problem();
     problem.detail = format!("{}. Cause: {cause}", problem.detail);
     error_response(&problem)
 }
 
-/// A call that found no owner.
-pub(super) fn routing_error(refusal: RoutingError) -> Response {
-    let mut response = error_response(&refusal.problem());
-    if refusal == RoutingError::NotOwner {
+/// Builds the response for a request that could not be routed. `NotOwner` sets a header, by which the forwarding
+/// coordinator knows that the request was not applied.
+pub(super) fn routing_error(error: RoutingError) -> Response {
+    let mut response = error_response(&error.problem());
+    if error == RoutingError::NotOwner {
         response.headers_mut().insert(NOT_OWNER_HEADER, HeaderValue::from_static("true"));
     }
     response

@@ -1,5 +1,7 @@
 //! [`Frontend`], the state that all handlers share: the partition table, limits, credentials and telemetry.
 //!
+//! A partition is a set of clients with its own store and writer. Without a cluster, there is exactly one.
+//!
 //! - `status.rs`: readiness and statistics.
 //! - `overview_sampler.rs`: the task that samples those statistics for the overview.
 //! - `ownership_check.rs`: the task that checks the ownership of a PostgreSQL store while no requests arrive.
@@ -38,7 +40,7 @@ use crate::{
     writer::Inbox,
 };
 
-/// The bounds of requests.
+/// The size limits and timeouts of requests. Each field copies the [`Config`] field of the same name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestLimits {
     pub(crate) max_body_bytes: usize,
@@ -68,35 +70,38 @@ impl RequestLimits {
 #[derive(Debug)]
 struct Shared {
     partition_table: Arc<PartitionTable>,
+    /// Set only in a cluster.
     peer_client: OnceLock<PeerClient>,
+    /// Set only if a span collector is configured.
     spans: OnceLock<SpanExporter>,
-    /// Names of the certificates of the coordinators that the store is shared with, where these show them.
+    /// The `peers` setting: the certificate names of the cluster's coordinators. It may be empty.
     peer_names: OnceLock<Vec<String>>,
-    /// Of whoever serves the one partition by itself, as a simulation does.
+    /// Set by [`Frontend::open`], for a caller that runs the single partition itself, such as a simulation.
     registration: OnceLock<RouteRegistration>,
+    /// The reason the frontend was closed; `None` while it is open.
     closed: watch::Sender<Option<Code>>,
     server_names: Vec<ServerName>,
     limits: RequestLimits,
     body_budget: BodyBudget,
-    /// One permit: of the backup that is being made.
-    backups: Arc<Semaphore>,
+    /// Has one permit, which the running backup holds.
+    backup_permit: Arc<Semaphore>,
     credentials: Credentials,
     metrics: Arc<Metrics>,
     config: ConfigAnswer,
     overview: Overview,
-    /// How often partitions were asked for what is new.
+    /// See [`Frontend::next_rotation`].
     rotation: AtomicUsize,
 }
 
-/// The HTTP side of a coordinator: answers `COORDINATOR_LOADING` until it is given an inbox. Cheap to clone.
+/// The HTTP side of a coordinator. It returns `COORDINATOR_LOADING` until it is given an inbox. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Frontend(Arc<Shared>);
 
 impl Frontend {
     pub(crate) fn with_partitions(
         config: &Config,
-        doors: Arc<PartitionTable>,
-        kept: Credentials,
+        partition_table: Arc<PartitionTable>,
+        credentials: Credentials,
         metrics: Arc<Metrics>,
     ) -> Self {
         let limits = RequestLimits {
@@ -109,9 +114,9 @@ impl Frontend {
             write_timeout_ms: config.write_timeout_ms,
             writer_timeout_ms: config.writer_timeout_ms,
         };
-        let budget = BodyBudget::new(config.max_reading_bytes, config.reading_bytes_per_address());
+        let body_budget = BodyBudget::new(config.max_reading_bytes, config.reading_bytes_per_address());
         Self(Arc::new(Shared {
-            partition_table: doors,
+            partition_table,
             peer_client: OnceLock::new(),
             spans: OnceLock::new(),
             peer_names: OnceLock::new(),
@@ -119,9 +124,9 @@ impl Frontend {
             closed: watch::Sender::new(None),
             server_names: config.server_names.clone(),
             limits,
-            body_budget: budget,
-            backups: Arc::new(Semaphore::new(1)),
-            credentials: kept,
+            body_budget,
+            backup_permit: Arc::new(Semaphore::new(1)),
+            credentials,
             metrics,
             config: config.to_response(),
             overview: Overview::new(),
@@ -129,13 +134,13 @@ impl Frontend {
         }))
     }
 
-    /// The load of the one partition is done: requests go to this inbox from now on. Only the first call counts.
+    /// Starts submitting requests to `inbox`. Call it once, when the store's single partition has loaded.
     pub fn open(&self, inbox: Arc<Inbox>, history: LoadHistory) {
-        let tenancy = self.0.registration.get_or_init(|| self.0.partition_table.register(Partition::FIRST));
-        tenancy.start_serving(ServingPartition::new(inbox, history));
+        let registration = self.0.registration.get_or_init(|| self.0.partition_table.register(Partition::FIRST));
+        registration.start_serving(ServingPartition::new(inbox, history));
     }
 
-    /// Nothing more is served; this code says why. Only the first call counts.
+    /// Stops serving. Later requests fail with `code`. Only the first call has an effect.
     pub fn close(&self, code: Code) {
         self.0.closed.send_if_modified(|closed| {
             let is_first = closed.is_none();
@@ -145,49 +150,50 @@ impl Frontend {
         self.0.partition_table.close(code);
     }
 
-    /// Which store answers, as far as it is loaded here.
+    /// Returns the id of the store, merged over the partitions that this process has loaded; `None` if it has none.
     pub fn store_id(&self) -> Option<StoreId> {
-        let open: Vec<_> = self.0.partition_table.routes().filter_map(|(_, door)| door.partition().cloned()).collect();
-        StoreId::merged(open.iter().map(|open| open.history.store_id()))
+        let routes = self.0.partition_table.routes();
+        let loaded: Vec<_> = routes.filter_map(|(_, route)| route.partition().cloned()).collect();
+        StoreId::merged(loaded.iter().map(|partition| partition.history.store_id()))
     }
 
-    /// Puts what names the store on an answer, once that is known, unless it depends on who answers.
+    /// Adds the headers that identify the store, once it is loaded. In a cluster they depend on the partition, so
+    /// `forwarding/` adds them instead.
+    ///
     /// Also disables caching unless the response sets its own policy: a missing resource may exist later.
     pub(crate) fn add_store_headers(&self, mut response: Response) -> Response {
         let headers = response.headers_mut();
         headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         if self.peer_client().is_none()
-            && let Some(open) = self.0.partition_table.route(Partition::FIRST).partition()
-            && let Some(signature) = &open.store_headers
+            && let Some(partition) = self.0.partition_table.route(Partition::FIRST).partition()
+            && let Some(store_headers) = &partition.store_headers
         {
-            signature.add_to(headers);
+            store_headers.add_to(headers);
         }
         response
     }
 
-    /// Whether nothing more is served.
     pub(crate) fn is_closed(&self) -> bool {
         self.0.closed.borrow().is_some()
     }
 
-    /// Waits until nothing more is served: what requests are answered with then.
+    /// Waits until the frontend is closed, and returns the error that requests get from then on.
     pub(crate) async fn wait_closed(&self) -> Problem {
         let mut closed = self.0.closed.subscribe();
         let code = closed.wait_for(Option::is_some).await.ok().and_then(|code| *code);
         response::closed_problem(code.unwrap_or(Code::ShuttingDown))
     }
 
-    /// Whether callers may know the coordinator by this name.
+    /// Returns whether `name` is in `server_names` or in the server's certificate.
     pub(crate) fn has_server_name(&self, name: &ServerName) -> bool {
         self.0.server_names.contains(name) || self.tls().is_some_and(|tls| tls.has_name(name.as_str()))
     }
 
-    /// How connections are secured.
+    /// Returns `None` if the coordinator serves plain HTTP.
     pub(crate) fn tls(&self) -> Option<&ServerTls> {
         self.0.credentials.tls.as_deref()
     }
 
-    /// Who may do what.
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.0.credentials.authenticator
     }
@@ -196,7 +202,7 @@ impl Frontend {
         &self.0.metrics
     }
 
-    /// The effective configuration.
+    /// Returns the effective configuration, as `GET /v1/config` reports it.
     pub(crate) fn config(&self) -> &ConfigAnswer {
         &self.0.config
     }
@@ -213,62 +219,62 @@ impl Frontend {
         &self.0.body_budget
     }
 
-    /// The right to make a backup, unless one is being made.
+    /// Returns `None` while another backup is running.
     pub(crate) fn try_acquire_backup_permit(&self) -> Option<OwnedSemaphorePermit> {
-        self.0.backups.clone().try_acquire_owned().ok()
+        self.0.backup_permit.clone().try_acquire_owned().ok()
     }
 
-    /// Where requests about this partition go in this process.
+    /// Returns the partition if this process serves it.
     ///
     /// # Errors
-    /// What they are answered with: nobody serves it here, or not yet, or not any more.
+    /// The error for the caller: the partition is closed, is still loading, or is not served by this process.
     pub(crate) fn serving_partition(&self, partition: Partition) -> Result<Arc<ServingPartition>, Problem> {
         match self.0.partition_table.route(partition) {
-            PartitionRoute::Serving(open) => Ok(open),
+            PartitionRoute::Serving(serving) => Ok(serving),
             PartitionRoute::Closed(code, _) => Err(response::closed_problem(code)),
             PartitionRoute::NotLocal => Err(self.not_local_problem(partition)),
             PartitionRoute::Loading => Err(loading_problem()),
         }
     }
 
-    /// The doors of all partitions.
     pub(crate) fn partition_table(&self) -> &PartitionTable {
         &self.0.partition_table
     }
 
-    /// The way to the other coordinators of a store that several share.
+    /// Returns the HTTP client for the other coordinators; `None` outside a cluster.
     pub(crate) fn peer_client(&self) -> Option<&PeerClient> {
         self.0.peer_client.get()
     }
 
-    /// The store is shared with others, which are reached so, and show certificates of these names if there are any. Only the
-    /// first call counts.
-    pub(crate) fn enable_forwarding(&self, relay: PeerClient, peers: Vec<String>) {
-        let _ = self.0.peer_names.set(peers);
-        let _ = self.0.peer_client.set(relay);
+    /// Marks this coordinator as a member of a cluster. `names` are the certificate names of its peers, and may be
+    /// empty. Only the first call has an effect.
+    pub(crate) fn enable_forwarding(&self, peer_client: PeerClient, names: Vec<String>) {
+        let _ = self.0.peer_names.set(names);
+        let _ = self.0.peer_client.set(peer_client);
     }
 
-    /// The names of the others' certificates; nothing where they show none.
+    /// Returns the certificate names of the peers; `None` if peers do not authenticate each other.
     pub(crate) fn peer_names(&self) -> Option<&[String]> {
-        self.0.peer_names.get().map(Vec::as_slice).filter(|peers| !peers.is_empty())
+        self.0.peer_names.get().map(Vec::as_slice).filter(|names| !names.is_empty())
     }
 
-    /// The spans that wait for a collector, if there is one.
+    /// Returns `None` if no span collector is configured.
     pub(crate) fn spans(&self) -> Option<&SpanExporter> {
         self.0.spans.get()
     }
 
-    /// Calls are told to a collector from now on. Only the first call counts.
+    /// Starts exporting a span for each traced request. Only the first call has an effect.
     pub(crate) fn enable_spans(&self, spans: SpanExporter) {
         let _ = self.0.spans.set(spans);
     }
 
-    /// A number that grows with each call: no partition is to be always the last one.
+    /// Returns the next value of a counter. A poll across partitions rotates their order by it, so that none is
+    /// always last and left out of a full response.
     pub(crate) fn next_rotation(&self) -> usize {
         self.0.rotation.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Nobody serves the partition here; somebody else may.
+    /// Returns the error for a partition that this process does not serve. It names the owner, if one is known.
     fn not_local_problem(&self, partition: Partition) -> Problem {
         let detail = match self.0.partition_table.owner_url(partition) {
             Some(url) => format!("this partition is served by {url}; send the request there"),

@@ -1,25 +1,26 @@
-//! Samples the numbers behind the overview's one-hour history.
+//! The background task that samples the writers' statistics for the one-hour history in `GET /v1/overview`.
 
 use ratified_protocol::WallTime;
 
 use super::Frontend;
 use crate::telemetry::overview::SAMPLE_INTERVAL;
 
-/// Looks every ten seconds, until nothing is served any more.
+/// Takes a sample every [`SAMPLE_INTERVAL`] until the frontend closes.
 pub(crate) async fn sample_overview(frontend: Frontend, now: impl Fn() -> WallTime + Send) {
-    let look = async {
+    let sample_forever = async {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        // Skip the first tick, which completes immediately.
         ticks.tick().await;
         loop {
             ticks.tick().await;
-            if let Some(numbers) = frontend.writer_stats().await {
-                frontend.overview().add_sample(now(), numbers);
+            if let Some(stats) = frontend.writer_stats().await {
+                frontend.overview().add_sample(now(), stats);
             }
         }
     };
     tokio::select! {
-        () = look => {}
+        () = sample_forever => {}
         _ = frontend.wait_closed() => {}
     }
 }

@@ -1,4 +1,6 @@
-//! Checks the ownership of the store while no requests arrive.
+//! The background task that has the writer confirm that this process still owns its PostgreSQL store.
+//!
+//! Another coordinator can take that store over at any time. Without this task, only a request would reveal that.
 
 use std::time::Duration;
 
@@ -8,18 +10,19 @@ use super::Frontend;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Lets an idle coordinator notice a takeover, lost writes, and the start and end of an outage.
+/// Requests a check every [`INTERVAL`] until the frontend closes. An idle coordinator thus notices a takeover, lost
+/// writes, and the start and end of an outage.
 pub(crate) async fn run(frontend: Frontend) {
-    let beat = async {
+    let check_forever = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            if let Ok(open) = frontend.serving_partition(Partition::FIRST) {
-                open.inbox.request_ownership_check();
+            if let Ok(partition) = frontend.serving_partition(Partition::FIRST) {
+                partition.inbox.request_ownership_check();
             }
         }
     };
     tokio::select! {
-        () = beat => {}
+        () = check_forever => {}
         _ = frontend.wait_closed() => {}
     }
 }

@@ -1,4 +1,7 @@
-//! Readiness and statistics. Both come from a probe of each local partition's writer.
+//! Readiness and statistics, for `/readyz`, `/metrics`, the overview and the systemd watchdog.
+//!
+//! Both come from probing the writer of each local partition. A writer responds to a probe between two batches, so a
+//! response also shows that it is not stuck.
 
 use std::time::Duration;
 
@@ -10,37 +13,38 @@ use super::{Frontend, loading_problem};
 use crate::{http::response, partitions::PartitionRoute, telemetry::overview::WriterStats, tls::ServerTls};
 
 impl Frontend {
-    /// What the writer of each partition that is served says about its state machine; `None` for one that has ended or does
-    /// not come to it in time.
-    async fn probe(&self) -> Vec<Option<(Stats, Gauges)>> {
-        let end = Instant::now() + Duration::from_millis(self.0.limits.writer_timeout_ms);
-        let open = self.0.partition_table.routes().filter_map(|(_, door)| door.partition().cloned());
-        let asked: Vec<_> = open.map(|open| open.inbox.probe()).collect();
-        let mut told = Vec::with_capacity(asked.len());
-        for answer in asked {
-            told.push(tokio::time::timeout_at(end, answer).await.ok().and_then(Result::ok));
+    /// Returns the counters and gauges of each local writer; `None` for one that has stopped or times out.
+    async fn probe_writers(&self) -> Vec<Option<(Stats, Gauges)>> {
+        let deadline = Instant::now() + Duration::from_millis(self.0.limits.writer_timeout_ms);
+        let partitions = self.0.partition_table.routes().filter_map(|(_, route)| route.partition().cloned());
+        // Send all probes first, so that the writers respond concurrently.
+        let probes: Vec<_> = partitions.map(|partition| partition.inbox.probe()).collect();
+        let mut results = Vec::with_capacity(probes.len());
+        for probe in probes {
+            results.push(tokio::time::timeout_at(deadline, probe).await.ok().and_then(Result::ok));
         }
-        told
+        results
     }
 
-    /// Whether requests are carried out: what this process has is loaded, not closed, and its writers run. Where others have
-    /// the rest, the process must have seen them.
+    /// Checks that this process can serve requests: the store is available, the local partitions are loaded and not
+    /// closed, and their writers respond. A cluster member must also have read the cluster's state at least once.
     ///
     /// # Errors
-    /// The code that requests are, or would be, answered with.
+    /// The error that a request would get.
     pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
         // Not part of `is_responsive`: a watchdog restart would not end an outage of the store.
         if let Some(cause) = self.0.partition_table.outage().filter(|_| !self.is_closed()) {
             // Probes are unauthenticated, and the cause names internal addresses.
             let store = if self.peer_client().is_some() { "etcd" } else { "the store" };
-            let public = format!("{store} is unavailable; `ratify status` shows the cause");
-            let detail = if self.authenticator().is_enforced() { public } else { cause };
+            let public_detail = format!("{store} is unavailable; `ratify status` shows the cause");
+            let detail = if self.authenticator().is_enforced() { public_detail } else { cause };
             return Err(Problem::new(Code::StorageUnavailable, detail));
         }
         self.check_partitions()?;
         if self.is_responsive().await {
             return Ok(());
         }
+        // A partition may have closed during the probe. That is the more precise error.
         self.check_partitions()?;
         Err(Problem::new(
             Code::StorageUnavailable,
@@ -48,15 +52,16 @@ impl Frontend {
         ))
     }
 
-    /// Whether all writers that there are have taken a turn in time.
+    /// Returns whether every local writer responds within `writer_timeout_ms`.
     pub(crate) async fn is_responsive(&self) -> bool {
-        self.probe().await.iter().all(Option::is_some)
+        self.probe_writers().await.iter().all(Option::is_some)
     }
 
     fn check_partitions(&self) -> Result<(), Problem> {
-        self.0.partition_table.routes().try_for_each(|(partition, door)| match door {
+        self.0.partition_table.routes().try_for_each(|(partition, route)| match route {
             PartitionRoute::Serving(_) => Ok(()),
             PartitionRoute::Closed(code, _) => Err(response::closed_problem(code)),
+            // A cluster member can forward requests once it has seen who owns the partitions.
             PartitionRoute::NotLocal
                 if self.peer_client().is_some() && self.0.partition_table.observation().is_some() =>
             {
@@ -67,27 +72,34 @@ impl Frontend {
         })
     }
 
-    /// What all writers say about themselves together; `None` if one does not, or there is none and nobody else has the store.
+    /// Returns the sum of all local writers' statistics.
+    ///
+    /// Returns `None` if a writer does not respond. Outside a cluster, it also returns `None` while there is no writer.
     pub(crate) async fn writer_stats(&self) -> Option<WriterStats> {
-        // First: of a writer that ends meanwhile, this or the writer tells. A counter that is told less stays as it is.
-        let ended = self.0.metrics.final_stats();
-        let told: Option<Vec<_>> = self.probe().await.into_iter().collect();
-        let told = told.filter(|told| !told.is_empty() || self.peer_client().is_some())?;
-        let (stats, gauges) = told
-            .iter()
-            .fold((ended, Gauges::default()), |(stats, gauges), (more, now)| (stats.plus(more), gauges.plus(now)));
-        let queued =
-            self.0.partition_table.routes().filter_map(|(_, door)| door.partition().map(|open| open.inbox.len())).sum();
+        // Read the totals of stopped writers first, so that a writer that stops meanwhile is not counted twice. It may
+        // be missed instead, which is harmless: the exported counters ignore a lower value.
+        let mut stats = self.0.metrics.final_stats();
+        let writers = self.probe_writers().await.into_iter().collect::<Option<Vec<_>>>()?;
+        if writers.is_empty() && self.peer_client().is_none() {
+            return None;
+        }
+        let mut gauges = Gauges::default();
+        for (writer_stats, writer_gauges) in &writers {
+            stats = stats.plus(writer_stats);
+            gauges = gauges.plus(writer_gauges);
+        }
+        let routes = self.0.partition_table.routes();
+        let queued = routes.filter_map(|(_, route)| route.partition().map(|partition| partition.inbox.len())).sum();
         Some(WriterStats { stats, gauges, queued })
     }
 
-    /// The numbers as they are now; those of the last time of a writer that has ended or is stuck.
+    /// Renders the Prometheus metrics. If a writer is stopped or stuck, the writers' metrics keep their last values.
     pub(crate) async fn render_metrics(&self, states: &[PartitionState]) -> String {
         if let Some(WriterStats { stats, gauges, queued }) = self.writer_stats().await {
             self.0.metrics.observe(&stats, &gauges, queued);
         }
-        if let Some(shared) = self.0.metrics.cluster() {
-            shared.observe(states);
+        if let Some(cluster_metrics) = self.0.metrics.cluster() {
+            cluster_metrics.observe(states);
         }
         if let Some(expires) = self.tls().and_then(ServerTls::certificate_expiry) {
             self.0.metrics.set_certificate_expiry(expires);

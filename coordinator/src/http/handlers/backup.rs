@@ -1,4 +1,8 @@
-//! `POST /v1/backup`: the store as it is now, sent while it goes on.
+//! `POST /v1/backup`: streams a consistent snapshot of the store while the coordinator keeps serving.
+//!
+//! 1. Take the snapshot from the writer.
+//! 2. Record the backup in the audit log.
+//! 3. Encode the snapshot on a blocking thread, which feeds the response body through a bounded channel.
 
 use std::{
     io,
@@ -35,90 +39,97 @@ use crate::{
     writer::Sender,
 };
 
-/// Pieces that wait to be taken.
-const PIECES_AHEAD: usize = 4;
+/// How many chunks the encoding thread may be ahead of the client.
+const MAX_BUFFERED_CHUNKS: usize = 4;
 
-/// Begins a backup. There is one at a time: each reads the whole store.
+/// Starts a backup and returns its streaming response. Only one runs at a time, because each reads the whole store.
 pub(crate) async fn start(
     frontend: &Frontend,
-    known: Option<&KnownStore>,
+    known_store: Option<&KnownStore>,
     parts: &Parts,
-    (sender, target): (Sender, &RequestParams),
+    sender: Sender,
+    params: &RequestParams,
 ) -> Result<Response, Problem> {
     if frontend.peer_client().is_some() {
         let detail = "backup is not supported with store = \"etcd\"; run `etcdctl snapshot save FILE` instead, and \
                       `ratifyd accept-restore` after restoring such a snapshot";
         return Err(Problem::new(Code::InvalidArgument, detail));
     }
-    let open = frontend.serving_partition(Partition::FIRST)?;
-    known.map_or(Ok(()), |known| open.history.check(known))?;
+    let partition = frontend.serving_partition(Partition::FIRST)?;
+    if let Some(known_store) = known_store {
+        partition.history.check(known_store)?;
+    }
     let permit = frontend
         .try_acquire_backup_permit()
         .ok_or_else(|| Problem::new(Code::Overloaded, "another backup is in progress; retry when it has finished"))?;
-    let frozen = open.inbox.freeze().await.map_err(|_| closed_problem(Code::StorageUnavailable))?;
-    let frozen = frozen.map_err(|e| Problem::new(Code::StorageUnavailable, e.to_string()))?;
-    // Nothing of it leaves before it is on record who takes it.
-    let act = operators::backup(target, open.history.store_id());
-    if let Answer::Problem(refused) = submit(&open, sender, act, 0).await? {
-        return Err(*refused);
+    let snapshot = partition.inbox.freeze().await.map_err(|_| closed_problem(Code::StorageUnavailable))?;
+    let snapshot = snapshot.map_err(|e| Problem::new(Code::StorageUnavailable, e.to_string()))?;
+    // No data is sent before the audit log has recorded who takes the backup.
+    let audit_request = operators::backup(params, partition.history.store_id());
+    if let Answer::Problem(problem) = submit(&partition, sender, audit_request, 0).await? {
+        return Err(*problem);
     }
-    let header =
-        BackupHeader { store: open.history.store_id(), batch: frozen.batch(), time: SystemClock::new().now().wall };
-    let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
-    let of_backup = frontend.clone();
-    tokio::task::spawn_blocking(move || send(&of_backup, frozen, &header, &sender, permit));
-    let conversation = ConnectionInfo::of(parts).map(|end| end.state.clone());
-    let mut response = typed_response(StatusCode::OK, BACKUP_MEDIA_TYPE, Body::new(Pieces { pieces, conversation }));
+    let header = BackupHeader {
+        store: partition.history.store_id(),
+        batch: snapshot.batch(),
+        time: SystemClock::new().now().wall,
+    };
+    let (chunk_sender, chunks) = mpsc::channel(MAX_BUFFERED_CHUNKS);
+    let thread_frontend = frontend.clone();
+    tokio::task::spawn_blocking(move || stream_backup(&thread_frontend, snapshot, &header, &chunk_sender, permit));
+    let connection_state = ConnectionInfo::of(parts).map(|connection| connection.state.clone());
+    let mut response =
+        typed_response(StatusCode::OK, BACKUP_MEDIA_TYPE, Body::new(BackupBody { chunks, connection_state }));
     response.extensions_mut().insert(StreamedBody);
     Ok(response)
 }
 
-/// Sends it, and says in the log how that went.
-fn send(
+/// Encodes the snapshot into `chunks`, and records the result in the log and the metrics. Blocks until it is done.
+fn stream_backup(
     frontend: &Frontend,
-    frozen: Box<dyn Snapshot>,
+    snapshot: Box<dyn Snapshot>,
     header: &BackupHeader,
-    pieces: &mpsc::Sender<io::Result<Bytes>>,
+    chunks: &mpsc::Sender<io::Result<Bytes>>,
     permit: OwnedSemaphorePermit,
 ) {
-    let (began, batch) = (Instant::now(), header.batch);
+    let started = Instant::now();
+    let batch = header.batch;
     tracing::info!(batch, "backup started");
-    let progress = StreamControl {
+    let control = StreamControl {
         bytes_per_second: frontend.limits().backup_bytes_per_second,
         is_cancelled: &|| frontend.is_closed(),
     };
-    let sent = backup::stream_snapshot(frozen, header, &progress, pieces);
-    let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-    frontend.metrics().record_backup(sent.is_ok().then_some(header.time));
-    // Whoever sees the end of this one may begin the next.
+    let result = backup::stream_snapshot(snapshot, header, &control, chunks);
+    let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    frontend.metrics().record_backup(result.is_ok().then_some(header.time));
+    // Release the permit before the stream ends, so that the client can start the next backup immediately.
     drop(permit);
-    match sent {
+    match result {
         Ok(bytes) => tracing::info!(batch, bytes, took_ms, "backup sent"),
         Err(e) => {
             tracing::warn!(batch, took_ms, error = %e, "backup interrupted");
-            // The connection ends without the end of the answer. Whoever does not take it is not waited for.
-            let _ = pieces.try_send(Err(io::Error::other(e)));
+            // The error aborts the response mid-body. `try_send` avoids waiting for a client that has stopped reading.
+            let _ = chunks.try_send(Err(io::Error::other(e)));
         }
     }
 }
 
-/// The body.
-struct Pieces {
-    pieces: mpsc::Receiver<io::Result<Bytes>>,
-    conversation: Option<Arc<ConnectionState>>,
+/// The response body. It updates the connection's phase when the stream ends or fails.
+struct BackupBody {
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
+    connection_state: Option<Arc<ConnectionState>>,
 }
 
-impl hyper::body::Body for Pieces {
+impl hyper::body::Body for BackupBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let piece = ready!(self.pieces.poll_recv(cx));
-        if !matches!(piece, Some(Ok(_)))
-            && let Some(conversation) = &self.conversation
-        {
-            conversation.mark_responded();
+        let chunk = ready!(self.chunks.poll_recv(cx));
+        let has_ended = !matches!(chunk, Some(Ok(_)));
+        if has_ended && let Some(connection_state) = &self.connection_state {
+            connection_state.mark_responded();
         }
-        Poll::Ready(piece.map(|piece| piece.map(Frame::data)))
+        Poll::Ready(chunk.map(|chunk| chunk.map(Frame::data)))
     }
 }

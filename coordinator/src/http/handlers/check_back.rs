@@ -1,4 +1,6 @@
-//! Calls of groups that are asked for the outcome of what their instances have prepared (PIP-31).
+//! Parses the requests of check-back (PIP-31), which resolves transactions that a producer prepared but did not decide.
+//!
+//! Any instance of the producer's group polls for such transactions, looks up each local outcome, and reports it.
 
 use ratified_core::{Request, TxnCall};
 use ratified_protocol::{Problem, decode_body};
@@ -6,12 +8,12 @@ use ratified_protocol::{Problem, decode_body};
 use super::transactions::txn_request;
 use crate::http::request::RequestParams;
 
-/// `GET /v1/groups/{group}/checks`
-pub(crate) fn checks(mut target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    Ok(Request::Checks { group: target.take_participant()?, most: target.page.size, wait_ms: target.wait_ms })
+/// `GET /v1/groups/{group}/checks`: polls for transactions whose outcome the group must report.
+pub(crate) fn checks(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    Ok(Request::Checks { group: params.take_participant()?, most: params.page.size, wait_ms: params.wait_ms })
 }
 
-/// `POST .../check`
-pub(crate) fn check(target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
-    txn_request(target, TxnCall::Check(decode_body(body)?))
+/// `POST /v1/clients/{clientName}/txns/{txnId}/check`: reports the result of one check.
+pub(crate) fn check(params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+    txn_request(params, TxnCall::Check(decode_body(body)?))
 }

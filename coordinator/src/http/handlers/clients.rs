@@ -1,4 +1,7 @@
-//! Calls about a client.
+//! Parses the requests that open and list clients.
+//!
+//! A client is a named producer of transactions, like a Kafka transactional id. Opening it starts a new epoch, which
+//! fences the process that had it open before.
 
 use ratified_core::{ClientNames, Request};
 use ratified_protocol::{Code, OpenRequest, Problem, decode_body};
@@ -6,21 +9,22 @@ use ratified_protocol::{Code, OpenRequest, Problem, decode_body};
 use crate::http::request::RequestParams;
 
 /// `POST /v1/clients/{clientName}/open`
-pub(crate) fn open(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+pub(crate) fn open(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let mut body = decode_body::<OpenRequest>(body)?;
-    body.incarnation = body.incarnation.if_epoch(target.if_epoch);
-    let address = target.remote.map(|peer| peer.address().to_string());
-    let by = match (&target.caller, address) {
+    body.incarnation = body.incarnation.if_epoch(params.if_epoch);
+    let address = params.remote.map(|remote| remote.address().to_string());
+    // The state machine records who opened the client.
+    let opened_by = match (&params.caller, address) {
         (Some(name), Some(address)) => Some(format!("{name} at {address}")),
         (name, address) => name.as_ref().map(ToString::to_string).or(address),
     };
-    let by = by.and_then(|by| by.try_into().ok());
-    Ok(Request::Open { client: target.take_client()?, body, by })
+    let by = opened_by.and_then(|text| text.try_into().ok());
+    Ok(Request::Open { client: params.take_client()?, body, by })
 }
 
 /// `GET /v1/clients`
-pub(crate) fn list(target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    let names = match (target.prefix, target.sink) {
+pub(crate) fn list(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    let names = match (params.prefix, params.sink) {
         (None, None) => ClientNames::All,
         (Some(prefix), None) => ClientNames::From(prefix),
         (None, Some(sink)) => ClientNames::Of(sink),
@@ -29,5 +33,5 @@ pub(crate) fn list(target: RequestParams, _body: &[u8]) -> Result<Request, Probl
             return Err(Problem::new(Code::InvalidArgument, detail));
         }
     };
-    Ok(Request::Clients { names, visible: target.visible, page: target.page })
+    Ok(Request::Clients { names, visible: params.visible, page: params.page })
 }

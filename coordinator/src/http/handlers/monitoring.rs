@@ -1,4 +1,6 @@
-//! What the coordinator shows of itself beside the state machine, once it is loaded.
+//! The monitoring endpoints: `GET /v1/config`, `/v1/events` and `/v1/overview`.
+//!
+//! They need a loaded store, but do not pass through the writer's request queue. `submit.rs` calls them.
 
 use std::time::Duration;
 
@@ -11,11 +13,10 @@ use crate::{
     writer::EventFilter,
 };
 
-/// Most items of an answer, and how many there are when the caller does not say.
 const MAX_PAGE_SIZE: u64 = 1000;
 const DEFAULT_PAGE_SIZE: u64 = 50;
 
-/// What there is to see.
+/// A monitoring endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MonitoringView {
     Config,
@@ -23,60 +24,61 @@ pub(crate) enum MonitoringView {
     Overview,
 }
 
-/// Which changes of transactions somebody wants to see.
+/// The parameters of `GET /v1/events`, a feed of transaction state changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EventsQuery {
-    /// The cursor of an earlier answer.
+    /// The cursor from an earlier response; `None` selects the newest events.
     pub(crate) after: Option<String>,
     pub(crate) client_prefix: String,
-    /// Of clients whose transactions the caller may be shown.
+    /// The clients that the caller may read.
     pub(crate) visible: NameSet,
     pub(crate) size: usize,
-    /// How long the first of them is waited for.
+    /// How long to wait for the first event.
     pub(crate) wait: Duration,
 }
 
 impl From<RequestParams> for EventsQuery {
-    fn from(target: RequestParams) -> Self {
-        let size = target.page.size.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
+    fn from(params: RequestParams) -> Self {
+        let size = params.page.size.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
         Self {
-            after: target.after,
-            client_prefix: target.filter.client_prefix.unwrap_or_default(),
-            visible: target.visible,
+            after: params.after,
+            client_prefix: params.filter.client_prefix.unwrap_or_default(),
+            visible: params.visible,
             size: usize::try_from(size).unwrap_or(1),
-            wait: Duration::from_millis(target.wait_ms),
+            wait: Duration::from_millis(params.wait_ms),
         }
     }
 }
 
-/// How this process is.
+/// Returns the health and totals of this process.
 pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
     let is_available = frontend.partition_table().outage().is_none();
-    let numbers = frontend.writer_stats().await;
-    let mut answer = frontend.overview().to_response(numbers, frontend.metrics().is_low_on_space());
-    answer.ready &= is_available;
+    let stats = frontend.writer_stats().await;
+    let mut overview = frontend.overview().to_response(stats, frontend.metrics().is_low_on_space());
+    overview.ready &= is_available;
     // The store comes first, because its problems cause the others.
-    answer.warnings.splice(..0, frontend.partition_table().warnings());
-    answer
+    overview.warnings.splice(..0, frontend.partition_table().warnings());
+    overview
 }
 
-/// What has happened in a partition.
+/// Returns one partition's events, and waits for the first one if the query allows that.
 pub(crate) async fn events(
     frontend: &Frontend,
-    open: &ServingPartition,
-    watch: EventsQuery,
+    partition: &ServingPartition,
+    query: EventsQuery,
 ) -> Result<Response, Problem> {
-    let loads = open.history.store_id().max_load_count();
-    let EventsQuery { after, client_prefix, visible, size, wait } = watch;
-    let watched = EventFilter { after: after.as_deref().map(cursor).transpose()?, client_prefix, visible, size };
+    let load_count = partition.history.store_id().max_load_count();
+    let EventsQuery { after, client_prefix, visible, size, wait } = query;
+    let filter = EventFilter { after: after.as_deref().map(parse_cursor).transpose()?, client_prefix, visible, size };
     tokio::select! {
-        feed = open.inbox.events().watch(loads, &watched, wait) => json_response(StatusCode::OK, &feed),
+        feed = partition.inbox.events().watch(load_count, &filter, wait) => json_response(StatusCode::OK, &feed),
         closed = frontend.wait_closed() => Err(closed),
     }
 }
 
-/// The load and the number that an answer ended with.
-fn cursor(text: &str) -> Result<(u64, u64), Problem> {
-    let parts = text.split_once('.').and_then(|(loads, number)| Some((loads.parse().ok()?, number.parse().ok()?)));
-    parts.ok_or_else(|| Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response"))
+/// Parses a cursor, `<load count>.<event number>`. Event numbers restart each time the store is loaded.
+fn parse_cursor(text: &str) -> Result<(u64, u64), Problem> {
+    let cursor =
+        text.split_once('.').and_then(|(load_count, number)| Some((load_count.parse().ok()?, number.parse().ok()?)));
+    cursor.ok_or_else(|| Problem::new(Code::InvalidArgument, "after: must be the cursor of an earlier response"))
 }

@@ -1,4 +1,6 @@
-//! Operators' calls.
+//! Parses operator actions and diagnostic queries into state machine requests.
+//!
+//! Each action carries the caller's identity and a reason, which the audit log records.
 
 use ratified_core::{AuditFrom, ByRecord, OperatorAction, OperatorRequest, Request, StuckFilter};
 use ratified_protocol::{
@@ -8,85 +10,87 @@ use ratified_protocol::{
 
 use crate::http::request::RequestParams;
 
-/// `POST .../txns/{txnId}/resolve`
-pub(crate) fn resolve(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+/// `POST .../txns/{txnId}/resolve`: decides a transaction in place of its client.
+pub(crate) fn resolve(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ResolveRequest { outcome, reason, actor, if_state } = decode_body(body)?;
-    let (client, txn_id) = (target.take_client()?, target.txn_id()?);
-    let act = OperatorAction::Resolve { client, txn_id, outcome: outcome.outcome(), if_state };
-    Ok(operate(&target, act, Some(reason), actor))
+    let client = params.take_client()?;
+    let txn_id = params.txn_id()?;
+    let action = OperatorAction::Resolve { client, txn_id, outcome: outcome.outcome(), if_state };
+    Ok(operator_request(&params, action, Some(reason), actor))
 }
 
-/// `POST /v1/clients/{clientName}/forget`
-pub(crate) fn forget(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+/// `POST /v1/clients/{clientName}/forget`: permanently deletes the outcomes of a client that is no longer used.
+pub(crate) fn forget(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ForgetRequest { reason, actor } = decode_body(body)?;
-    let act = OperatorAction::Forget(target.take_client()?);
-    Ok(operate(&target, act, Some(reason), actor))
+    let action = OperatorAction::Forget(params.take_client()?);
+    Ok(operator_request(&params, action, Some(reason), actor))
 }
 
-/// `POST /v1/clients/{clientName}/accept`
-pub(crate) fn accept(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+/// `POST /v1/clients/{clientName}/accept`: lets a client write again after the store was restored from a backup.
+pub(crate) fn accept(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let AcceptRequest { reason, actor } = decode_body(body)?;
-    let act = OperatorAction::Accept(target.take_client()?);
-    Ok(operate(&target, act, Some(reason), actor))
+    let action = OperatorAction::Accept(params.take_client()?);
+    Ok(operator_request(&params, action, Some(reason), actor))
 }
 
-/// `POST /v1/participants/{participant}/retire`
-pub(crate) fn retire(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+/// `POST /v1/participants/{participant}/retire`: stops waiting for acknowledgements from a participant.
+pub(crate) fn retire(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let RetireRequest { reason, actor } = decode_body(body)?;
-    let act = OperatorAction::Retire(target.take_participant()?);
-    Ok(operate(&target, act, Some(reason), actor))
+    let action = OperatorAction::Retire(params.take_participant()?);
+    Ok(operator_request(&params, action, Some(reason), actor))
 }
 
-/// `POST /v1/participants/{participant}/reinstate`
-pub(crate) fn reinstate(mut target: RequestParams, body: &[u8]) -> Result<Request, Problem> {
+/// `POST /v1/participants/{participant}/reinstate`: undoes `retire`.
+pub(crate) fn reinstate(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let ReinstateRequest { reason, actor } = decode_body(body)?;
-    let act = OperatorAction::Reinstate(target.take_participant()?);
-    Ok(operate(&target, act, reason, actor))
+    let action = OperatorAction::Reinstate(params.take_participant()?);
+    Ok(operator_request(&params, action, reason, actor))
 }
 
-/// What is recorded of `POST /v1/backup`.
-pub(crate) fn backup(target: &RequestParams, store: StoreId) -> Request {
-    operate(target, OperatorAction::Backup(store), None, None)
+/// Builds the request that records a backup in the audit log.
+pub(crate) fn backup(params: &RequestParams, store: StoreId) -> Request {
+    operator_request(params, OperatorAction::Backup(store), None, None)
 }
 
-fn operate(
-    target: &RequestParams,
-    act: OperatorAction,
+/// Wraps an action for the state machine. `actor` is the unverified name that the caller gave in the body.
+fn operator_request(
+    params: &RequestParams,
+    action: OperatorAction,
     reason: Option<ShortText>,
     actor: Option<ShortText>,
 ) -> Request {
-    let by = ByRecord { actor, ..by(target) };
-    Request::Operate(Box::new(OperatorRequest { act, reason, by, is_dry_run: target.is_dry_run }))
+    let by = ByRecord { actor, ..caller_record(params) };
+    Request::Operate(Box::new(OperatorRequest { act: action, reason, by, is_dry_run: params.is_dry_run }))
 }
 
-/// Who asks: its name in the table of rights, and what the connection tells.
-fn by(target: &RequestParams) -> ByRecord {
-    let address = target.remote.and_then(|peer| peer.address().to_string().try_into().ok());
-    let name = target.caller.as_ref().and_then(|name| name.to_string().try_into().ok());
-    let trace = target.trace.and_then(|trace| trace.to_string().try_into().ok());
+/// Describes the caller for the audit log: its name in `token_file`, its address and its trace id.
+fn caller_record(params: &RequestParams) -> ByRecord {
+    let address = params.remote.and_then(|remote| remote.address().to_string().try_into().ok());
+    let name = params.caller.as_ref().and_then(|name| name.to_string().try_into().ok());
+    let trace = params.trace.and_then(|trace| trace.to_string().try_into().ok());
     ByRecord { name, address, trace, actor: None }
 }
 
-/// `GET /v1/stuck`
-pub(crate) fn stuck(target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    let older_than_ms = target.filter.older_than_ms.unwrap_or_default();
-    let client_prefix = target.filter.client_prefix.unwrap_or_default();
+/// `GET /v1/stuck`: lists unfinished transactions, longest in their current state first.
+pub(crate) fn stuck(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    let older_than_ms = params.filter.older_than_ms.unwrap_or_default();
+    let client_prefix = params.filter.client_prefix.unwrap_or_default();
     Ok(Request::Stuck {
         filter: StuckFilter { older_than_ms, client_prefix },
-        visible: target.visible,
-        page: target.page,
+        visible: params.visible,
+        page: params.page,
     })
 }
 
 /// `GET /v1/participants`
-pub(crate) fn participants(target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    Ok(Request::Participants { prefix: target.prefix.unwrap_or_default(), visible: target.visible, page: target.page })
+pub(crate) fn participants(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    Ok(Request::Participants { prefix: params.prefix.unwrap_or_default(), visible: params.visible, page: params.page })
 }
 
-/// `GET /v1/audit`
-pub(crate) fn audit(target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+/// `GET /v1/audit`: reads the log of operator actions, forward with `after` or backward with `newest`.
+pub(crate) fn audit(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
     let invalid = |detail: &str| Err(Problem::new(Code::InvalidArgument, detail));
-    let from = match (target.after, target.is_newest, target.page.token) {
+    let from = match (params.after, params.is_newest, params.page.token) {
         (Some(_), true, _) => return invalid("newest: cannot be combined with after"),
         (_, false, Some(_)) => return invalid("pageToken: requires newest=true"),
         (Some(after), false, None) => AuditFrom::After(after),
@@ -94,5 +98,5 @@ pub(crate) fn audit(target: RequestParams, _body: &[u8]) -> Result<Request, Prob
         (None, true, None) => AuditFrom::Newest,
         (None, false, None) => AuditFrom::Oldest,
     };
-    Ok(Request::Audit { from, visible: target.visible, size: target.page.size })
+    Ok(Request::Audit { from, visible: params.visible, size: params.page.size })
 }

@@ -1,4 +1,7 @@
-//! Calls of and about participants.
+//! Parses a participant's long poll for decisions.
+//!
+//! A participant is a service that is enlisted in a transaction. It fetches the commit or abort decision, applies it,
+//! and acknowledges it (`transactions.rs`).
 
 use ratified_core::Request;
 use ratified_protocol::Problem;
@@ -6,6 +9,6 @@ use ratified_protocol::Problem;
 use crate::http::request::RequestParams;
 
 /// `GET /v1/participants/{participant}/decisions`
-pub(crate) fn decisions(mut target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    Ok(Request::Decisions { participant: target.take_participant()?, after: target.after, wait_ms: target.wait_ms })
+pub(crate) fn decisions(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    Ok(Request::Decisions { participant: params.take_participant()?, after: params.after, wait_ms: params.wait_ms })
 }

@@ -1,4 +1,6 @@
-//! Calls about preserved outcomes.
+//! Parses reads of the preserver, which keeps the outcomes of a client's finished transactions.
+//!
+//! A job that lost the response to its commit can still learn the outcome there.
 
 use ratified_core::Request;
 use ratified_protocol::Problem;
@@ -6,12 +8,12 @@ use ratified_protocol::Problem;
 use crate::http::request::RequestParams;
 
 /// `GET /v1/preserver/{clientName}`
-pub(crate) fn list(mut target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    Ok(Request::Preserver { client: target.take_client()? })
+pub(crate) fn list(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    Ok(Request::Preserver { client: params.take_client()? })
 }
 
 /// `GET /v1/preserver/{clientName}/{txnId}`
-pub(crate) fn lookup(mut target: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
-    let txn_id = target.txn_id()?;
-    Ok(Request::PreserverLookup { client: target.take_client()?, txn_id })
+pub(crate) fn lookup(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    let txn_id = params.txn_id()?;
+    Ok(Request::PreserverLookup { client: params.take_client()?, txn_id })
 }

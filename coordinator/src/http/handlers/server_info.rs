@@ -1,4 +1,5 @@
-//! Calls that need no state machine: version, health, numbers, the description of the interface.
+//! The endpoints that describe this server: version, cluster layout, the caller's identity, health, metrics and the
+//! OpenAPI document. They respond while the store is still loading, and are never forwarded.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::ownership::owner_of;
@@ -17,7 +18,7 @@ use crate::{
 /// The OpenAPI document of the protocol.
 pub const OPENAPI: &str = include_str!("../../../openapi.json");
 
-/// A call that needs no state machine.
+/// An endpoint that needs no state machine request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InfoEndpoint {
     Version,
@@ -29,15 +30,10 @@ pub(crate) enum InfoEndpoint {
     OpenApi,
 }
 
-/// Answers it.
-pub(crate) async fn respond(
-    frontend: &Frontend,
-    operation: InfoEndpoint,
-    caller: &Caller,
-) -> Result<Response, Problem> {
-    match operation {
+pub(crate) async fn respond(frontend: &Frontend, endpoint: InfoEndpoint, caller: &Caller) -> Result<Response, Problem> {
+    match endpoint {
         InfoEndpoint::Version => json_response(StatusCode::OK, &version()),
-        InfoEndpoint::Cluster => json_response(StatusCode::OK, &cluster(frontend)),
+        InfoEndpoint::Cluster => json_response(StatusCode::OK, &describe_cluster(frontend)),
         InfoEndpoint::WhoAmI => json_response(StatusCode::OK, &caller.who_am_i()),
         InfoEndpoint::Health => json_response(StatusCode::OK, &serde_json::json!({"status": "alive"})),
         InfoEndpoint::Ready => {
@@ -45,17 +41,17 @@ pub(crate) async fn respond(
             json_response(StatusCode::OK, &serde_json::json!({"status": "ready"}))
         }
         InfoEndpoint::Metrics => {
-            let text = frontend.render_metrics(&states(frontend)).await;
+            let text = frontend.render_metrics(&partition_states(frontend)).await;
             Ok(typed_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
         }
         InfoEndpoint::OpenApi => Ok(typed_response(StatusCode::OK, "application/json", OPENAPI)),
     }
 }
 
-/// A store that this coordinator has alone is one partition.
-fn cluster(frontend: &Frontend) -> ClusterAnswer {
-    if let Some(seen) = frontend.partition_table().observation() {
-        return shared(frontend, &seen);
+/// Describes the partitions and their owners. Outside a cluster, that is one partition and no members.
+fn describe_cluster(frontend: &Frontend) -> ClusterAnswer {
+    if let Some(observation) = frontend.partition_table().observation() {
+        return describe_observed_cluster(frontend, &observation);
     }
     let store = frontend.store_id();
     let state = if store.is_some() { PartitionState::Serving } else { PartitionState::Loading };
@@ -66,33 +62,33 @@ fn cluster(frontend: &Frontend) -> ClusterAnswer {
     ClusterAnswer::new(cluster_id, partitions.count(), Vec::new(), owners.collect())
 }
 
-/// How far each partition is, as this coordinator sees it.
-fn states(frontend: &Frontend) -> Vec<PartitionState> {
-    cluster(frontend).owners.iter().filter_map(|owner| owner.state.known()).collect()
+/// Returns the state of each partition, as this coordinator sees it.
+fn partition_states(frontend: &Frontend) -> Vec<PartitionState> {
+    describe_cluster(frontend).owners.iter().filter_map(|owner| owner.state.known()).collect()
 }
 
-/// A store that several coordinators share, as this one has seen it last.
-fn shared(frontend: &Frontend, seen: &ClusterObservation) -> ClusterAnswer {
-    let members = seen.view.members.iter().map(|(node, member)| {
+/// Describes the cluster from this coordinator's last read of etcd, which may be stale.
+fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservation) -> ClusterAnswer {
+    let members = observation.view.members.iter().map(|(node, member)| {
         let node = Uuid::from_bytes(*node.as_bytes());
-        let mut told = Member::new(node, member.url.clone(), member.version.clone());
-        told.leaving = member.is_leaving;
-        told
+        let mut entry = Member::new(node, member.url.clone(), member.version.clone());
+        entry.leaving = member.is_leaving;
+        entry
     });
-    let owners = frontend.partition_table().routes().map(|(partition, door)| {
-        let claim = seen.view.claims.get(&partition).map(|claim| &claim.record);
-        let is_held = owner_of(&seen.view, partition).is_some();
-        let state = match door {
+    let owners = frontend.partition_table().routes().map(|(partition, route)| {
+        let claim = observation.view.claims.get(&partition).map(|claim| &claim.record);
+        let has_owner = owner_of(&observation.view, partition).is_some();
+        let state = match route {
             PartitionRoute::Serving(_) => PartitionState::Serving,
             PartitionRoute::Loading => PartitionState::Loading,
-            PartitionRoute::NotLocal | PartitionRoute::Closed(..) if is_held => PartitionState::Held,
+            PartitionRoute::NotLocal | PartitionRoute::Closed(..) if has_owner => PartitionState::Held,
             PartitionRoute::NotLocal | PartitionRoute::Closed(..) => PartitionState::Free,
         };
         let mut owner = PartitionOwner::new(partition.number(), state, claim.map_or(0, |claim| claim.loads));
-        owner.url = claim.filter(|_| is_held).map(|claim| claim.url.clone());
+        owner.url = claim.filter(|_| has_owner).map(|claim| claim.url.clone());
         owner
     });
-    let meta = seen.view.meta.record;
+    let meta = observation.view.meta.record;
     ClusterAnswer::new(Some(meta.cluster_id), meta.partitions.count(), members.collect(), owners.collect())
 }
 

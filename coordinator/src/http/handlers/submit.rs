@@ -1,4 +1,8 @@
-//! What a partition is asked, and what it answers.
+//! Executes a validated request on a partition that this process serves.
+//!
+//! 1. Check that the partition's store is the one that the caller expects (the `Ratified-Known` header).
+//! 2. Queue the request in the inbox of the partition's writer.
+//! 3. Wait for the result, which the writer releases once it is durable, and encode it as JSON.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::{Partition, Partitions};
@@ -19,100 +23,110 @@ use crate::{
     writer::{Sender, SubmitError},
 };
 
-/// See the module.
+/// A request that a partition serves.
 #[derive(Debug, Clone)]
 pub(crate) enum PartitionRequest {
-    /// A step of its state machine.
+    /// A request for its state machine.
     StateMachine(Request),
-    /// What has happened in it.
+    /// Its recent transaction state changes.
     Events(EventsQuery),
-    /// How whoever serves it is.
+    /// The health and totals of the coordinator that serves it.
     Overview,
-    /// What whoever serves it was told.
+    /// The configuration of the coordinator that serves it.
     Config,
 }
 
 impl PartitionRequest {
-    pub(crate) fn for_view(view: MonitoringView, target: RequestParams) -> Self {
+    pub(crate) fn for_view(view: MonitoringView, params: RequestParams) -> Self {
         match view {
             MonitoringView::Config => Self::Config,
             MonitoringView::Overview => Self::Overview,
-            MonitoringView::Events => Self::Events(target.into()),
+            MonitoringView::Events => Self::Events(params.into()),
         }
     }
 
-    /// The one partition that it is about; `None`: it is about several, or all.
+    /// Returns the only partition that the request concerns; `None` if it spans several or all.
     pub(crate) fn single_partition(&self, partitions: Partitions) -> Option<Partition> {
         let Self::StateMachine(request) = self else { return None };
         match request {
-            // The slots of a sink lie together.
+            // All clients of one sink, named `<sink>.<number>`, are in the same partition.
             Request::Clients { names: ClientNames::Of(sink), .. } => Some(partitions.of_sink(sink)),
             Request::Many { items } => {
-                let mut all = items.iter().flatten().map(|item| partitions.of(&item.client_name));
-                let first = all.next().unwrap_or(Partition::FIRST);
-                all.all(|other| other == first).then_some(first)
+                // `flatten` skips the items that were already rejected.
+                let mut item_partitions = items.iter().flatten().map(|item| partitions.of(&item.client_name));
+                let first = item_partitions.next().unwrap_or(Partition::FIRST);
+                item_partitions.all(|other| other == first).then_some(first)
             }
             request => request.client().map(|client| partitions.of(client)),
         }
     }
 
-    /// Whether a partition may be asked this.
+    /// Returns whether `partition` may execute the request. Each partition may execute one that spans all of them,
+    /// but a batch must first be split by partition.
     pub(crate) fn belongs_to(&self, partition: Partition, partitions: Partitions) -> bool {
-        let is_its = |item: &ManyItem| partitions.of(&item.client_name) == partition;
+        let is_in_partition = |item: &ManyItem| partitions.of(&item.client_name) == partition;
         match self {
-            Self::StateMachine(Request::Many { items }) => items.iter().flatten().all(is_its),
-            ask => ask.single_partition(partitions).is_none_or(|only| only == partition),
+            Self::StateMachine(Request::Many { items }) => items.iter().flatten().all(is_in_partition),
+            request => request.single_partition(partitions).is_none_or(|only| only == partition),
         }
     }
 }
 
-/// Asks, and waits. The step is done even if nobody waits for it any more.
+/// Executes a request and returns its response. Once queued, the request is applied even if this future is dropped.
+///
+/// `queue_bytes` is the size that counts against `max_queue_bytes`.
 pub(crate) async fn execute(
     frontend: &Frontend,
-    open: &ServingPartition,
-    known: Option<KnownStore>,
-    (sender, ask): (Sender, PartitionRequest),
-    bytes: usize,
+    partition: &ServingPartition,
+    known_store: Option<KnownStore>,
+    sender: Sender,
+    request: PartitionRequest,
+    queue_bytes: usize,
 ) -> Result<Response, Problem> {
-    let ask = match (ask, known) {
-        (ask, None) => ask,
+    let request = match (request, known_store) {
+        (request, None) => request,
         (PartitionRequest::StateMachine(request), Some(known)) => {
-            PartitionRequest::StateMachine(admitted(open, open.history.admit(&known, request)).await?)
+            PartitionRequest::StateMachine(confirm_mismatch(partition, partition.history.admit(&known, request)).await?)
         }
-        (view, Some(known)) => admitted(open, open.history.check(&known).map(|()| view)).await?,
+        (view, Some(known)) => confirm_mismatch(partition, partition.history.check(&known).map(|()| view)).await?,
     };
-    match ask {
-        PartitionRequest::StateMachine(request) => respond(submit(open, sender, request, bytes).await?),
-        PartitionRequest::Events(watch) => Box::pin(monitoring::events(frontend, open, watch)).await,
+    match request {
+        PartitionRequest::StateMachine(request) => to_response(submit(partition, sender, request, queue_bytes).await?),
+        PartitionRequest::Events(query) => Box::pin(monitoring::events(frontend, partition, query)).await,
         PartitionRequest::Overview => json_response(StatusCode::OK, &Box::pin(monitoring::overview(frontend)).await),
         PartitionRequest::Config => json_response(StatusCode::OK, frontend.config()),
     }
 }
 
-/// What is said of the store that a caller knows. The load of whoever has taken the store since is as unknown here as that of
-/// another store: only the owner may tell them apart.
-async fn admitted<T>(open: &ServingPartition, said: Result<T, Problem>) -> Result<T, Problem> {
-    if said.is_err() && open.is_shared {
-        Box::pin(prove(open)).await?;
+/// Returns the result of the store check, but reports a mismatch only after confirming that we still own the store.
+///
+/// If another coordinator has taken over a shared store, the caller may know that coordinator's load of it. To a
+/// fenced coordinator, that load looks like a different store, and `STORE_CHANGED` would be wrong.
+async fn confirm_mismatch<T>(partition: &ServingPartition, store_check: Result<T, Problem>) -> Result<T, Problem> {
+    if store_check.is_err() && partition.is_shared {
+        Box::pin(confirm_ownership(partition)).await?;
     }
-    said
+    store_check
 }
 
-/// Returns when the store was still ours after the call began: what no terminal outcome is in is told after a proof only.
-async fn prove(open: &ServingPartition) -> Result<(), Problem> {
-    let (filter, visible) = (TxnFilter::default(), NameSet::all());
+/// Succeeds if this process still owned the store at some time after the call began.
+///
+/// It submits a minimal list request. The writer checks its ownership before it releases any response that is not a
+/// final outcome.
+async fn confirm_ownership(partition: &ServingPartition) -> Result<(), Problem> {
     let page = Page { size: Some(1), ..Page::default() };
-    submit(open, Sender::default(), Request::Txns { filter, visible, page }, 0).await.map(drop)
+    let request = Request::Txns { filter: TxnFilter::default(), visible: NameSet::all(), page };
+    submit(partition, Sender::default(), request, 0).await.map(drop)
 }
 
-/// Hands a request over to its writer, and waits.
+/// Queues a request for the partition's writer, and waits for the result.
 pub(crate) async fn submit(
-    open: &ServingPartition,
+    partition: &ServingPartition,
     sender: Sender,
     request: Request,
-    bytes: usize,
+    queue_bytes: usize,
 ) -> Result<Answer, Problem> {
-    let answer = open.inbox.submit_as(sender, request, bytes).map_err(|refused| match refused {
+    let reply = partition.inbox.submit_as(sender, request, queue_bytes).map_err(|error| match error {
         SubmitError::Full => {
             Problem::new(Code::Overloaded, "the request queue is full (max_queue, max_queue_bytes); retry later")
         }
@@ -121,12 +135,12 @@ pub(crate) async fn submit(
         }
         SubmitError::Closed(code) => closed_problem(code),
     })?;
-    // A writer that ends without an answer has lost the store.
-    answer.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed_problem)
+    // A writer drops the reply channel only if it has lost the store.
+    reply.await.unwrap_or(Err(Code::StorageUnavailable)).map_err(closed_problem)
 }
 
-fn respond(answer: Answer) -> Result<Response, Problem> {
-    match answer {
+fn to_response(result: Answer) -> Result<Response, Problem> {
+    match result {
         Answer::Txn(success, txn) => {
             json_response(StatusCode::from_u16(success.status()).unwrap_or(StatusCode::OK), txn.as_ref())
         }
@@ -166,21 +180,30 @@ mod tests {
     }
 
     #[test]
-    fn a_call_is_about_one_partition_or_several() {
-        // `a` and `e` are in 0, `b` in 1, the slots of `orders.7` elsewhere than its own client.
-        let four = Partitions::new(4).unwrap();
-        let only = |ask: PartitionRequest| ask.single_partition(four).map(Partition::number);
+    fn request_maps_to_one_partition_or_several() {
+        // `a` and `e` are in partition 0, and `b` is in partition 1. The clients of the sink `orders.7` are not in the
+        // partition of the client `orders.7`.
+        let partitions = Partitions::new(4).unwrap();
+        let partition_of = |request: PartitionRequest| request.single_partition(partitions).map(Partition::number);
         assert_eq!(
-            [batch(&["a", "e"]), batch(&["b"]), batch(&["a", "b"]), batch(&[])].map(only),
+            [batch(&["a", "e"]), batch(&["b"]), batch(&["a", "b"]), batch(&[])].map(partition_of),
             [Some(0), Some(1), None, Some(0)]
         );
         let sink: ratified_protocol::ClientName = "orders.7".parse().unwrap();
-        assert_eq!(only(list(ClientNames::Of(sink.clone()))), Some(four.of(&"orders.7.3".parse().unwrap()).number()));
-        assert_eq!(only(list(ClientNames::From("a".to_owned()))), None);
-        let (zero, one) = (Partition::FIRST, four.get(1).unwrap());
-        let is_for = |ask: PartitionRequest| [zero, one].map(|partition| ask.belongs_to(partition, four));
-        assert_eq!(is_for(batch(&["b"])), [false, true]);
-        assert_eq!(is_for(batch(&["a", "b"])), [false, false], "it has to be cut first");
-        assert_eq!(is_for(list(ClientNames::All)), [true, true]);
+        assert_eq!(
+            partition_of(list(ClientNames::Of(sink.clone()))),
+            Some(partitions.of(&"orders.7.3".parse().unwrap()).number())
+        );
+        assert_eq!(partition_of(list(ClientNames::From("a".to_owned()))), None);
+        let first_two = [Partition::FIRST, partitions.get(1).unwrap()];
+        let belongs_to_each =
+            |request: PartitionRequest| first_two.map(|partition| request.belongs_to(partition, partitions));
+        assert_eq!(belongs_to_each(batch(&["b"])), [false, true]);
+        assert_eq!(
+            belongs_to_each(batch(&["a", "b"])),
+            [false, false],
+            "a batch across partitions must be split first"
+        );
+        assert_eq!(belongs_to_each(list(ClientNames::All)), [true, true]);
     }
 }

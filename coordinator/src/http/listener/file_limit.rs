@@ -1,30 +1,34 @@
-//! File descriptors: the store's come first, connections have what is left.
+//! Lowers the connection limit to fit the process's limit on open files.
+//!
+//! Connections must never use up the file descriptors that the store needs.
 
 use rustix::process::{Resource, getrlimit};
 
-/// What is kept for the store (its directory, lock, mark, the segment in use and the next) and the rest of the process.
-const RESERVED: u64 = 256;
+/// Descriptors for the store (its directory, lock file, mark file, current and next segment) and the rest
+/// of the process.
+const RESERVED_DESCRIPTORS: u64 = 256;
 
-/// How many connections there is room for when this many were configured; a lower number is told in the log.
+/// Returns the effective connection limit. Logs a warning if it is lower than `configured`.
 pub(super) fn max_connections(configured: usize) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
-    let room = room(limit, configured);
-    if room < configured {
+    let allowed = fit_to_file_limit(limit, configured);
+    if allowed < configured {
         tracing::warn!(
             descriptors = limit,
-            max_connections = room,
+            max_connections = allowed,
             configured,
             "the open file limit allows fewer connections than max_connections; raise it (ulimit -n, LimitNOFILE)"
         );
     }
-    room
+    allowed
 }
 
-/// `None` is no limit. Of a small one the store has half.
-fn room(limit: Option<u64>, configured: usize) -> usize {
+/// Caps `configured` by `limit`, the limit on open files, where `None` means unlimited. At most half of a small limit
+/// is reserved.
+fn fit_to_file_limit(limit: Option<u64>, configured: usize) -> usize {
     let Some(limit) = limit else { return configured };
-    let left = limit.saturating_sub(RESERVED).max(limit / 2).max(1);
-    configured.min(usize::try_from(left).unwrap_or(usize::MAX))
+    let available = limit.saturating_sub(RESERVED_DESCRIPTORS).max(limit / 2).max(1);
+    configured.min(usize::try_from(available).unwrap_or(usize::MAX))
 }
 
 #[cfg(test)]
@@ -32,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_have_what_the_store_leaves() {
+    fn connection_limit_leaves_descriptors_for_the_store() {
         for (limit, configured, expected) in [
             (None, 10_000, 10_000),
             (Some(1_048_576), 10_000, 10_000),
@@ -44,7 +48,7 @@ mod tests {
             (Some(100), 10_000, 50),
             (Some(0), 10_000, 1),
         ] {
-            assert_eq!(room(limit, configured), expected, "{limit:?} {configured}");
+            assert_eq!(fit_to_file_limit(limit, configured), expected, "{limit:?} {configured}");
         }
     }
 }

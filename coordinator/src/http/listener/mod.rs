@@ -34,163 +34,175 @@ use crate::{
     tls::{CertificateNames, ReloadWatch, TlsConnection},
 };
 
-/// How long to wait before accepting again when the process has no file descriptors left.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
-/// What goes on and on is told once in this time.
-const TOLD_AGAIN: Duration = Duration::from_secs(10);
+/// The pause after a failed accept, for example when the process has no file descriptors left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The minimum time between two warnings of one kind.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// The connection limit of `operator_listen`. These connections use descriptors that `file_limit.rs` reserves.
+const MAX_OPERATOR_CONNECTIONS: usize = 64;
 
-/// The bounds of connections.
+/// The limits of one listener.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConnectionLimits {
     max_connections: usize,
     max_connections_per_address: usize,
     max_head_bytes: usize,
     idle_timeout: Duration,
-    is_for_operators: bool,
+    is_operator_listener: bool,
 }
 
-/// Connections to `operator_listen`. They are among the descriptors that are kept for the store and the rest of the process.
-const OPERATORS_CONNECTIONS: usize = 64;
-
 impl ConnectionLimits {
-    /// As configured, and as many connections as the limit of open files has room for.
+    /// Returns the configured limits, with `max_connections` lowered to fit the limit on open files.
     pub(crate) fn new(config: &Config) -> Self {
         let max_connections = file_limit::max_connections(config.max_connections);
-        let per_address = match config.max_connections_per_address {
+        let max_connections_per_address = match config.max_connections_per_address {
             0 => max_connections.div_ceil(2),
             configured => configured,
         };
         Self {
             max_connections,
-            max_connections_per_address: per_address,
+            max_connections_per_address,
             max_head_bytes: config.max_head_bytes,
             idle_timeout: Duration::from_millis(config.idle_timeout_ms),
-            is_for_operators: false,
+            is_operator_listener: false,
         }
     }
 
-    /// Those of the connections that operators have for themselves.
+    /// Returns the limits for `operator_listen`, a second address that stays reachable when the main one is full.
     pub(crate) const fn for_operators(self) -> Self {
         Self {
-            max_connections: OPERATORS_CONNECTIONS,
-            max_connections_per_address: OPERATORS_CONNECTIONS,
-            is_for_operators: true,
+            max_connections: MAX_OPERATOR_CONNECTIONS,
+            max_connections_per_address: MAX_OPERATOR_CONNECTIONS,
+            is_operator_listener: true,
             ..self
         }
     }
 }
 
-/// A connection that was accepted, and what it holds.
-struct Accepted {
+struct AcceptedConnection {
     tcp: TcpStream,
-    peer: RemoteAddress,
-    is_for_operators: bool,
-    /// Given back in this order, so that whoever is accepted next finds the share free.
-    held: (AddressPermit, OwnedSemaphorePermit, OpenConnection),
+    remote: RemoteAddress,
+    is_operator_listener: bool,
+    /// Dropped in this order. The second permit lets the listener accept again, and the next connection must find the
+    /// address's permit already released.
+    guards: (AddressPermit, OwnedSemaphorePermit, OpenConnection),
 }
 
-/// Serves until told to stop, then until every running request is answered.
+/// Accepts and serves connections until `stop` is set. Then waits until every running request has its response.
 pub(crate) async fn serve(
     listener: TcpListener,
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    bounds: ConnectionLimits,
+    limits: ConnectionLimits,
     stop: watch::Receiver<bool>,
 ) {
-    let permits = Arc::new(Semaphore::new(bounds.max_connections));
-    let shares = AddressLimit::new(bounds.max_connections_per_address);
-    let calls = &frontend.metrics().http;
+    let permits = Arc::new(Semaphore::new(limits.max_connections));
+    let address_limit = AddressLimit::new(limits.max_connections_per_address);
+    let metrics = &frontend.metrics().http;
     let mut connections = JoinSet::new();
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(bounds.idle_timeout).max_buf_size(bounds.max_head_bytes);
-    let (mut told_full, mut told_failing) = (Told::default(), Told::default());
-    let mut stopped = stop.clone();
+    builder.timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout).max_buf_size(limits.max_head_bytes);
+    let mut address_limit_warning = LogThrottle::default();
+    let mut accept_error_warning = LogThrottle::default();
+    let mut listener_stop = stop.clone();
     loop {
         let accepted = tokio::select! {
             accepted = accept(&listener, &permits) => accepted,
-            () = told_to(&mut stopped) => break,
+            () = wait_for_stop(&mut listener_stop) => break,
         };
         match accepted {
             Ok((tcp, address, permit)) => {
-                let peer = RemoteAddress::from(address);
-                let mut share = shares.permit_for(peer);
-                if share.try_grow(1) {
-                    let held = (share, permit, calls.record_connection());
-                    let accepted = Accepted { tcp, peer, is_for_operators: bounds.is_for_operators, held };
-                    connections.spawn(converse(accepted, frontend.clone(), forwarder, builder.clone(), stop.clone()));
+                let remote = RemoteAddress::from(address);
+                let mut address_permit = address_limit.permit_for(remote);
+                if address_permit.try_grow(1) {
+                    let guards = (address_permit, permit, metrics.record_connection());
+                    let accepted =
+                        AcceptedConnection { tcp, remote, is_operator_listener: limits.is_operator_listener, guards };
+                    connections.spawn(serve_connection(
+                        accepted,
+                        frontend.clone(),
+                        forwarder,
+                        builder.clone(),
+                        stop.clone(),
+                    ));
                 } else {
-                    calls.record_rejected_connection();
-                    let max = bounds.max_connections_per_address;
-                    told_full
-                        .tell(|| tracing::warn!(%address, max, "rejecting connections from an address that reached max_connections_per_address"));
-                    refuse(tcp, &frontend);
+                    metrics.record_rejected_connection();
+                    let max = limits.max_connections_per_address;
+                    if address_limit_warning.should_log() {
+                        tracing::warn!(
+                            %address,
+                            max,
+                            "rejecting connections from an address that reached max_connections_per_address"
+                        );
+                    }
+                    reject_connection(tcp, &frontend);
                 }
             }
-            Err(e) if is_of_the_peer(&e) => {}
+            Err(e) if affects_one_connection(&e) => {}
             Err(e) => {
-                calls.record_accept_error();
-                told_failing.tell(|| tracing::warn!(error = %e, "cannot accept connections"));
-                tokio::time::sleep(ACCEPT_AGAIN).await;
+                metrics.record_accept_error();
+                if accept_error_warning.should_log() {
+                    tracing::warn!(error = %e, "cannot accept connections");
+                }
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
+        // Free the tasks of connections that have ended.
         while connections.try_join_next().is_some() {}
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
 }
 
-/// Waits until told to stop; whoever could tell being gone tells it, too.
-async fn told_to(stop: &mut watch::Receiver<bool>) {
+/// Waits until `stop` is set or its sender is dropped.
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
+/// Waits for a free permit, and then for a connection. At the limit, new connections wait in the kernel's backlog.
 async fn accept(
     listener: &TcpListener,
     permits: &Arc<Semaphore>,
 ) -> io::Result<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
     let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (tcp, address) = listener.accept().await?;
-    // Answers are small and waited for: none may sit in a buffer for another to join it.
+    // Responses are small and the client waits for each, so Nagle's algorithm would only add latency.
     tcp.set_nodelay(true)?;
     Ok((tcp, address.ip(), permit))
 }
 
-/// Serves one connection to its end. When nothing more is served, a request that runs is answered, and one that has not
-/// begun is not waited for.
-async fn converse(
-    accepted: Accepted,
+/// Serves one connection until it ends. At shutdown, a running request still gets its response, and an idle connection
+/// is dropped immediately.
+async fn serve_connection(
+    accepted: AcceptedConnection,
     frontend: Frontend,
     forwarder: Option<Forwarder>,
     builder: http1::Builder,
     mut stop: watch::Receiver<bool>,
 ) {
-    let Accepted { tcp, peer, is_for_operators, held: _held } = accepted;
-    let secured = tokio::select! {
-        secured = secure(tcp, &frontend) => secured,
-        () = told_to(&mut stop) => return,
+    let AcceptedConnection { tcp, remote, is_operator_listener, guards: _guards } = accepted;
+    let established = tokio::select! {
+        established = handshake(tcp, &frontend) => established,
+        () = wait_for_stop(&mut stop) => return,
     };
-    let Some((wire, shown, mut renewal)) = secured else { return };
-    let conversation = Arc::new(ConnectionState::default());
-    let end = Arc::new(ConnectionInfo {
-        remote: peer,
-        certificate_names: shown,
-        is_operator_listener: is_for_operators,
-        state: conversation.clone(),
-    });
-    let stream = ConnectionStream::new(wire, conversation.clone(), frontend.clone());
-    let service = service_fn(move |request| answer(frontend.clone(), forwarder, end.clone(), request));
+    let Some((socket, certificate_names, mut reload_watch)) = established else { return };
+    let state = Arc::new(ConnectionState::default());
+    let info = Arc::new(ConnectionInfo { remote, certificate_names, is_operator_listener, state: state.clone() });
+    let stream = ConnectionStream::new(socket, state.clone(), frontend.clone());
+    let service = service_fn(move |request| serve_request(frontend.clone(), forwarder, info.clone(), request));
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let mut is_renewed = false;
-    let ended = loop {
+    let mut has_seen_reload = false;
+    let result = loop {
         tokio::select! {
             biased;
-            ended = connection.as_mut() => break ended,
-            () = renewed(&mut renewal), if !is_renewed => {
-                is_renewed = true;
+            result = connection.as_mut() => break result,
+            // The new files may no longer trust this client, so it must repeat the handshake.
+            () = wait_for_tls_reload(&mut reload_watch), if !has_seen_reload => {
+                has_seen_reload = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = told_to(&mut stop) => {
-                if conversation.is_idle() {
+            () = wait_for_stop(&mut stop) => {
+                if state.is_idle() {
                     return;
                 }
                 connection.as_mut().graceful_shutdown();
@@ -198,21 +210,23 @@ async fn converse(
             }
         }
     };
-    if let Err(e) = ended {
+    if let Err(e) = result {
         tracing::debug!(error = %e, "connection failed");
     }
 }
 
-/// Speaks TLS with a caller, if that is configured.
-async fn secure(
+/// Performs the TLS handshake, if TLS is configured. Returns `None` if it fails.
+///
+/// Otherwise returns the socket, the names in the client's certificate if it has any, and with TLS a watch for reloads.
+async fn handshake(
     tcp: TcpStream,
     frontend: &Frontend,
 ) -> Option<(Socket, Option<Arc<CertificateNames>>, Option<ReloadWatch>)> {
     let Some(tls) = frontend.tls() else { return Some((Socket::Left(tcp), None, None)) };
     match tls.accept(tcp).await {
-        Ok(TlsConnection { stream, certificate_names: presented, reload_watch: renewal }) => {
-            let shown = Some(presented).filter(|shown| !shown.is_empty()).map(Arc::new);
-            Some((Socket::Right(stream), shown, Some(renewal)))
+        Ok(TlsConnection { stream, certificate_names, reload_watch }) => {
+            let names = if certificate_names.is_empty() { None } else { Some(Arc::new(certificate_names)) };
+            Some((Socket::Right(stream), names, Some(reload_watch)))
         }
         Err(e) => {
             frontend.metrics().http.record_tls_failure();
@@ -222,60 +236,67 @@ async fn secure(
     }
 }
 
-/// Waits until the certificates are others than when the connection was made.
-async fn renewed(renewal: &mut Option<ReloadWatch>) {
-    match renewal {
-        Some(renewal) => renewal.changed().await,
+/// Waits until the TLS files have changed since the handshake. Never returns for a plain connection.
+async fn wait_for_tls_reload(reload_watch: &mut Option<ReloadWatch>) {
+    match reload_watch {
+        Some(reload_watch) => reload_watch.changed().await,
         None => std::future::pending().await,
     }
 }
 
-fn answer(
+/// Passes a request to the dispatcher, and keeps the connection's phase up to date.
+fn serve_request(
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    end: Arc<ConnectionInfo>,
+    info: Arc<ConnectionInfo>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response, Infallible>> {
-    end.state.begin_request();
+    info.state.begin_request();
     let mut request = request.map(Body::new);
-    request.extensions_mut().insert(end.clone());
+    request.extensions_mut().insert(info.clone());
     async move {
         let response = dispatch::handle_request(&frontend, forwarder, request).await;
-        // What is sent piece by piece says itself when it has come to its end.
+        // A streamed body calls `mark_responded` itself, when it ends.
         if response.extensions().get::<StreamedBody>().is_none() {
-            end.state.mark_responded();
+            info.state.mark_responded();
         }
         Ok(response)
     }
 }
 
-/// Says why, if that can be said without waiting, and closes. Through TLS nothing can.
-fn refuse(tcp: TcpStream, frontend: &Frontend) {
+/// Closes a connection that exceeds its address's limit. Sends an error first, if that is possible without waiting.
+fn reject_connection(tcp: TcpStream, frontend: &Frontend) {
+    // With TLS, an error could only follow a handshake.
     if frontend.tls().is_some() {
         return;
     }
     let detail = "too many connections from one address (max_connections_per_address); close some and retry";
-    let said = raw_response::encode(frontend, &Problem::new(Code::Overloaded, detail));
+    let response = raw_response::encode(frontend, &Problem::new(Code::Overloaded, detail));
+    // The socket stays non-blocking, so this write cannot stall the accept loop.
     if let Ok(mut tcp) = tcp.into_std() {
-        let _ = tcp.write_all(&said);
+        let _ = tcp.write_all(&response);
     }
 }
 
-/// Tells what goes on and on now and then.
+/// Limits a recurring warning to one per [`WARNING_INTERVAL`].
 #[derive(Debug, Default)]
-struct Told(Option<Instant>);
+struct LogThrottle {
+    last_logged: Option<Instant>,
+}
 
-impl Told {
-    fn tell(&mut self, tell: impl FnOnce()) {
-        if self.0.is_none_or(|at| at.elapsed() >= TOLD_AGAIN) {
-            self.0 = Some(Instant::now());
-            tell();
+impl LogThrottle {
+    /// Returns whether the warning is due, and if so starts the next interval.
+    fn should_log(&mut self) -> bool {
+        let is_due = self.last_logged.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            self.last_logged = Some(Instant::now());
         }
+        is_due
     }
 }
 
-/// Whether only the one connection is gone, and others can be accepted at once.
-fn is_of_the_peer(error: &io::Error) -> bool {
+/// Returns whether an accept error concerns only that connection, so that the next accept needs no delay.
+fn affects_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, InvalidInput, NotConnected};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | InvalidInput | NotConnected)
 }

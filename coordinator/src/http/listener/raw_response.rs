@@ -1,4 +1,6 @@
 //! Error responses written straight to the socket, when there is no parsed request.
+//!
+//! They have the same JSON body as every other error, and they close the connection.
 
 use axum::http::{HeaderValue, header};
 use bytes::Bytes;
@@ -6,7 +8,7 @@ use ratified_protocol::{Code, Problem};
 
 use crate::http::{frontend::Frontend, response::error_response, route_match};
 
-/// A refusal of a head that the HTTP layer cannot read, with its status. The connection ends with it.
+/// Counts and encodes the response to a request head that the HTTP parser rejected with `status`.
 pub(super) fn for_malformed_request(frontend: &Frontend, status: u16) -> Bytes {
     let (code, detail) = match status {
         414 => (Code::TooLarge, "the request URI is too long"),
@@ -15,22 +17,23 @@ pub(super) fn for_malformed_request(frontend: &Frontend, status: u16) -> Bytes {
     };
     let mut problem = Problem::new(code, detail);
     problem.status = status;
-    frontend.metrics().http.record_response(route_match::route_labels().count(), "", status, Some(code));
+    let unmatched_label_index = route_match::route_labels().count();
+    frontend.metrics().http.record_response(unmatched_label_index, "", status, Some(code));
     encode(frontend, &problem)
 }
 
-/// A refusal as it goes over the wire, for where no request is.
+/// Encodes `problem` as a complete HTTP/1.1 response.
 pub(super) fn encode(frontend: &Frontend, problem: &Problem) -> Bytes {
     let body = serde_json::to_vec(problem).unwrap_or_default();
     let mut response = frontend.add_store_headers(error_response(problem));
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    let mut said = format!("HTTP/1.1 {}\r\ncontent-length: {}\r\n", response.status(), body.len()).into_bytes();
+    let mut bytes = format!("HTTP/1.1 {}\r\ncontent-length: {}\r\n", response.status(), body.len()).into_bytes();
     for (name, value) in response.headers() {
         for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-            said.extend_from_slice(part);
+            bytes.extend_from_slice(part);
         }
     }
-    said.extend_from_slice(b"\r\n");
-    said.extend_from_slice(&body);
-    said.into()
+    bytes.extend_from_slice(b"\r\n");
+    bytes.extend_from_slice(&body);
+    bytes.into()
 }

@@ -1,5 +1,8 @@
-//! What goes on on one connection, seen from below HTTP: whether a request runs, whether all of its answer has left, and
-//! how the connection ends.
+//! The byte stream between a socket and hyper, the HTTP library. It adds what hyper lacks:
+//!
+//! - A write timeout, for clients that stop reading.
+//! - A JSON body for the errors that hyper sends by itself when it cannot parse a request head.
+//! - A lingering close: it discards unread input first, so that a TCP reset does not destroy the last response.
 
 use std::{
     future::Future,
@@ -21,119 +24,122 @@ use tokio_util::either::Either;
 use super::raw_response;
 use crate::http::{connection::ConnectionState, frontend::Frontend};
 
-/// Head and body of an answer of no more bytes are sent as one piece: to copy them costs less than what the system does to gather
-/// them.
-const SMALL_BYTES: usize = 1024;
+/// A vectored write up to this size is copied into one buffer. The copy is cheaper than the kernel's vectored write.
+const MAX_COALESCED_BYTES: usize = 1024;
 
-/// What a connection goes over: as it is, or through TLS.
+/// A plain (`Left`) or TLS (`Right`) socket.
 pub(super) type Socket = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// The stream of a connection.
-///
-/// What is written while no request runs is a refusal by the HTTP layer itself, of a head it cannot read, and has no
-/// body: a problem goes out in its place.
 pub(super) struct ConnectionStream {
-    tcp: Socket,
-    conversation: Arc<ConnectionState>,
+    socket: Socket,
+    state: Arc<ConnectionState>,
     frontend: Frontend,
-    refusal: Bytes,
-    lingering: Option<Lingering>,
-    stalled: Option<Stalled>,
+    /// The unsent part of the response that replaces hyper's own parse error.
+    pending_error: Bytes,
+    /// Set once the lingering close has begun.
+    linger: Option<Linger>,
+    /// Set while a write is blocked.
+    write_timer: Option<WriteTimer>,
 }
 
-/// A peer that takes nothing of what is said to it.
-struct Stalled {
-    end: Pin<Box<Sleep>>,
+/// The timeout of a blocked write.
+struct WriteTimer {
+    deadline: Pin<Box<Sleep>>,
+    /// Whether the coordinator was stopping when the timer started.
     is_stopping: bool,
 }
 
-/// Reading on after the last answer.
-struct Lingering {
-    left: usize,
-    end: Pin<Box<Sleep>>,
+/// The limits on discarding input after the last response.
+struct Linger {
+    remaining_bytes: usize,
+    deadline: Pin<Box<Sleep>>,
 }
 
 impl ConnectionStream {
-    pub(super) fn new(tcp: Socket, conversation: Arc<ConnectionState>, frontend: Frontend) -> Self {
-        Self { tcp, conversation, frontend, refusal: Bytes::new(), lingering: None, stalled: None }
+    pub(super) fn new(socket: Socket, state: Arc<ConnectionState>, frontend: Frontend) -> Self {
+        Self { socket, state, frontend, pending_error: Bytes::new(), linger: None, write_timer: None }
     }
 
-    /// Takes over what the HTTP layer says by itself. Whether it did.
-    fn replace(&mut self, head: &[u8]) -> bool {
-        if !self.conversation.is_awaiting_request() {
+    /// Replaces hyper's own error response, which has no body, with ours. Returns whether `head` was such a response.
+    fn intercept_parse_error(&mut self, head: &[u8]) -> bool {
+        // Hyper writes outside a request only to reject a head that it cannot parse.
+        if !self.state.is_awaiting_request() {
             return false;
         }
+        // The status code follows `HTTP/1.1 `.
         let status = head.get(9..12).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-        self.refusal = raw_response::for_malformed_request(&self.frontend, status.unwrap_or(400));
-        self.conversation.mark_unread_input();
-        self.conversation.mark_responded();
+        self.pending_error = raw_response::for_malformed_request(&self.frontend, status.unwrap_or(400));
+        self.state.mark_unread_input();
+        self.state.mark_responded();
         true
     }
 
-    /// Passes on how a write went. One that does not get on within bounds has failed: an answer that nobody takes holds
-    /// memory and a place, and at a shutdown everybody else.
-    fn bounded<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if written.is_ready() {
-            self.stalled = None;
-            return written;
+    /// Returns `result`, or `TimedOut` once writing has been blocked for too long. A response that the client does not
+    /// read holds memory and a connection permit, and delays shutdown.
+    fn with_write_timeout<T>(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if result.is_ready() {
+            self.write_timer = None;
+            return result;
         }
-        let (limits, is_stopping) = (*self.frontend.limits(), self.frontend.is_closed());
-        let bound =
+        let limits = *self.frontend.limits();
+        let is_stopping = self.frontend.is_closed();
+        let timeout =
             if is_stopping { limits.discard_timeout().min(limits.write_timeout()) } else { limits.write_timeout() };
-        let stalled = self.stalled.take().filter(|stalled| stalled.is_stopping == is_stopping);
-        let stalled =
-            self.stalled.insert(stalled.unwrap_or_else(|| Stalled { end: Box::pin(sleep(bound)), is_stopping }));
-        ready!(stalled.end.as_mut().poll(cx));
+        // A timer from before the shutdown is restarted with the shutdown's timeout.
+        let running = self.write_timer.take().filter(|timer| timer.is_stopping == is_stopping);
+        let timer = running.unwrap_or_else(|| WriteTimer { deadline: Box::pin(sleep(timeout)), is_stopping });
+        let timer = self.write_timer.insert(timer);
+        ready!(timer.deadline.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.refusal.has_remaining() {
-            let written = Pin::new(&mut self.tcp).poll_write(cx, &self.refusal);
-            let written = ready!(self.bounded(cx, written))?;
+    fn poll_write_pending_error(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.pending_error.has_remaining() {
+            let result = Pin::new(&mut self.socket).poll_write(cx, &self.pending_error);
+            let written = ready!(self.with_write_timeout(cx, result))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.refusal.advance(written);
+            self.pending_error.advance(written);
         }
         Poll::Ready(Ok(()))
     }
 
-    /// Reads and forgets until the peer has ended, too, within bounds.
+    /// Discards input until the client closes its side, or `max_discard_bytes` or `discard_timeout_ms` is reached.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let limits = *self.frontend.limits();
-        let lingering = self.lingering.get_or_insert_with(|| Lingering {
-            left: limits.max_discard_bytes,
-            end: Box::pin(sleep(limits.discard_timeout())),
+        let linger = self.linger.get_or_insert_with(|| Linger {
+            remaining_bytes: limits.max_discard_bytes,
+            deadline: Box::pin(sleep(limits.discard_timeout())),
         });
         let mut buffer = [0; 4096];
         loop {
-            if lingering.left == 0 || lingering.end.as_mut().poll(cx).is_ready() {
+            if linger.remaining_bytes == 0 || linger.deadline.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
-            let mut unread = ReadBuf::new(&mut buffer);
-            let has_failed = ready!(Pin::new(&mut self.tcp).poll_read(cx, &mut unread)).is_err();
-            if has_failed || unread.filled().is_empty() {
+            let mut discarded = ReadBuf::new(&mut buffer);
+            let has_failed = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut discarded)).is_err();
+            if has_failed || discarded.filled().is_empty() {
                 return Poll::Ready(());
             }
-            lingering.left = lingering.left.saturating_sub(unread.filled().len());
+            linger.remaining_bytes = linger.remaining_bytes.saturating_sub(discarded.filled().len());
         }
     }
 }
 
 impl AsyncRead for ConnectionStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_read(cx, buf)
+        Pin::new(&mut self.socket).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for ConnectionStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.replace(buf) {
+        if self.intercept_parse_error(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
-        let written = Pin::new(&mut self.tcp).poll_write(cx, buf);
-        self.bounded(cx, written)
+        let written = Pin::new(&mut self.socket).poll_write(cx, buf);
+        self.with_write_timeout(cx, written)
     }
 
     fn poll_write_vectored(
@@ -141,44 +147,47 @@ impl AsyncWrite for ConnectionStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let bytes = bufs.iter().map(|buf| buf.len()).sum();
-        if self.replace(bufs.first().map_or(&[], |first| first)) {
-            return Poll::Ready(Ok(bytes));
+        let total_bytes = bufs.iter().map(|buf| buf.len()).sum();
+        if self.intercept_parse_error(bufs.first().map_or(&[], |first| first)) {
+            return Poll::Ready(Ok(total_bytes));
         }
-        let mut whole = [0; SMALL_BYTES];
-        let written = match whole.get_mut(..bytes) {
-            Some(whole) => {
-                let mut rest = &mut *whole;
-                bufs.iter().for_each(|buf| rest.put_slice(buf));
-                Pin::new(&mut self.tcp).poll_write(cx, whole)
+        let mut buffer = [0; MAX_COALESCED_BYTES];
+        let written = match buffer.get_mut(..total_bytes) {
+            Some(coalesced) => {
+                let mut rest = &mut *coalesced;
+                for buf in bufs {
+                    rest.put_slice(buf);
+                }
+                Pin::new(&mut self.socket).poll_write(cx, coalesced)
             }
-            None => Pin::new(&mut self.tcp).poll_write_vectored(cx, bufs),
+            None => Pin::new(&mut self.socket).poll_write_vectored(cx, bufs),
         };
-        self.bounded(cx, written)
+        self.with_write_timeout(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.tcp.is_write_vectored()
+        self.socket.is_write_vectored()
     }
 
-    /// The HTTP layer asks for this when it has handed over all it has.
+    /// Hyper calls this when it has written all that it has buffered.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_refusal(cx))?;
-        // Through TLS, what was written may not have left yet.
-        let flushed = Pin::new(&mut self.tcp).poll_flush(cx);
-        ready!(self.bounded(cx, flushed))?;
-        self.conversation.mark_flushed();
+        ready!(self.poll_write_pending_error(cx))?;
+        // The TLS layer has its own buffer.
+        let flushed = Pin::new(&mut self.socket).poll_flush(cx);
+        ready!(self.with_write_timeout(cx, flushed))?;
+        self.state.mark_flushed();
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.lingering.is_none() {
-            ready!(self.poll_refusal(cx))?;
-            let ended = Pin::new(&mut self.tcp).poll_shutdown(cx);
-            ready!(self.bounded(cx, ended))?;
-            self.conversation.mark_closing();
+        // Once lingering has begun, the write side is already shut down.
+        if self.linger.is_none() {
+            ready!(self.poll_write_pending_error(cx))?;
+            let result = Pin::new(&mut self.socket).poll_shutdown(cx);
+            ready!(self.with_write_timeout(cx, result))?;
+            self.state.mark_closing();
         }
-        let is_cut = self.frontend.is_closed() || !self.conversation.has_unread_input();
-        if is_cut { Poll::Ready(Ok(())) } else { self.poll_linger(cx).map(Ok) }
+        let skip_linger = self.frontend.is_closed() || !self.state.has_unread_input();
+        if skip_linger { Poll::Ready(Ok(())) } else { self.poll_linger(cx).map(Ok) }
     }
 }

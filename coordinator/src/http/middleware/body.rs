@@ -1,4 +1,6 @@
-//! Reading a request's body within its bounds, and what is left of it when the request is refused.
+//! Reads a request's body within the limits on size, memory and time.
+//!
+//! If a request is rejected before its body is read, the rest is discarded so that the connection can be reused.
 
 use std::{
     future::{Future, poll_fn},
@@ -19,44 +21,47 @@ use crate::http::{
     request::{Reservation, overloaded},
 };
 
-/// A body in memory; it counts against its budget until this is dropped.
+/// A complete body. It counts against the body memory budget until it is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct BufferedBody {
     pub(crate) bytes: Bytes,
     _reservation: Option<Reservation>,
 }
 
-/// The body of a request as it arrives.
+/// A body that is still arriving.
 #[derive(Debug)]
 pub(crate) struct IncomingBody {
     body: Body,
     has_ended: bool,
-    /// Whether the sender waits for leave to send it, and has none yet.
-    is_held_back: bool,
-    is_given_up: bool,
+    /// Whether the client sent `Expect` and is still waiting for `100 Continue`, which the first read sends.
+    awaits_continue: bool,
+    /// Whether reading failed, timed out or was interrupted by shutdown. The rest is then not drained.
+    is_abandoned: bool,
 }
 
 impl IncomingBody {
     pub(crate) fn new(headers: &HeaderMap, body: Body) -> Self {
         let has_ended = body.is_end_stream();
-        Self { body, has_ended, is_held_back: headers.contains_key(header::EXPECT), is_given_up: false }
+        Self { body, has_ended, awaits_continue: headers.contains_key(header::EXPECT), is_abandoned: false }
     }
 
-    async fn next(&mut self) -> Option<Result<Bytes, Problem>> {
-        self.is_held_back = false;
+    /// Returns the next chunk of data; `None` at the end of the body.
+    async fn next_chunk(&mut self) -> Option<Result<Bytes, Problem>> {
+        self.awaits_continue = false;
         loop {
             let Some(frame) = poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await else {
                 self.has_ended = true;
                 return None;
             };
-            match frame.map(http_body_data) {
+            match frame.map(|frame| frame.into_data().ok()) {
                 Ok(Some(data)) => {
                     self.has_ended = self.body.is_end_stream();
                     return Some(Ok(data));
                 }
+                // Trailers are ignored.
                 Ok(None) => {}
                 Err(e) => {
-                    self.is_given_up = true;
+                    self.is_abandoned = true;
                     return Some(Err(Problem::new(Code::InvalidArgument, format!("body: {e}"))));
                 }
             }
@@ -66,72 +71,77 @@ impl IncomingBody {
     /// Reads the whole body.
     ///
     /// # Errors
-    /// `TOO_LARGE`, then `UNSUPPORTED_MEDIA_TYPE`; `OVERLOADED` when there is no memory left for it, or when it does not
-    /// arrive in time; what requests are answered with when nothing is served any more. Nothing was done.
+    /// - `TOO_LARGE` if it exceeds `max_bytes`. This takes precedence over `UNSUPPORTED_MEDIA_TYPE`.
+    /// - `OVERLOADED` if the memory budget is exhausted or the body does not arrive in time.
+    /// - The frontend's closing error if the coordinator stops first.
     pub(crate) async fn read(
         &mut self,
         frontend: &Frontend,
         parts: &Parts,
         max_bytes: usize,
     ) -> Result<BufferedBody, Problem> {
-        if self.announced() > max_bytes as u64 {
+        if self.min_remaining_bytes() > max_bytes as u64 {
             return Err(too_large(max_bytes));
         }
-        let mut reservation = frontend.body_budget().reserve(ConnectionInfo::of(parts).map(|end| end.remote));
-        let bytes = {
-            let mut collected = pin!(self.collect(max_bytes, &mut reservation));
-            // Most bodies came with their head: nothing has to be ready for the case that they do not.
-            match poll_fn(|cx| Poll::Ready(collected.as_mut().poll(cx))).await {
+        let mut reservation =
+            frontend.body_budget().reserve(ConnectionInfo::of(parts).map(|connection| connection.remote));
+        // The outer error is a timeout or shutdown. The inner one comes from the read itself.
+        let result = {
+            let mut reading = pin!(self.read_to_end(max_bytes, &mut reservation));
+            // Most bodies arrive with the head. Polling once first avoids setting up the timer and the shutdown watch.
+            match poll_fn(|cx| Poll::Ready(reading.as_mut().poll(cx))).await {
                 Poll::Ready(read) => Ok(read),
                 Poll::Pending => tokio::select! {
                     biased;
-                    read = tokio::time::timeout(frontend.limits().read_timeout(), collected) => {
+                    read = tokio::time::timeout(frontend.limits().read_timeout(), reading) => {
                         read.map_err(|_| overloaded("timed out reading the request body (read_timeout_ms)"))
                     }
                     closed = frontend.wait_closed() => Err(closed),
                 },
             }
         };
-        // Whoever did not send it in time, or has no time left, is not waited for again.
-        self.is_given_up |= bytes.is_err();
-        let bytes = bytes??;
+        if result.is_err() {
+            // After a timeout or at shutdown, `drain` must not wait for this body again.
+            self.is_abandoned = true;
+        }
+        let bytes = result??;
         check_media_type(&parts.headers)?;
         Ok(BufferedBody { bytes, _reservation: Some(reservation) })
     }
 
-    async fn collect(&mut self, max_bytes: usize, reservation: &mut Reservation) -> Result<Bytes, Problem> {
-        let mut kept = BytesMut::new();
-        while let Some(data) = self.next().await {
+    async fn read_to_end(&mut self, max_bytes: usize, reservation: &mut Reservation) -> Result<Bytes, Problem> {
+        let mut buffer = BytesMut::new();
+        while let Some(data) = self.next_chunk().await {
             let data = data?;
-            let total = kept.len().saturating_add(data.len());
+            let total = buffer.len().saturating_add(data.len());
             if total > max_bytes {
                 return Err(too_large(max_bytes));
             }
             reservation.grow_to(total)?;
-            // Most bodies come in one piece.
-            if self.has_ended && kept.is_empty() {
+            // Most bodies are a single chunk, which needs no copy.
+            if self.has_ended && buffer.is_empty() {
                 return Ok(data);
             }
-            kept.extend_from_slice(&data);
+            buffer.extend_from_slice(&data);
         }
-        Ok(kept.freeze())
+        Ok(buffer.freeze())
     }
 
-    /// Reads on what nobody needs, so that the next request of the connection finds its beginning.
+    /// Discards the rest of the body, so that the next request on the connection can be parsed.
     ///
-    /// Whether it came to the end; if not, the connection has to be closed.
+    /// Returns whether it reached the end. If not, the connection must be closed.
     pub(crate) async fn drain(&mut self, frontend: &Frontend) -> bool {
         if self.has_ended {
             return true;
         }
         let limits = frontend.limits();
-        let mut left = limits.max_discard_bytes;
-        if self.is_held_back || self.is_given_up || self.announced() > left as u64 {
+        let mut remaining_bytes = limits.max_discard_bytes;
+        if self.awaits_continue || self.is_abandoned || self.min_remaining_bytes() > remaining_bytes as u64 {
             return false;
         }
         let discard = async {
-            while let Some(Ok(data)) = self.next().await {
-                left = left.checked_sub(data.len())?;
+            while let Some(Ok(data)) = self.next_chunk().await {
+                remaining_bytes = remaining_bytes.checked_sub(data.len())?;
             }
             Some(())
         };
@@ -143,30 +153,27 @@ impl IncomingBody {
         self.has_ended
     }
 
-    /// What is certainly still to come, in bytes.
-    fn announced(&self) -> u64 {
+    /// Returns the unread part of `Content-Length`, or 0 if the length is unknown.
+    fn min_remaining_bytes(&self) -> u64 {
         self.body.size_hint().lower()
     }
-}
-
-fn http_body_data(frame: hyper::body::Frame<Bytes>) -> Option<Bytes> {
-    frame.into_data().ok()
 }
 
 fn too_large(max_bytes: usize) -> Problem {
     Problem::new(Code::TooLarge, format!("body: exceeds the limit of {max_bytes} bytes"))
 }
 
+/// Accepts uncompressed JSON. `Content-Type` may be absent, or have parameters such as a charset.
 fn check_media_type(headers: &HeaderMap) -> Result<(), Problem> {
-    if let Some(coding) = headers.get(header::CONTENT_ENCODING).filter(|coding| *coding != "identity") {
-        let detail = format!("Content-Encoding: {coding:?} is not supported; send the body uncompressed");
+    if let Some(encoding) = headers.get(header::CONTENT_ENCODING).filter(|encoding| *encoding != "identity") {
+        let detail = format!("Content-Encoding: {encoding:?} is not supported; send the body uncompressed");
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
     let Some(value) = headers.get(header::CONTENT_TYPE).filter(|value| *value != "application/json") else {
         return Ok(());
     };
-    let essence = value.to_str().ok().and_then(|v| v.split(';').next()).map(str::trim);
-    if essence.is_some_and(|e| e.eq_ignore_ascii_case("application/json")) {
+    let media_type = value.to_str().ok().and_then(|v| v.split(';').next()).map(str::trim);
+    if media_type.is_some_and(|e| e.eq_ignore_ascii_case("application/json")) {
         return Ok(());
     }
     Err(Problem::new(

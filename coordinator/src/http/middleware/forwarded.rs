@@ -1,4 +1,8 @@
 //! Identifies the original caller of a request that another coordinator may have forwarded.
+//!
+//! A forwarding coordinator marks the request with the hops header. If `peers` lists the coordinators' certificate
+//! names, it also passes on the caller's address and certificate names in the caller header. Any client could send
+//! that header, so it is trusted only on a connection whose certificate is listed in `peers`.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -15,37 +19,53 @@ use crate::{
 
 pub(crate) static HOPS: HeaderName = HeaderName::from_static(HOPS_HEADER);
 
-/// What the address of a caller begins with, where one coordinator tells it another.
+/// Marks the value of the caller header that holds the caller's IP address.
 pub(crate) const ADDRESS_PREFIX: &str = "addr:";
-/// Whether another coordinator has sent a call on. Where these show their certificates, nobody else's word counts.
+
+/// Returns whether another coordinator forwarded the request. If `peers` is set, the sender must be listed in it.
 pub(crate) fn is_forwarded(frontend: &Frontend, parts: &Parts) -> bool {
-    let shown = ConnectionInfo::of(parts).and_then(|end| end.certificate_names.as_ref());
-    let is_peer = |peers: &[String]| shown.is_some_and(|shown| shown.has_any_of(peers));
-    frontend.peer_client().is_some() && parts.headers.contains_key(&HOPS) && frontend.peer_names().is_none_or(is_peer)
+    let sender_names = ConnectionInfo::of(parts).and_then(|connection| connection.certificate_names.as_ref());
+    let is_listed = |peers: &[String]| sender_names.is_some_and(|names| names.has_any_of(peers));
+    claims_to_be_forwarded(frontend, parts) && frontend.peer_names().is_none_or(is_listed)
 }
 
-/// The names of the certificate that the caller has shown, to us or to the coordinator that has sent the call on: that one has no
-/// rights of its own.
+/// Returns the names in the original caller's certificate; `None` if it presented none.
+///
+/// A listed peer's own certificate is never used for a request that it forwards, so it lends the caller no permissions.
 pub(crate) fn caller_certificate_names(frontend: &Frontend, parts: &Parts) -> Option<Arc<CertificateNames>> {
-    if frontend.peer_names().is_none() || !is_forwarded(frontend, parts) {
-        return ConnectionInfo::of(parts).and_then(|end| end.certificate_names.clone());
+    if !is_from_listed_peer(frontend, parts) {
+        return ConnectionInfo::of(parts).and_then(|connection| connection.certificate_names.clone());
     }
-    let told = parts.headers.get_all(CALLER_HEADER).iter().filter_map(|name| name.to_str().ok());
-    Some(CertificateNames::from_header_values(told)).filter(|heard| !heard.is_empty()).map(Arc::new)
+    let names = CertificateNames::from_header_values(caller_header_values(parts));
+    if names.is_empty() { None } else { Some(Arc::new(names)) }
 }
 
-/// Where a call comes from, be it by way of another coordinator.
+/// Returns the caller's address as a listed peer reports it, or else the connection's remote address.
 pub(crate) fn caller_address(frontend: &Frontend, parts: &Parts) -> Option<RemoteAddress> {
-    let told = || {
-        let mut told = parts.headers.get_all(CALLER_HEADER).iter().filter_map(|known| known.to_str().ok());
-        told.find_map(|known| known.strip_prefix(ADDRESS_PREFIX)?.parse::<IpAddr>().ok()).map(RemoteAddress::from)
-    };
-    let is_of_peer = frontend.peer_names().is_some() && is_forwarded(frontend, parts);
-    is_of_peer.then(told).flatten().or_else(|| ConnectionInfo::of(parts).map(|end| end.remote))
+    let parse_address = |value: &str| value.strip_prefix(ADDRESS_PREFIX)?.parse::<IpAddr>().ok();
+    if is_from_listed_peer(frontend, parts)
+        && let Some(address) = caller_header_values(parts).find_map(parse_address)
+    {
+        return Some(RemoteAddress::from(address));
+    }
+    ConnectionInfo::of(parts).map(|connection| connection.remote)
 }
 
-/// Whether a request says that it was forwarded, but its sender may not vouch for the caller.
+/// Returns whether the request is marked as forwarded, but its sender may not vouch for the caller.
 pub(crate) fn is_from_unlisted_peer(frontend: &Frontend, parts: &Parts) -> bool {
-    let is_listed = frontend.peer_names().is_some() && is_forwarded(frontend, parts);
-    frontend.peer_client().is_some() && parts.headers.contains_key(&HOPS) && !is_listed
+    claims_to_be_forwarded(frontend, parts) && !is_from_listed_peer(frontend, parts)
+}
+
+/// Returns whether this coordinator is in a cluster and the request has the hops header.
+fn claims_to_be_forwarded(frontend: &Frontend, parts: &Parts) -> bool {
+    frontend.peer_client().is_some() && parts.headers.contains_key(&HOPS)
+}
+
+/// Returns whether a coordinator that is listed in `peers` forwarded the request.
+fn is_from_listed_peer(frontend: &Frontend, parts: &Parts) -> bool {
+    frontend.peer_names().is_some() && is_forwarded(frontend, parts)
+}
+
+fn caller_header_values(parts: &Parts) -> impl Iterator<Item = &str> {
+    parts.headers.get_all(CALLER_HEADER).iter().filter_map(|value| value.to_str().ok())
 }

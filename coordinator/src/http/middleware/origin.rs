@@ -1,5 +1,8 @@
-//! Whether a request may have been made by a page of another origin, or under a name that is not ours: a browser inside
-//! the network would carry it out for a stranger.
+//! Protects against web pages that use a browser inside the network to reach the coordinator.
+//!
+//! - Cross-site requests: `Origin` and `Sec-Fetch-Site` must show that the page is the coordinator's own.
+//! - DNS rebinding, where an attacker's name resolves to our address: `Host` must be an IP address, `localhost` or one
+//!   of the coordinator's names. Each check takes `is_server_name`, which recognizes those names.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -12,7 +15,7 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
 const REQUESTED_WITH: HeaderName = HeaderName::from_static("x-requested-with");
 
-/// What `Host` and `Origin` name.
+/// The host part of a `Host` or `Origin` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Host {
     Address(IpAddr),
@@ -20,54 +23,63 @@ enum Host {
 }
 
 impl Host {
-    fn is_ours(&self, is_called: &dyn Fn(&ServerName) -> bool) -> bool {
+    fn is_allowed(&self, is_server_name: &dyn Fn(&ServerName) -> bool) -> bool {
         match self {
+            // DNS rebinding needs a name.
             Self::Address(_) => true,
-            Self::Name(name) => name.as_str() == "localhost" || is_called(name),
+            Self::Name(name) => name.as_str() == "localhost" || is_server_name(name),
         }
     }
 }
 
+/// A parsed `host[:port]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Authority {
     host: Host,
     port: Option<u16>,
 }
 
-/// Refuses what no honest client sends.
+/// Checks the host and origin of an API request.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a request that two readers may understand differently, `CROSS_ORIGIN` for one that comes from
-/// a page of another origin or is addressed to a name that is not ours.
-pub(crate) fn check(uri: &Uri, headers: &HeaderMap, is_called: &dyn Fn(&ServerName) -> bool) -> Result<(), Problem> {
-    let own = check_host(uri, headers, is_called)?;
+/// - `INVALID_ARGUMENT` if the request is ambiguous: a proxy and the coordinator might interpret it differently.
+/// - `CROSS_ORIGIN` if it comes from a page of another origin, or is addressed to an unknown name.
+pub(crate) fn check(
+    uri: &Uri,
+    headers: &HeaderMap,
+    is_server_name: &dyn Fn(&ServerName) -> bool,
+) -> Result<(), Problem> {
+    let target = check_host(uri, headers, is_server_name)?;
     for origin in headers.get_all(header::ORIGIN) {
-        let is_own =
-            origin.to_str().is_ok_and(|origin| is_same_origin(origin, &own) || is_proxied(origin, headers, is_called));
-        if !is_own {
-            return Err(foreign(format!(
+        let is_own_page = origin.to_str().is_ok_and(|origin| {
+            is_same_origin(origin, &target) || is_own_page_behind_proxy(origin, headers, is_server_name)
+        });
+        if !is_own_page {
+            return Err(cross_origin(format!(
                 "Origin: {origin:?} does not match Host; behind a reverse proxy, add the proxy's name to server_names"
             )));
         }
     }
-    check_site(headers)
+    check_fetch_site(headers)
 }
 
-/// Whether our own page sent the request through a reverse proxy that rewrote `Host`.
-fn is_proxied(origin: &str, headers: &HeaderMap, is_called: &dyn Fn(&ServerName) -> bool) -> bool {
+/// Returns whether our own page sent the request through a reverse proxy that rewrote `Host`.
+fn is_own_page_behind_proxy(origin: &str, headers: &HeaderMap, is_server_name: &dyn Fn(&ServerName) -> bool) -> bool {
     // Browsers send this header only over HTTPS or to loopback, where DNS rebinding does not work.
     if let Some(site) = headers.get(SEC_FETCH_SITE) {
         return site == "same-origin";
     }
-    // Another origin cannot add a header without a CORS preflight, which is never granted. The name rules out rebinding.
-    let page = origin.split_once("://").and_then(|(_, rest)| authority(rest));
-    headers.contains_key(REQUESTED_WITH) && page.is_some_and(|page| page.host.is_ours(is_called))
+    // Another origin cannot add a header without a CORS preflight, which is never granted. Checking the page's name
+    // rules out DNS rebinding.
+    let page = origin.split_once("://").and_then(|(_, rest)| parse_authority(rest));
+    headers.contains_key(REQUESTED_WITH) && page.is_some_and(|page| page.host.is_allowed(is_server_name))
 }
 
-fn check_site(headers: &HeaderMap) -> Result<(), Problem> {
+/// Checks `Sec-Fetch-Site`, which browsers add. `none` means that the user started the request, not a page.
+fn check_fetch_site(headers: &HeaderMap) -> Result<(), Problem> {
     for site in headers.get_all(SEC_FETCH_SITE) {
         if site != "same-origin" && site != "none" {
-            return Err(foreign(format!(
+            return Err(cross_origin(format!(
                 "Sec-Fetch-Site: {site:?} requests are not allowed; open the dashboard directly"
             )));
         }
@@ -75,43 +87,49 @@ fn check_site(headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The same for a file of the dashboard, to which a link may lead from anywhere, as from an alert.
+/// Checks a request for a dashboard file. Any site may link to the dashboard, for example from an alert.
 ///
 /// # Errors
 /// See [`check`].
 pub(crate) fn check_dashboard(
     uri: &Uri,
     headers: &HeaderMap,
-    is_called: &dyn Fn(&ServerName) -> bool,
+    is_server_name: &dyn Fn(&ServerName) -> bool,
 ) -> Result<(), Problem> {
-    check_host(uri, headers, is_called)?;
+    check_host(uri, headers, is_server_name)?;
     let follows_link = headers.get(SEC_FETCH_MODE).is_some_and(|mode| mode == "navigate");
     // `Origin` is not compared: the files are public, and a script tag cannot prove that it came through a proxy.
-    if follows_link && !headers.contains_key(header::ORIGIN) { Ok(()) } else { check_site(headers) }
+    if follows_link && !headers.contains_key(header::ORIGIN) { Ok(()) } else { check_fetch_site(headers) }
 }
 
-/// The same for a health probe. Load balancers send any `Host`, or none.
+/// Checks a health probe. Load balancers send any `Host` or none, so it is checked only if there is an `Origin`.
 ///
 /// # Errors
 /// See [`check`].
 pub(crate) fn check_probe(
     uri: &Uri,
     headers: &HeaderMap,
-    is_called: &dyn Fn(&ServerName) -> bool,
+    is_server_name: &dyn Fn(&ServerName) -> bool,
 ) -> Result<(), Problem> {
-    if headers.contains_key(header::ORIGIN) { check(uri, headers, is_called) } else { check_site(headers) }
+    if headers.contains_key(header::ORIGIN) { check(uri, headers, is_server_name) } else { check_fetch_site(headers) }
 }
 
-fn check_host(uri: &Uri, headers: &HeaderMap, is_called: &dyn Fn(&ServerName) -> bool) -> Result<Authority, Problem> {
+/// Rejects an ambiguous request or an unknown host, and returns the parsed `Host` header.
+fn check_host(
+    uri: &Uri,
+    headers: &HeaderMap,
+    is_server_name: &dyn Fn(&ServerName) -> bool,
+) -> Result<Authority, Problem> {
     if uri.scheme().is_some() || uri.authority().is_some() {
         return Err(invalid("request URI", "must be a path, not an absolute URL"));
     }
-    let host = once(headers, &header::HOST)?.ok_or_else(|| invalid("Host", "missing"))?;
-    once(headers, &header::AUTHORIZATION)?;
-    read_host(host, is_called)
+    let host = single_header(headers, &header::HOST)?.ok_or_else(|| invalid("Host", "missing"))?;
+    single_header(headers, &header::AUTHORIZATION)?;
+    parse_allowed_host(host, is_server_name)
 }
 
-fn once<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a HeaderValue>, Problem> {
+/// Returns a header's value, if it has one. Rejects a repeated header.
+fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a HeaderValue>, Problem> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.next().is_some() {
@@ -120,22 +138,22 @@ fn once<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a Head
     Ok(first)
 }
 
-/// A name that an attacker's DNS resolves to our address is not one of ours.
-fn read_host(value: &HeaderValue, is_called: &dyn Fn(&ServerName) -> bool) -> Result<Authority, Problem> {
-    let own = value.to_str().ok().and_then(authority);
-    let own = own.ok_or_else(|| invalid("Host", format!("{value:?} is not a valid host[:port]")))?;
-    let is_ours = own.host.is_ours(is_called);
-    if is_ours {
-        return Ok(own);
+/// Parses `Host` and rejects unknown names, even though they resolved to our address: an attacker's DNS can do that.
+fn parse_allowed_host(value: &HeaderValue, is_server_name: &dyn Fn(&ServerName) -> bool) -> Result<Authority, Problem> {
+    let target = value.to_str().ok().and_then(parse_authority);
+    let target = target.ok_or_else(|| invalid("Host", format!("{value:?} is not a valid host[:port]")))?;
+    let is_allowed = target.host.is_allowed(is_server_name);
+    if is_allowed {
+        return Ok(target);
     }
-    Err(foreign(format!(
+    Err(cross_origin(format!(
         "Host: {value:?} is not a known name of this coordinator; add it to server_names, or use an IP address, \
          localhost or a name in the certificate"
     )))
 }
 
-/// A page knows its scheme, and `Host` does not: a port that is not written is that of the page's scheme.
-fn is_same_origin(origin: &str, own: &Authority) -> bool {
+/// Compares an `Origin` with the `Host`. `Host` has no scheme, so both take their default port from the origin's.
+fn is_same_origin(origin: &str, target: &Authority) -> bool {
     let Some((scheme, rest)) = origin.split_once("://") else { return false };
     let default_port = match scheme {
         "http" => 80,
@@ -143,27 +161,30 @@ fn is_same_origin(origin: &str, own: &Authority) -> bool {
         _ => return false,
     };
     let port = |authority: &Authority| authority.port.unwrap_or(default_port);
-    authority(rest).is_some_and(|page| page.host == own.host && port(&page) == port(own))
+    parse_authority(rest).is_some_and(|page| page.host == target.host && port(&page) == port(target))
 }
 
-/// `name`, `name:port`, `1.2.3.4`, `[::1]:port`; a case of its own, and a dot at the end, make no other name.
-fn authority(text: &str) -> Option<Authority> {
-    let (host, port) = match text.strip_prefix('[') {
+/// Parses `name`, `name:port`, `1.2.3.4` or `[::1]:port`. Names ignore case and a trailing dot.
+fn parse_authority(text: &str) -> Option<Authority> {
+    let (host, port_suffix) = match text.strip_prefix('[') {
         Some(rest) => {
-            let (address, port) = rest.split_once(']')?;
+            let (address, port_suffix) = rest.split_once(']')?;
             let address: Ipv6Addr = address.parse().ok()?;
-            (Host::Address(IpAddr::V6(address).to_canonical()), port)
+            (Host::Address(IpAddr::V6(address).to_canonical()), port_suffix)
         }
         None => {
-            let (host, port) = text.find(':').map_or((text, ""), |at| text.split_at(at));
-            let address = host.parse().map(|address| Host::Address(IpAddr::V4(address)));
-            (address.ok().or_else(|| Some(Host::Name(host.parse().ok()?)))?, port)
+            let (host, port_suffix) = text.find(':').map_or((text, ""), |colon| text.split_at(colon));
+            let host = match host.parse() {
+                Ok(address) => Host::Address(IpAddr::V4(address)),
+                Err(_) => Host::Name(host.parse().ok()?),
+            };
+            (host, port_suffix)
         }
     };
-    let port = match port.strip_prefix(':') {
+    let port = match port_suffix.strip_prefix(':') {
         Some(digits) if digits.bytes().all(|b| b.is_ascii_digit()) => Some(digits.parse().ok()?),
         Some(_) => return None,
-        None if port.is_empty() => None,
+        None if port_suffix.is_empty() => None,
         None => return None,
     };
     Some(Authority { host, port })
@@ -173,7 +194,7 @@ fn invalid(name: &str, problem: impl std::fmt::Display) -> Problem {
     Problem::new(Code::InvalidArgument, format!("{name}: {problem}"))
 }
 
-fn foreign(detail: String) -> Problem {
+fn cross_origin(detail: String) -> Problem {
     Problem::new(Code::CrossOrigin, detail)
 }
 

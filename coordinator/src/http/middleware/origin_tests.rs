@@ -1,23 +1,25 @@
+//! Tests of the `Host`, `Origin` and `Sec-Fetch-Site` checks.
+
 use super::*;
 
-const NAMES: [&str; 2] = ["ratifyd.example", "r2"];
+const SERVER_NAMES: [&str; 2] = ["ratifyd.example", "r2"];
 
-/// What is said about a request with these headers, which are written `Name: value`.
-fn said(target: &str, headers: &[&str]) -> &'static str {
-    let names: Vec<ServerName> = NAMES.iter().map(|name| name.parse().unwrap()).collect();
+/// Checks a request whose headers are given as `Name: value`. Returns the error code, or `taken` if it is accepted.
+fn check_result(uri: &str, headers: &[&str]) -> &'static str {
+    let names: Vec<ServerName> = SERVER_NAMES.iter().map(|name| name.parse().unwrap()).collect();
     let mut map = HeaderMap::new();
     for line in headers {
         let (name, value) = line.split_once(": ").unwrap();
         map.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap());
     }
-    match check(&target.parse().unwrap(), &map, &|name| names.contains(name)) {
+    match check(&uri.parse().unwrap(), &map, &|name| names.contains(name)) {
         Ok(()) => "taken",
         Err(problem) => problem.code.known().unwrap().as_str(),
     }
 }
 
 #[test]
-fn hosts_are_addresses_localhost_and_the_names_that_are_configured() {
+fn host_must_be_an_address_localhost_or_a_configured_name() {
     for host in [
         "127.0.0.1",
         "127.0.0.1:7117",
@@ -32,7 +34,7 @@ fn hosts_are_addresses_localhost_and_the_names_that_are_configured() {
         "RATIFYD.example.:443",
         "r2:7117",
     ] {
-        assert_eq!(said("/v1", &[&format!("Host: {host}")]), "taken", "{host}");
+        assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "taken", "{host}");
     }
     for host in [
         "evil.example",
@@ -46,7 +48,7 @@ fn hosts_are_addresses_localhost_and_the_names_that_are_configured() {
         "2130706433",
         "127.1",
     ] {
-        assert_eq!(said("/v1", &[&format!("Host: {host}")]), "CROSS_ORIGIN", "{host}");
+        assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "CROSS_ORIGIN", "{host}");
     }
     for host in [
         "",
@@ -64,12 +66,12 @@ fn hosts_are_addresses_localhost_and_the_names_that_are_configured() {
         "localhost/",
         "localhost..",
     ] {
-        assert_eq!(said("/v1", &[&format!("Host: {host}")]), "INVALID_ARGUMENT", "{host}");
+        assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "INVALID_ARGUMENT", "{host}");
     }
 }
 
 #[test]
-fn an_origin_is_the_one_that_the_host_names_or_foreign() {
+fn origin_must_match_host() {
     for (host, origin, expected) in [
         ("127.0.0.1:7117", "http://127.0.0.1:7117", "taken"),
         ("LOCALHOST:7117", "http://localhost:7117", "taken"),
@@ -90,14 +92,14 @@ fn an_origin_is_the_one_that_the_host_names_or_foreign() {
         ("ratifyd.example:7117", "https://ratifyd.example", "CROSS_ORIGIN"),
     ] {
         let headers = [format!("Host: {host}"), format!("Origin: {origin}")];
-        assert_eq!(said("/v1", &[&headers[0], &headers[1]]), expected, "{host} {origin}");
+        assert_eq!(check_result("/v1", &[&headers[0], &headers[1]]), expected, "{host} {origin}");
     }
-    let twice = ["Host: localhost", "Origin: http://localhost", "Origin: http://evil.example"];
-    assert_eq!(said("/v1", &twice), "CROSS_ORIGIN");
+    let repeated = ["Host: localhost", "Origin: http://localhost", "Origin: http://evil.example"];
+    assert_eq!(check_result("/v1", &repeated), "CROSS_ORIGIN");
 }
 
 #[test]
-fn a_browser_tells_whose_page_asks() {
+fn sec_fetch_site_must_be_same_origin_or_none() {
     for (site, expected) in [
         ("same-origin", "taken"),
         ("none", "taken"),
@@ -106,33 +108,37 @@ fn a_browser_tells_whose_page_asks() {
         ("", "CROSS_ORIGIN"),
         ("Same-Origin", "CROSS_ORIGIN"),
     ] {
-        assert_eq!(said("/v1", &["Host: localhost", &format!("Sec-Fetch-Site: {site}")]), expected, "{site}");
+        assert_eq!(check_result("/v1", &["Host: localhost", &format!("Sec-Fetch-Site: {site}")]), expected, "{site}");
     }
 }
 
 #[test]
-fn what_two_readers_may_understand_differently_is_malformed() {
-    assert_eq!(said("/v1", &[]), "INVALID_ARGUMENT");
-    assert_eq!(said("/v1", &["Host: localhost", "Host: localhost"]), "INVALID_ARGUMENT");
-    assert_eq!(said("http://localhost/v1", &["Host: localhost"]), "INVALID_ARGUMENT");
-    assert_eq!(said("localhost:80", &["Host: localhost"]), "INVALID_ARGUMENT");
-    assert_eq!(said("/v1", &["Host: localhost", "Authorization: Bearer a"]), "taken");
-    let twice = ["Host: localhost", "Authorization: Bearer a", "Authorization: Bearer a"];
-    assert_eq!(said("/v1", &twice), "INVALID_ARGUMENT");
+fn ambiguous_requests_are_rejected() {
+    assert_eq!(check_result("/v1", &[]), "INVALID_ARGUMENT");
+    assert_eq!(check_result("/v1", &["Host: localhost", "Host: localhost"]), "INVALID_ARGUMENT");
+    assert_eq!(check_result("http://localhost/v1", &["Host: localhost"]), "INVALID_ARGUMENT");
+    assert_eq!(check_result("localhost:80", &["Host: localhost"]), "INVALID_ARGUMENT");
+    assert_eq!(check_result("/v1", &["Host: localhost", "Authorization: Bearer a"]), "taken");
+    let repeated = ["Host: localhost", "Authorization: Bearer a", "Authorization: Bearer a"];
+    assert_eq!(check_result("/v1", &repeated), "INVALID_ARGUMENT");
 }
 
 #[test]
 fn behind_a_proxy_that_rewrites_host_only_our_own_page_is_accepted() {
-    let marked = "X-Requested-With: ratified-dashboard";
-    for (origin, proof, expected) in [
+    let dashboard_header = "X-Requested-With: ratified-dashboard";
+    for (origin, extra_header, expected) in [
         ("https://proxy.example", "Sec-Fetch-Site: same-origin", "taken"),
         ("https://ratifyd.example", "Sec-Fetch-Site: same-site", "CROSS_ORIGIN"),
-        ("http://ratifyd.example:8080", marked, "taken"),
-        ("http://10.0.0.9", marked, "taken"),
+        ("http://ratifyd.example:8080", dashboard_header, "taken"),
+        ("http://10.0.0.9", dashboard_header, "taken"),
         ("http://ratifyd.example:8080", "Access-Control-Request-Headers: x-requested-with", "CROSS_ORIGIN"),
-        ("http://rebound.example", marked, "CROSS_ORIGIN"),
-        ("null", marked, "CROSS_ORIGIN"),
+        ("http://rebound.example", dashboard_header, "CROSS_ORIGIN"),
+        ("null", dashboard_header, "CROSS_ORIGIN"),
     ] {
-        assert_eq!(said("/v1", &["Host: 127.0.0.1:7117", &format!("Origin: {origin}"), proof]), expected, "{origin}");
+        assert_eq!(
+            check_result("/v1", &["Host: 127.0.0.1:7117", &format!("Origin: {origin}"), extra_header]),
+            expected,
+            "{origin}"
+        );
     }
 }

@@ -1,4 +1,11 @@
-//! What a caller must be allowed to do for a call: first as far as its path and query say it, then what its body names.
+//! Authenticates a request's caller and checks its permissions.
+//!
+//! 1. [`authenticate`] maps the bearer token or client certificate to a [`Caller`].
+//! 2. [`check_params`] checks the names in the path and query, before the body is read.
+//! 3. [`check_body`] checks the names in the parsed body.
+//!
+//! Permissions are granted on names. A client is a named producer of transactions, like a Kafka transactional id. A
+//! participant is a service that is enlisted in a transaction and applies its outcome.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -16,57 +23,59 @@ use crate::{
     writer::Sender,
 };
 
-/// The right that a call needs. Each route names its own.
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequiredPermission {
-    /// None, and no credential either.
+    /// No credential is needed.
     Public,
-    /// A credential; the items of the body are judged one by one, or nothing is told that is not the caller's.
+    /// Any valid credential. Such a route authorizes each item of its body, or reveals nothing about other callers.
     Authenticated,
-    /// To read anything at all: what is listed is cut to what the caller may be shown.
+    /// `read` on at least one name. The list is filtered to the names that the caller may read.
     List,
-    /// The same, of what operators look at: they find out what is amiss also when the queue is full.
+    /// Like `List`, for diagnostic lists. An operator's request is admitted even when the queue is full.
     OperatorList,
-    /// To read the client.
+    /// `read` on the client.
     Read,
-    /// To do what a job does with its client.
+    /// `write` on the client: opening it and running its transactions.
     Write,
-    /// The same, and to make the participant take part.
+    /// `write` on the client, and permission to enlist the participant.
     Enlist,
-    /// To apply as the participant.
+    /// `apply` on the participant or group in the path.
     Apply,
-    /// To apply as whom the body names: judged with the body.
+    /// `apply` on the group in the body, which [`check_body`] checks.
     ApplyAsNamedInBody,
-    /// To be told what the participant has to apply.
+    /// Permission to fetch the decisions that the participant must apply.
     Decisions,
-    /// To do what an operator does with the client.
+    /// `operate` on the client.
     OperateClient,
-    /// To do what an operator does with the participant.
+    /// `operate` on the participant.
     OperateParticipant,
-    /// To read the numbers.
+    /// `metrics`: reading the metrics and the overview.
     Metrics,
-    /// To read the configuration.
+    /// `admin`: reading the configuration and taking backups.
     Admin,
 }
 
 impl RequiredPermission {
-    /// Who sends such a call, as far as its place in the queue goes. What comes to `operator_listen` is an operator's.
+    /// Describes the caller to the writer's queue, which limits each caller and reserves capacity for operators.
     pub(crate) fn sender(self, caller: &Caller, parts: &Parts, trace: Option<TraceId>) -> Sender {
-        let acts = matches!(self, Self::OperateClient | Self::OperateParticipant);
-        let oversees = self == Self::OperatorList && !caller.permissions().granted().operate.is_empty();
-        let is_operator = acts || oversees || ConnectionInfo::of(parts).is_some_and(|end| end.is_operator_listener);
+        let is_operator_action = matches!(self, Self::OperateClient | Self::OperateParticipant);
+        let is_operator_query = self == Self::OperatorList && !caller.permissions().granted().operate.is_empty();
+        let is_operator = is_operator_action
+            || is_operator_query
+            || ConnectionInfo::of(parts).is_some_and(|connection| connection.is_operator_listener);
         Sender { name: caller.name().cloned(), is_operator, trace }
     }
 }
 
-/// Why a call is not carried out.
+/// The reason a request is rejected.
 #[derive(Debug)]
 pub(crate) enum Rejection {
-    /// For whatever else.
+    /// Any error that is not about authentication or permissions.
     Problem(Problem),
-    /// Nobody knows who calls.
+    /// The credential is missing or invalid (401).
     Unauthenticated(AuthError),
-    /// The caller lacks a right.
+    /// The caller lacks a permission (403).
     Forbidden(MissingPermission),
 }
 
@@ -77,8 +86,8 @@ impl From<Problem> for Rejection {
 }
 
 impl From<AuthError> for Rejection {
-    fn from(stranger: AuthError) -> Self {
-        Self::Unauthenticated(stranger)
+    fn from(error: AuthError) -> Self {
+        Self::Unauthenticated(error)
     }
 }
 
@@ -89,7 +98,7 @@ impl From<MissingPermission> for Rejection {
 }
 
 impl Rejection {
-    /// As it is answered: with what the caller could do about it (RFC 6750).
+    /// Builds the error response. A 401 or 403 has a `WWW-Authenticate` challenge (RFC 6750).
     pub(crate) fn into_response(self) -> Response {
         const CHALLENGE: &str = "Bearer realm=\"ratifyd\"";
         let (problem, challenge) = match self {
@@ -98,8 +107,8 @@ impl Rejection {
                 let detail = "Authorization: missing; send `Bearer` and a token created with `ratifyd token`";
                 (Problem::new(Code::Unauthenticated, detail), CHALLENGE.to_owned())
             }
-            Self::Unauthenticated(AuthError::InvalidCredential(why)) => {
-                (Problem::new(Code::Unauthenticated, why), format!("{CHALLENGE}, error=\"invalid_token\""))
+            Self::Unauthenticated(AuthError::InvalidCredential(reason)) => {
+                (Problem::new(Code::Unauthenticated, reason), format!("{CHALLENGE}, error=\"invalid_token\""))
             }
             Self::Forbidden(missing) => {
                 let challenge = format!("{CHALLENGE}, error=\"insufficient_scope\", scope=\"{missing}\"");
@@ -107,7 +116,7 @@ impl Rejection {
             }
         };
         let mut response = error_response(&problem);
-        // Names have no character that a header could not hold.
+        // This cannot fail: every character of a valid name is allowed in a header.
         if let Ok(challenge) = HeaderValue::try_from(challenge) {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
@@ -115,24 +124,24 @@ impl Rejection {
     }
 }
 
-/// Who calls.
+/// Identifies the caller.
 ///
 /// # Errors
-/// It needs a credential, and has none that counts.
+/// The route needs a credential, and the request has no valid one.
 pub(crate) fn authenticate(
     frontend: &Frontend,
-    needs: RequiredPermission,
+    required: RequiredPermission,
     parts: &Parts,
 ) -> Result<Arc<Caller>, AuthError> {
-    let access = frontend.authenticator();
-    if needs == RequiredPermission::Public {
-        return Ok(access.unrestricted_caller());
+    let authenticator = frontend.authenticator();
+    if required == RequiredPermission::Public {
+        return Ok(authenticator.unrestricted_caller());
     }
     let authorization = parts.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     let caller = match (authorization, forwarded::caller_certificate_names(frontend, parts)) {
-        // Whoever sends a token is judged by it alone: a certificate may be that of something in between.
-        (None, Some(shown)) => access.authenticate_certificate(&shown, now),
-        (authorization, _) => access.authenticate_token(authorization, now),
+        // A token takes precedence over a certificate, which may belong to a proxy.
+        (None, Some(names)) => authenticator.authenticate_certificate(&names, now),
+        (authorization, _) => authenticator.authenticate_token(authorization, now),
     };
     if caller.is_err() && authorization.is_none() && forwarded::is_from_unlisted_peer(frontend, parts) {
         return Err(AuthError::InvalidCredential(
@@ -144,39 +153,39 @@ pub(crate) fn authenticate(
 }
 
 fn now() -> WallTime {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    WallTime::from_unix_millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    WallTime::from_unix_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Judges what path and query name, and says what of a list may be shown.
+/// Checks the caller's permissions on the names in the path and query. For a list, also sets `params.visible`.
 ///
 /// # Errors
-/// The right that is missing. It follows from the caller and the names, never from what exists.
+/// The missing permission. It depends only on the caller and the names, so it does not reveal whether a name exists.
 pub(crate) fn check_params(
-    needs: RequiredPermission,
+    required: RequiredPermission,
     caller: &Caller,
-    target: &mut RequestParams,
+    params: &mut RequestParams,
 ) -> Result<(), MissingPermission> {
-    let rights = caller.permissions();
-    let (client, participant) = target.path_names();
-    let act = match (needs, client, participant) {
+    let permissions = caller.permissions();
+    let (client, participant) = params.path_names();
+    let requested = match (required, client, participant) {
         (
             RequiredPermission::Public | RequiredPermission::Authenticated | RequiredPermission::ApplyAsNamedInBody,
             ..,
         ) => return Ok(()),
         (RequiredPermission::List | RequiredPermission::OperatorList, ..) => {
-            if let Some(client) = &target.filter.client {
-                rights.check(RequestedAccess::Read(client))?;
+            if let Some(client) = &params.filter.client {
+                permissions.check(RequestedAccess::Read(client))?;
             }
-            target.visible = rights.readable().clone();
-            return if target.visible.is_empty() { Err(MissingPermission::any(Permission::Read)) } else { Ok(()) };
+            params.visible = permissions.readable().clone();
+            return if params.visible.is_empty() { Err(MissingPermission::any(Permission::Read)) } else { Ok(()) };
         }
         (RequiredPermission::Metrics, ..) => RequestedAccess::Metrics,
         (RequiredPermission::Admin, ..) => RequestedAccess::Admin,
         (RequiredPermission::Read, Some(client), _) => RequestedAccess::Read(client),
         (RequiredPermission::Write, Some(client), _) => RequestedAccess::Write(client),
         (RequiredPermission::Enlist, Some(client), Some(participant)) => {
-            rights.check(RequestedAccess::Write(client))?;
+            permissions.check(RequestedAccess::Write(client))?;
             RequestedAccess::Enlist(client, participant)
         }
         (RequiredPermission::Apply, _, Some(participant)) => RequestedAccess::Apply(participant),
@@ -185,7 +194,7 @@ pub(crate) fn check_params(
         (RequiredPermission::OperateParticipant, _, Some(participant)) => {
             RequestedAccess::OperateParticipant(participant)
         }
-        // A route that needs a right over a name has the name in its path; whoever forgets that allows nothing.
+        // The route requires a permission on a name that its path lacks. That is a bug in the route table, so deny.
         (RequiredPermission::Read, ..) => return Err(MissingPermission::any(Permission::Read)),
         (RequiredPermission::Write, ..) => return Err(MissingPermission::any(Permission::Write)),
         (RequiredPermission::Enlist, ..) => return Err(MissingPermission::any(Permission::Enlist)),
@@ -196,20 +205,21 @@ pub(crate) fn check_params(
             return Err(MissingPermission::any(Permission::Operate));
         }
     };
-    rights.check(act)
+    permissions.check(requested)
 }
 
-/// Judges what the body names. An item of a batch that the caller has no right to fails alone.
+/// Checks the caller's permissions on the names in the body. A forbidden batch item is replaced by its error, and the
+/// other items still run.
 ///
 /// # Errors
-/// The right that is missing.
+/// The missing permission, for a request that is not a batch.
 pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), MissingPermission> {
-    let rights = caller.permissions();
+    let permissions = caller.permissions();
     match request {
         Request::Txn { client, call, .. } => match call {
-            TxnCall::Begin(begin) => rights.check_begin(client, begin),
-            TxnCall::Prepare(prepare) => rights.check_prepare(client, prepare),
-            TxnCall::Check(check) => rights.check(RequestedAccess::Apply(&check.group)),
+            TxnCall::Begin(begin) => permissions.check_begin(client, begin),
+            TxnCall::Prepare(prepare) => permissions.check_prepare(client, prepare),
+            TxnCall::Check(check) => permissions.check(RequestedAccess::Apply(&check.group)),
             TxnCall::Commit(_)
             | TxnCall::Abort(_)
             | TxnCall::KeepAlive(_)
@@ -219,20 +229,25 @@ pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), M
         },
         Request::Batch { client, items, .. } => {
             for item in items {
-                let missing = item.as_ref().ok().and_then(|item| rights.check_item(client, item).err());
-                missing.into_iter().for_each(|missing| *item = Err(missing.into()));
+                if let Ok(parsed) = item
+                    && let Err(missing) = permissions.check_item(client, parsed)
+                {
+                    *item = Err(missing.into());
+                }
             }
             Ok(())
         }
         Request::Many { items } => {
             for item in items {
-                let judge = |one: &ratified_protocol::ManyItem| rights.check_item(&one.client_name, &one.item).err();
-                let missing = item.as_ref().ok().and_then(judge);
-                missing.into_iter().for_each(|missing| *item = Err(missing.into()));
+                if let Ok(parsed) = item
+                    && let Err(missing) = permissions.check_item(&parsed.client_name, &parsed.item)
+                {
+                    *item = Err(missing.into());
+                }
             }
             Ok(())
         }
-        // Their bodies name nobody: all is said by the path.
+        // These bodies contain no names, so `check_params` has covered them.
         Request::Open { .. }
         | Request::OpenRestored { .. }
         | Request::Decisions { .. }

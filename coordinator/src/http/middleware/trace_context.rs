@@ -1,4 +1,4 @@
-//! The traces that calls are made in.
+//! W3C Trace Context: reads a request's `traceparent` header, and records the request as a child span.
 
 use std::time::Duration;
 
@@ -9,19 +9,23 @@ use crate::{http::frontend::Frontend, telemetry::spans::CompletedRequest};
 
 static TRACE: HeaderName = HeaderName::from_static(TRACE_HEADER);
 
-/// The span that a request says it is made in. One that says several, or something else, says none (W3C Trace Context).
+/// Returns the caller's span. A repeated or malformed header is ignored, as the specification requires.
 pub(crate) fn parent(parts: &Parts) -> Option<TraceParent> {
-    let mut said = parts.headers.get_all(&TRACE).iter();
-    let first = said.next().filter(|_| said.next().is_none());
-    first?.to_str().ok()?.parse().ok()
+    let mut values = parts.headers.get_all(&TRACE).iter();
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    value.to_str().ok()?.parse().ok()
 }
 
-/// Notes a call that was answered, where spans are sent to a collector.
-pub(crate) fn record_span(frontend: &Frontend, parts: &Parts, route: &'static str, status: u16, took: Duration) {
+/// Records a completed request, if a span collector is configured and the request is part of a trace.
+pub(crate) fn record_span(frontend: &Frontend, parts: &Parts, route: &'static str, status: u16, duration: Duration) {
     if let Some(spans) = frontend.spans()
         && let Some(parent) = parent(parts)
     {
-        let (method, path) = (parts.method.as_str(), parts.uri.path());
-        spans.record(&CompletedRequest { parent, method, route, path, status, duration: took });
+        let method = parts.method.as_str();
+        let path = parts.uri.path();
+        spans.record(&CompletedRequest { parent, method, route, path, status, duration });
     }
 }

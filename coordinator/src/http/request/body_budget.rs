@@ -1,4 +1,7 @@
-//! Limits the memory used by request bodies that are still being read.
+//! Limits the memory used by request bodies that are still being read, in total and per remote address.
+//!
+//! A body's [`Reservation`] grows as its bytes arrive. It is released when the request enters the writer's queue, which
+//! has its own limit.
 
 use std::sync::Arc;
 
@@ -7,69 +10,79 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::connection::{AddressLimit, AddressPermit, RemoteAddress};
 
-/// What the budget is counted in, in bytes.
-const UNIT: usize = 1024;
-/// The beginning of each body is not counted, in bytes: connections are bounded, and so a keep-alive, an acknowledgement or
-/// a decision finds its place however many large bodies are under way.
+/// The budget is counted in units of this size.
+const UNIT_BYTES: usize = 1024;
+/// The first bytes of each body are free, so that large uploads cannot block a keep-alive, an acknowledgement or a
+/// decision. The connection limit bounds this memory.
 pub(crate) const UNCOUNTED_BODY_BYTES: usize = 1024;
 
-/// The memory that bodies may take while they are read: what has arrived counts, not what was announced.
+/// The memory limit for bodies. Only bytes that have arrived count, not the announced `Content-Length`.
 #[derive(Debug)]
 pub(crate) struct BodyBudget {
-    whole: Arc<Semaphore>,
-    by_peer: Arc<AddressLimit>,
+    total: Arc<Semaphore>,
+    per_address: Arc<AddressLimit>,
 }
 
 impl BodyBudget {
-    /// This many bytes, and of one peer at most this many.
-    pub(crate) fn new(max_bytes: usize, max_bytes_per_peer: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize, max_bytes_per_address: usize) -> Self {
         Self {
-            whole: Arc::new(Semaphore::new(max_bytes / UNIT)),
-            by_peer: AddressLimit::new(max_bytes_per_peer / UNIT),
+            total: Arc::new(Semaphore::new(max_bytes / UNIT_BYTES)),
+            per_address: AddressLimit::new(max_bytes_per_address / UNIT_BYTES),
         }
     }
 
-    pub(crate) fn reserve(&self, peer: Option<RemoteAddress>) -> Reservation {
+    /// Returns an empty reservation. Without `remote`, only the total limit applies.
+    pub(crate) fn reserve(&self, remote: Option<RemoteAddress>) -> Reservation {
         Reservation {
-            whole: self.whole.clone(),
-            share: peer.map(|peer| self.by_peer.permit_for(peer)),
+            total: self.total.clone(),
+            address_permit: remote.map(|remote| self.per_address.permit_for(remote)),
             units: 0,
-            permit: None,
+            total_permit: None,
         }
     }
 }
 
-/// What one body has of the budget; given back when dropped.
+/// One body's part of the budget. Dropping the reservation releases it.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    whole: Arc<Semaphore>,
-    share: Option<AddressPermit>,
+    total: Arc<Semaphore>,
+    address_permit: Option<AddressPermit>,
     units: usize,
-    permit: Option<OwnedSemaphorePermit>,
+    total_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Reservation {
+    /// Enlarges the reservation to cover a body of `bytes`.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if either limit would be exceeded.
     pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
-        let units = bytes.saturating_sub(UNCOUNTED_BODY_BYTES).div_ceil(UNIT);
-        let more = units.saturating_sub(self.units);
-        if more == 0 {
+        let units = bytes.saturating_sub(UNCOUNTED_BODY_BYTES).div_ceil(UNIT_BYTES);
+        let extra_units = units.saturating_sub(self.units);
+        if extra_units == 0 {
             return Ok(());
         }
-        if self.share.as_mut().is_some_and(|share| !share.try_grow(more)) {
+        if let Some(address_permit) = &mut self.address_permit
+            && !address_permit.try_grow(extra_units)
+        {
             return Err(overloaded("too many concurrent uploads from one address (max_reading_bytes_per_address)"));
         }
-        let full = |_| overloaded("too many concurrent uploads (max_reading_bytes)");
-        let permit =
-            self.whole.clone().try_acquire_many_owned(u32::try_from(more).unwrap_or(u32::MAX)).map_err(full)?;
+        let exhausted = |_| overloaded("too many concurrent uploads (max_reading_bytes)");
+        let permit = self
+            .total
+            .clone()
+            .try_acquire_many_owned(u32::try_from(extra_units).unwrap_or(u32::MAX))
+            .map_err(exhausted)?;
         self.units = units;
-        match &mut self.permit {
+        match &mut self.total_permit {
             Some(held) => held.merge(permit),
-            none => *none = Some(permit),
+            None => self.total_permit = Some(permit),
         }
         Ok(())
     }
 }
 
-pub(crate) fn overloaded(why: &str) -> Problem {
-    Problem::new(Code::Overloaded, format!("{why}; nothing was changed, retry the request"))
+/// Returns an `OVERLOADED` error for a request that had no effect.
+pub(crate) fn overloaded(reason: &str) -> Problem {
+    Problem::new(Code::Overloaded, format!("{reason}; nothing was changed, retry the request"))
 }
