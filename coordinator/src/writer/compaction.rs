@@ -1,90 +1,100 @@
-//! Log compaction: live records are rewritten a page at a time, within ordinary batches.
+//! Schedules log compaction. Live records are copied to the end of the log a page at a time, within ordinary batches.
 //!
-//! A round starts when the log reaches three times the live data plus half the store's slack. The slack is one segment for the
-//! local log. Each batch then carries a share of the live records in proportion to its own size. The round therefore ends
-//! before the log reaches four times the live data plus the slack. Once its last batch is synced, the segments that were closed
-//! before the round are deleted, oldest first.
+//! One pass over all live records is a *round*. The store's *slack* is extra space that the log may use: one segment
+//! for the local log.
 //!
-//! At most a third of all writes are rewrites, and an idle store rewrites nothing.
+//! 1. A round starts when the log exceeds three times the live data plus half the slack.
+//! 2. Each batch then copies live records in proportion to its own size. The round therefore ends before the log
+//!    reaches four times the live data plus the slack.
+//! 3. Once its last batch is synced, the store deletes the segments that were closed before the round, oldest first.
+//!
+//! At most a third of all written bytes are copies, and an idle store copies nothing.
 
 use std::sync::Arc;
 
 use crate::store::{StoreStatus, codec::Meta};
 
-/// What is known of a round that has begun.
+/// A round in progress.
 #[derive(Debug, Clone, Copy)]
 struct Round {
-    /// The batch that it began with.
-    began: u64,
-    /// Bytes of keys and values put again so far.
-    bytes: u64,
+    /// The number of the batch that began the round.
+    first_batch: u64,
+    /// The size of the keys and values copied so far.
+    copied_bytes: u64,
 }
 
-/// The share of each batch.
+/// Decides how many bytes of live records each batch copies. The pipeline does the copying.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
     status: Arc<StoreStatus>,
-    /// Bytes of keys and values that are there, as far as is known: at the load, or in the last round.
+    /// The size of the live keys and values, as measured by the load or the last round.
     live_bytes: u64,
-    /// Records that no batch writes but the first one of a load.
-    lasting: Vec<Meta>,
+    /// The meta records that only the first batch after a load writes. The state machine does not hold them, so each
+    /// round copies them from here.
+    load_meta: Vec<Meta>,
     round: Option<Round>,
 }
 
 impl Compaction {
-    /// For a store that tells this of itself and held so many bytes when it was loaded.
+    /// Creates the schedule for a store that held `live_bytes` of keys and values when it was loaded.
     pub(super) fn new(status: Arc<StoreStatus>, live_bytes: u64) -> Self {
         Self { status, live_bytes, ..Self::default() }
     }
 
-    /// Whether the store has no room for anything new.
+    /// Returns whether the store is too low on space for new transactions and clients.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.status.is_low_on_space()
     }
 
-    /// Remembers what was written and must be written again by somebody who knows it.
+    /// Keeps the latest meta record of each kind for the next round, except those that every batch writes anyway.
     pub(super) fn remember_meta(&mut self, meta: &[Meta]) {
         for meta in meta.iter().filter(|meta| !matches!(meta, Meta::Batch(_) | Meta::Uptime(_))) {
-            self.lasting.retain(|known| std::mem::discriminant(known) != std::mem::discriminant(meta));
-            self.lasting.push(meta.clone());
+            self.load_meta.retain(|older| std::mem::discriminant(older) != std::mem::discriminant(meta));
+            self.load_meta.push(meta.clone());
         }
     }
 
-    /// How many bytes a batch of this length is to write again; `None`: nothing.
+    /// Returns how many bytes a batch with `batch_bytes` of its own changes should copy; `None` if no round is due.
+    /// `Some(0)` still makes the pipeline copy one page.
     pub(super) fn bytes_to_copy(&self, batch_bytes: u64) -> Option<u64> {
-        let (log, slack) = (self.status.log_bytes(), self.status.slack_bytes());
-        let most = self.live_bytes.saturating_mul(4).saturating_add(slack);
+        let log_bytes = self.status.log_bytes();
+        let slack = self.status.slack_bytes();
         let Some(round) = self.round else {
-            let begins_at = self.live_bytes.saturating_mul(3).saturating_add(slack / 2);
-            let old = self.status.old_bytes();
-            return (slack > 0 && log > begins_at && old > self.live_bytes).then_some(0);
+            let threshold = self.live_bytes.saturating_mul(3).saturating_add(slack / 2);
+            let frees_more_than_it_copies = self.status.old_bytes() > self.live_bytes;
+            // A store without slack needs no compaction by the writer.
+            return (slack > 0 && log_bytes > threshold && frees_more_than_it_copies).then_some(0);
         };
-        let left = self.live_bytes.saturating_sub(round.bytes);
-        let room = most.saturating_sub(log).saturating_sub(left).max(1);
-        Some(u64::try_from(u128::from(batch_bytes) * u128::from(left) / u128::from(room)).unwrap_or(u64::MAX))
+        // Spread the remaining copies evenly over the new changes that still fit before the log reaches its limit.
+        let max_log_bytes = self.live_bytes.saturating_mul(4).saturating_add(slack);
+        let left_to_copy = self.live_bytes.saturating_sub(round.copied_bytes);
+        let headroom = max_log_bytes.saturating_sub(log_bytes).saturating_sub(left_to_copy).max(1);
+        let share = u128::from(batch_bytes) * u128::from(left_to_copy) / u128::from(headroom);
+        Some(u64::try_from(share).unwrap_or(u64::MAX))
     }
 
-    /// The records to be put when a round begins with this batch; nothing in the midst of one.
+    /// Begins a round with the batch of this number, and returns the meta records that the batch must copy. Returns
+    /// none if a round is already in progress.
     pub(super) fn begin_round(&mut self, batch: u64) -> &[Meta] {
         if self.round.is_some() {
             return &[];
         }
-        self.round = Some(Round { began: batch, bytes: 0 });
-        &self.lasting
+        self.round = Some(Round { first_batch: batch, copied_bytes: 0 });
+        &self.load_meta
     }
 
-    /// So much was put again.
+    /// Adds to the bytes that the current round has copied.
     pub(super) fn record_copied(&mut self, bytes: u64) {
         if let Some(round) = &mut self.round {
-            round.bytes = round.bytes.saturating_add(bytes);
+            round.copied_bytes = round.copied_bytes.saturating_add(bytes);
         }
     }
 
-    /// The round is done; gives the batch that it began with.
+    /// Ends the round, and returns the number of its first batch. The store no longer needs earlier batches.
     pub(super) fn end_round(&mut self) -> Option<u64> {
         let round = self.round.take()?;
-        self.live_bytes = round.bytes;
-        Some(round.began)
+        self.live_bytes = round.copied_bytes;
+        Some(round.first_batch)
     }
 }
 
@@ -92,7 +102,7 @@ impl Compaction {
 mod tests {
     use super::*;
 
-    fn rewriting(log_bytes: u64, live_bytes: u64) -> Compaction {
+    fn compaction(log_bytes: u64, live_bytes: u64) -> Compaction {
         let status = Arc::new(StoreStatus::default());
         status.set_log_bytes(log_bytes, log_bytes - 100);
         status.set_slack_bytes(1000);
@@ -100,35 +110,35 @@ mod tests {
     }
 
     #[test]
-    fn a_round_begins_when_the_log_is_long_and_each_batch_takes_its_share() {
-        assert_eq!(rewriting(3_500, 1000).bytes_to_copy(10), None, "three times what is there, and half the slack");
-        let mut rewriting = rewriting(3_501, 1000);
-        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
-        rewriting.remember_meta(&[Meta::Loads(1), Meta::Batch(3)]);
-        rewriting.remember_meta(&[Meta::Loads(2)]);
-        assert_eq!(rewriting.begin_round(7), [Meta::Loads(2)]);
-        assert_eq!(rewriting.begin_round(8), []);
-        assert_eq!(rewriting.bytes_to_copy(10), Some(20), "1000 are left and 499 may come");
-        rewriting.record_copied(900);
-        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
-        rewriting.status.set_log_bytes(4_899, 0);
-        assert_eq!(rewriting.bytes_to_copy(10), Some(1000));
-        rewriting.record_copied(300);
-        assert_eq!(rewriting.end_round(), Some(7));
-        assert_eq!(rewriting.live_bytes, 1200, "as much as the round has put");
+    fn round_begins_above_the_threshold_and_each_batch_copies_its_share() {
+        assert_eq!(compaction(3_500, 1000).bytes_to_copy(10), None, "the threshold is 3 * live + slack / 2");
+        let mut compaction = compaction(3_501, 1000);
+        assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        compaction.remember_meta(&[Meta::Loads(1), Meta::Batch(3)]);
+        compaction.remember_meta(&[Meta::Loads(2)]);
+        assert_eq!(compaction.begin_round(7), [Meta::Loads(2)]);
+        assert_eq!(compaction.begin_round(8), []);
+        assert_eq!(compaction.bytes_to_copy(10), Some(20), "1000 bytes to copy, with 499 of headroom");
+        compaction.record_copied(900);
+        assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        compaction.status.set_log_bytes(4_899, 0);
+        assert_eq!(compaction.bytes_to_copy(10), Some(1000));
+        compaction.record_copied(300);
+        assert_eq!(compaction.end_round(), Some(7));
+        assert_eq!(compaction.live_bytes, 1200, "the bytes that the round copied");
     }
 
     #[test]
-    fn no_round_begins_that_would_free_less_than_it_writes() {
-        let rewriting = rewriting(9_000, 1000);
-        assert_eq!(rewriting.bytes_to_copy(10), Some(0));
-        rewriting.status.set_log_bytes(9_000, 1000);
-        assert_eq!(rewriting.bytes_to_copy(10), None);
+    fn no_round_begins_if_it_would_free_less_than_it_copies() {
+        let compaction = compaction(9_000, 1000);
+        assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        compaction.status.set_log_bytes(9_000, 1000);
+        assert_eq!(compaction.bytes_to_copy(10), None);
     }
 
     #[test]
-    fn a_store_that_is_no_log_rewrites_nothing() {
-        let rewriting = Compaction::new(Arc::default(), 0);
-        assert_eq!(rewriting.bytes_to_copy(1 << 30), None);
+    fn store_without_slack_is_never_compacted() {
+        let compaction = Compaction::new(Arc::default(), 0);
+        assert_eq!(compaction.bytes_to_copy(1 << 30), None);
     }
 }

@@ -1,4 +1,11 @@
-//! The writer's state: what whoever of the two threads has the turn does with it.
+//! Connects the inbox, the group commit [`Pipeline`] and the store.
+//!
+//! Two threads share one [`Writer`] under a mutex (`threads.rs`). A thread that holds the lock runs a *turn*:
+//!
+//! 1. It takes requests from the inbox, and runs the due sweeps (the periodic scans for timeouts and expired outcomes).
+//! 2. It applies the requests to the state machine.
+//! 3. If no write is in flight, it seals the batch and gets a [`StoreJob`], which it runs without the lock.
+//! 4. It locks the writer again, and sends the responses that waited for the job ([`Writer::on_job_done`]).
 
 use std::{
     collections::HashMap,
@@ -26,87 +33,90 @@ use crate::{
     telemetry::{log, metrics::Metrics},
 };
 
-/// How the writer ended.
+/// Why the writer ended.
 #[derive(Debug)]
 pub(crate) enum WriterExit {
-    /// It was told to, and everything it had taken is durable.
+    /// The inbox was closed, and every applied request is durable.
     Stopped,
     /// The store failed.
     Failed(StoreError),
 }
 
-/// What the thread that had a turn does next.
+/// What a thread does after its turn, without the writer's lock.
 pub(super) enum NextAction {
-    /// Sleep until something has come, with this room for requests, or this long.
+    /// Sleep until there is work, for at most this duration. Requests count as work only if the batch has capacity.
     Sleep(BatchCapacity, Duration),
-    /// Write this and sync it, while the other thread has the turns.
+    /// Run the job. Meanwhile the other thread applies new requests.
     Sync(StoreJob),
-    /// The same, once the other thread was called to tell what is synced.
+    /// Like `Sync`, but first wake the other thread, which logs the changes of the previous batch.
     WakeOtherAndSync(StoreJob),
-    /// End; whoever is the first to be told so says how it went.
+    /// Exit. Only the thread that ended the writer gets the reason.
     Exit(Option<WriterExit>),
 }
 
-/// A batch on its way to the disk, or a question to the store. Whoever has it has the store.
+/// A batch to write and sync, or an ownership check. The job owns the store, so only one can be in flight.
 pub(super) struct StoreJob {
     store: Box<dyn Store>,
     claim: Claim,
-    /// `None`: there is nothing to write, and it has to be proven that the store is ours.
+    /// `None` for an ownership check, which confirms that no other coordinator has taken over the store.
     batch: Option<Batch>,
 }
 
 impl StoreJob {
-    /// Makes the batch durable, or finds the proof; gives the store back.
+    /// Makes the batch durable or checks ownership. Returns the store together with the result.
     pub(super) fn run(self) -> (Box<dyn Store>, Result<(), StoreError>) {
         let Self { mut store, claim, batch } = self;
-        let done = catch_unwind(AssertUnwindSafe(|| match batch {
+        let caught = catch_unwind(AssertUnwindSafe(|| match batch {
             Some(batch) => store.write(claim, batch).and_then(|()| store.sync()),
             None => store.confirm(claim),
         }));
-        let result = done.unwrap_or_else(|_| Err(StoreError::indeterminate("sync", "the store panicked")));
+        let result = caught.unwrap_or_else(|_| Err(StoreError::indeterminate("sync", "the store panicked")));
         (store, result)
     }
 }
 
-/// Where the writer is between its start and its end.
+/// The writer's lifecycle. A store failure leads from any phase to `Ended`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Serving,
-    /// Nothing more is taken; what was is made durable, and the uptime with it.
-    Finishing,
-    /// The last batch is on its way.
-    Closing,
+    /// The inbox is closed. The writer makes the requests that it has already applied durable.
+    Draining,
+    /// The last batch, which records the uptime, is in flight.
+    WritingUptime,
     Ended,
 }
 
-/// The state that both threads share, one at a time.
+/// The state that the two writer threads share under a mutex.
 pub(crate) struct Writer {
     pipeline: Pipeline,
     inbox: Arc<Inbox>,
     sweeps: Sweeps,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
+    /// The response channel of each applied request that has no response yet.
     replies: HashMap<Ticket, oneshot::Sender<Result<Answer, Code>>>,
-    /// What has happened, and is to have its line in the log.
-    unwritten: Vec<Release>,
+    /// Durable changes that have not been logged yet.
+    unlogged: Vec<Release>,
     next_ticket: u64,
-    /// Who waits to read the store.
-    freezes: Vec<FreezeReply>,
-    /// Nothing while a batch is on its way.
+    /// Backups that wait for a snapshot of the store.
+    snapshot_requests: Vec<FreezeReply>,
+    /// `None` while a [`StoreJob`] has the store, and after the writer has ended.
     store: Option<Box<dyn Store>>,
+    /// The fencing token that every write carries.
     claim: Claim,
-    sync_began: Option<Instant>,
-    /// Whether what is on its way is a question.
-    is_proving: bool,
-    /// Who is waited for before the next batch leaves, where a write costs several machines.
-    returning: Option<Linger>,
+    /// When the job in flight started.
+    job_started: Option<Instant>,
+    /// Whether the job in flight is an ownership check.
+    is_checking_ownership: bool,
+    /// Set only for a shared store (etcd or PostgreSQL), where a write costs enough to wait for a fuller batch.
+    linger: Option<Linger>,
     storage_timeout: Duration,
     is_quiet: bool,
     phase: Phase,
 }
 
 impl Writer {
-    /// Takes over a loaded coordinator.
+    /// Creates the writer for a store that has just been loaded.
     pub(crate) fn new(
         loaded: Loaded,
         store: Box<dyn Store>,
@@ -122,14 +132,14 @@ impl Writer {
             metrics,
             clock,
             replies: HashMap::new(),
-            unwritten: Vec::new(),
+            unlogged: Vec::new(),
             next_ticket: 0,
-            freezes: Vec::new(),
-            returning: store.is_shared().then(Linger::default),
+            snapshot_requests: Vec::new(),
+            linger: store.is_shared().then(Linger::default),
             store: Some(store),
             claim: loaded.claim,
-            sync_began: None,
-            is_proving: false,
+            job_started: None,
+            is_checking_ownership: false,
             storage_timeout: Duration::from_millis(config.storage_timeout_ms),
             is_quiet: config.is_quiet,
             phase: Phase::Serving,
@@ -140,114 +150,125 @@ impl Writer {
         self.inbox.clone()
     }
 
-    /// Takes what has come, and steps it.
+    /// Applies the queued requests, or continues the shutdown.
     pub(super) fn run_turn(&mut self) -> NextAction {
         let next = match self.phase {
             Phase::Serving => self.serve(),
-            Phase::Finishing | Phase::Closing => self.finish(),
+            Phase::Draining | Phase::WritingUptime => self.drain(),
             Phase::Ended => return NextAction::Exit(None),
         };
         next.unwrap_or_else(|error| self.fail(error))
     }
 
-    /// The batch on its way has arrived, or not. Whoever waited for it is told; the disk works on the next batch while the lines
-    /// about the last are written, if the other thread has made one meanwhile. Where more waits than it has stepped, it gets no
-    /// processor, and is not waited for.
+    /// Takes the result of [`StoreJob::run`], and responds to the requests that waited for the job.
     pub(super) fn on_job_done(&mut self, (store, result): (Box<dyn Store>, Result<(), StoreError>)) -> NextAction {
+        // The other thread may have ended the writer meanwhile, as it does when this job times out.
         if self.phase == Phase::Ended {
             return NextAction::Exit(None);
         }
         self.store = Some(store);
-        let took = self.sync_began.take().map(|began| began.elapsed()).unwrap_or_default();
-        let is_proof = std::mem::take(&mut self.is_proving);
-        let result = match result {
-            Err(error) if is_proof && error.kind() == ErrorKind::Indeterminate => {
+        let took = self.job_started.take().map(|started| started.elapsed()).unwrap_or_default();
+        let was_ownership_check = std::mem::take(&mut self.is_checking_ownership);
+        match result {
+            Ok(()) => {}
+            // The check wrote nothing, so memory still matches the store and the writer can continue.
+            Err(error) if was_ownership_check && error.kind() == ErrorKind::Indeterminate => {
                 tracing::warn!(%error, "cannot confirm ownership of the store; waiting reads fail and can be retried");
-                self.pipeline
-                    .fail_ownership_check()
-                    .into_iter()
-                    .for_each(|(ticket, code)| self.reply(ticket, Err(code)));
-                Ok(())
+                for (ticket, code) in self.pipeline.fail_ownership_check() {
+                    self.reply(ticket, Err(code));
+                }
             }
-            result => result,
-        };
-        let next = result.and_then(|()| {
-            if is_proof {
-                self.metrics.record_ownership_check(took)
-            } else {
-                self.metrics.record_sync(took)
-            }
-            self.pipeline.synced();
-            self.tell();
-            self.returning.iter_mut().for_each(|returning| returning.on_batch_synced(took, Instant::now()));
-            let is_serving = self.phase == Phase::Serving;
-            if is_serving && (self.inbox.len() >= self.pipeline.staged_steps() || self.wait().is_some()) {
-                return self.serve();
-            }
-            match self.hand_over(&[])? {
-                Some(job) => Ok(NextAction::WakeOtherAndSync(job)),
-                None if is_serving => self.serve(),
-                None => self.finish(),
-            }
-        });
-        next.unwrap_or_else(|error| self.fail(error))
+            Err(error) => return self.fail(error),
+        }
+        if was_ownership_check {
+            self.metrics.record_ownership_check(took);
+        } else {
+            self.metrics.record_sync(took);
+        }
+        self.pipeline.synced();
+        self.send_responses();
+        if let Some(linger) = &mut self.linger {
+            linger.on_batch_synced(took, Instant::now());
+        }
+        self.continue_after_job().unwrap_or_else(|error| self.fail(error))
     }
 
+    /// Starts the next job at once if the other thread has prepared a batch, so that the disk works while that thread
+    /// logs the previous one. Otherwise runs an ordinary turn.
+    fn continue_after_job(&mut self) -> Result<NextAction, StoreError> {
+        let is_serving = self.phase == Phase::Serving;
+        // If the queue is at least as long as the batch, the other thread is getting no CPU time. This thread then
+        // applies the queued requests itself instead of waiting for it.
+        if is_serving && (self.inbox.len() >= self.pipeline.staged_steps() || self.linger_delay().is_some()) {
+            return self.serve();
+        }
+        match self.start_job(&[])? {
+            Some(job) => Ok(NextAction::WakeOtherAndSync(job)),
+            None if is_serving => self.serve(),
+            None => self.drain(),
+        }
+    }
+
+    /// Runs one turn of a writer that is serving.
     fn serve(&mut self) -> Result<NextAction, StoreError> {
-        self.refuse_late_sync()?;
-        self.release();
-        let room = self.pipeline.remaining_capacity();
-        let turn = self.inbox.take(room);
+        self.check_storage_timeout()?;
+        self.respond_and_log();
+        let capacity = self.pipeline.remaining_capacity();
+        let turn = self.inbox.take(capacity);
         for probe in turn.probes {
             let gauges = self.pipeline.machine().gauges(self.clock.now().uptime);
             let _ = probe.send((*self.pipeline.machine().stats(), gauges));
         }
-        self.freezes.extend(turn.freezes);
+        self.snapshot_requests.extend(turn.freezes);
         if turn.stop {
-            self.phase = Phase::Finishing;
-            return self.finish();
+            self.phase = Phase::Draining;
+            return self.drain();
         }
-        if room.requests > 0 {
-            self.sweep(turn.sweep_at)?;
+        if capacity.requests > 0 {
+            self.run_due_sweeps(turn.sweep_at)?;
         }
-        let mut arrivals = turn.arrivals.into_iter();
+        let mut requests = turn.arrivals.into_iter();
         while self.pipeline.remaining_capacity().requests > 0 {
-            let Some(arrival) = arrivals.next() else { break };
-            self.step(arrival)?;
+            let Some(request) = requests.next() else { break };
+            self.apply(request)?;
         }
-        // The room was asked for before anything of this turn was stepped.
-        self.inbox.requeue(arrivals);
-        self.release();
-        if let Some(wait) = self.wait() {
-            return Ok(NextAction::Sleep(self.pipeline.remaining_capacity(), wait));
+        // `capacity` was computed before this turn applied anything, so the batch may have filled up early.
+        self.inbox.requeue(requests);
+        self.respond_and_log();
+        if let Some(delay) = self.linger_delay() {
+            return Ok(NextAction::Sleep(self.pipeline.remaining_capacity(), delay));
         }
-        let job = self.hand_over(&[])?;
-        Ok(job.map_or_else(|| self.sleep(), NextAction::Sync))
+        match self.start_job(&[])? {
+            Some(job) => Ok(NextAction::Sync(job)),
+            None => Ok(self.sleep_action()),
+        }
     }
 
-    /// Makes everything that was stepped durable, and the uptime with it.
-    fn finish(&mut self) -> Result<NextAction, StoreError> {
-        self.refuse_late_sync()?;
-        self.release();
-        if self.store.is_none() {
-            return Ok(self.sleep());
+    /// Runs one turn of the shutdown: syncs the remaining changes, then the uptime, and then ends the writer.
+    fn drain(&mut self) -> Result<NextAction, StoreError> {
+        self.check_storage_timeout()?;
+        self.respond_and_log();
+        let is_job_in_flight = self.store.is_none();
+        if is_job_in_flight {
+            return Ok(self.sleep_action());
         }
-        if let Some(job) = self.hand_over(&[])? {
+        if let Some(job) = self.start_job(&[])? {
             return Ok(NextAction::Sync(job));
         }
-        if self.phase == Phase::Finishing {
-            self.phase = Phase::Closing;
-            if let Some(job) = self.hand_over(&[Meta::Uptime(self.clock.now().uptime)])? {
+        if self.phase == Phase::Draining {
+            self.phase = Phase::WritingUptime;
+            if let Some(job) = self.start_job(&[Meta::Uptime(self.clock.now().uptime)])? {
                 return Ok(NextAction::Sync(job));
             }
         }
+        // Everything is durable. Only requests that are parked in the state machine, such as long polls, remain.
         for ticket in self.pipeline.take_waiting() {
             self.reply(ticket, Err(Code::ShuttingDown));
         }
         Ok(self.end(WriterExit::Stopped))
     }
 
-    /// Everybody is answered.
+    /// Ends the writer after a store failure. Every queued or waiting request gets an error.
     fn fail(&mut self, error: StoreError) -> NextAction {
         self.inbox.close(Code::StorageUnavailable);
         for (ticket, code) in self.pipeline.fail() {
@@ -256,15 +277,15 @@ impl Writer {
         self.end(WriterExit::Failed(error))
     }
 
-    /// The store, and with it the data directory, is free from here on, unless a sync did not end.
-    fn end(&mut self, ended: WriterExit) -> NextAction {
+    /// Drops the store, which unlocks the data directory. A sync that hangs keeps the store until it returns.
+    fn end(&mut self, exit: WriterExit) -> NextAction {
         self.phase = Phase::Ended;
         self.metrics.add_final_stats(self.pipeline.machine().stats());
         self.store = None;
-        NextAction::Exit(Some(ended))
+        NextAction::Exit(Some(exit))
     }
 
-    fn sweep(&mut self, at: Now) -> Result<(), StoreError> {
+    fn run_due_sweeps(&mut self, at: Now) -> Result<(), StoreError> {
         let deadline = self.pipeline.machine().next_deadline();
         for sweep in self.sweeps.take_due(at.uptime, deadline) {
             self.pipeline.step(at, Input::Sweep(sweep), 0)?;
@@ -272,29 +293,37 @@ impl Writer {
         Ok(())
     }
 
-    fn step(&mut self, arrival: QueuedRequest) -> Result<(), StoreError> {
+    /// Applies one request to the state machine, under a new ticket that identifies its response.
+    fn apply(&mut self, queued: QueuedRequest) -> Result<(), StoreError> {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket = self.next_ticket.wrapping_add(1);
-        self.replies.insert(ticket, arrival.reply);
-        let (callers, staged) = (linger::caller_count(&arrival.request), self.pipeline.staged_steps());
-        let input = Input::Request { ticket, request: arrival.request };
-        self.pipeline.step_with_trace(arrival.sender.trace, arrival.now, input, arrival.bytes)?;
-        if self.pipeline.staged_steps() > staged {
-            self.returning.iter_mut().for_each(|returning| returning.on_request_staged(callers));
+        self.replies.insert(ticket, queued.reply);
+        let callers = linger::caller_count(&queued.request);
+        let steps_before = self.pipeline.staged_steps();
+        let input = Input::Request { ticket, request: queued.request };
+        self.pipeline.step_with_trace(queued.sender.trace, queued.now, input, queued.bytes)?;
+        let joined_batch = self.pipeline.staged_steps() > steps_before;
+        if joined_batch && let Some(linger) = &mut self.linger {
+            linger.on_request_staged(callers);
         }
         Ok(())
     }
 
-    /// How long what was stepped waits for those who were just answered, if it does. Who comes meanwhile wakes a thread.
-    fn wait(&self) -> Option<Duration> {
-        let may_leave = self.store.is_some() && self.pipeline.staged_steps() > 0;
-        let has_room = self.pipeline.remaining_capacity().requests > 0;
-        self.returning.as_ref().filter(|_| may_leave && has_room)?.remaining_delay(Instant::now())
+    /// Returns how long a batch that could be written now should wait for more requests; `None` for no delay. A request
+    /// that arrives during the delay wakes a thread.
+    fn linger_delay(&self) -> Option<Duration> {
+        let can_write = self.store.is_some() && self.pipeline.staged_steps() > 0;
+        let has_capacity = self.pipeline.remaining_capacity().requests > 0;
+        match &self.linger {
+            Some(linger) if can_write && has_capacity => linger.remaining_delay(Instant::now()),
+            _ => None,
+        }
     }
 
-    fn refuse_late_sync(&self) -> Result<(), StoreError> {
-        match self.sync_began {
-            Some(began) if began.elapsed() >= self.storage_timeout => {
+    /// Fails if the other thread's job has run for `storage_timeout_ms`. That thread is blocked and cannot notice it.
+    fn check_storage_timeout(&self) -> Result<(), StoreError> {
+        match self.job_started {
+            Some(started) if started.elapsed() >= self.storage_timeout => {
                 let problem = format!("timed out after {} ms (storage_timeout_ms)", self.storage_timeout.as_millis());
                 Err(StoreError::indeterminate("sync", problem))
             }
@@ -302,68 +331,79 @@ impl Writer {
         }
     }
 
-    /// Gives out what is synced, and nothing that is on its way.
-    fn freeze(&mut self) {
+    /// Gives each waiting backup a snapshot, unless a job is in flight. A snapshot thus holds only synced batches.
+    fn send_snapshots(&mut self) {
         let Some(store) = &mut self.store else { return };
-        for waiting in self.freezes.drain(..) {
-            let _ = waiting.send(store.freeze());
+        for reply in self.snapshot_requests.drain(..) {
+            let _ = reply.send(store.freeze());
         }
     }
 
-    fn hand_over(&mut self, meta: &[Meta]) -> Result<Option<StoreJob>, StoreError> {
-        self.freeze();
+    /// Seals the batch, with the extra records `meta`, or starts an ownership check if there is nothing to write.
+    /// Returns `None` if a job is already in flight or none is needed.
+    fn start_job(&mut self, meta: &[Meta]) -> Result<Option<StoreJob>, StoreError> {
+        self.send_snapshots();
         let steps = self.pipeline.staged_steps();
         let batch = self.pipeline.seal_with(meta)?;
-        match &batch {
-            Some(batch) => self.metrics.record_batch(steps, batch.bytes()),
-            None if self.pipeline.begin_ownership_check() || self.begin_requested_proof() => self.is_proving = true,
-            None => return Ok(None),
+        if let Some(batch) = &batch {
+            self.metrics.record_batch(steps, batch.bytes());
+        } else if self.pipeline.begin_ownership_check() || self.begin_requested_ownership_check() {
+            self.is_checking_ownership = true;
+        } else {
+            return Ok(None);
         }
-        self.returning.iter_mut().for_each(Linger::on_batch_sent);
-        self.sync_began = Some(Instant::now());
+        if let Some(linger) = &mut self.linger {
+            linger.on_batch_sent();
+        }
+        self.job_started = Some(Instant::now());
         let store = self.store.take().ok_or_else(|| StoreError::rejected("write", "another batch is being written"))?;
         Ok(Some(StoreJob { store, claim: self.claim, batch }))
     }
 
-    fn begin_requested_proof(&mut self) -> bool {
-        // `returning` is set for a shared store. No other needs the inbox's lock here.
-        let may_begin = self.phase == Phase::Serving && self.returning.is_some() && self.store.is_some();
+    /// Begins the check that [`Inbox::request_ownership_check`] requested, if any. Returns whether it began.
+    fn begin_requested_ownership_check(&mut self) -> bool {
+        // Only a shared store needs the check. Testing that first saves other stores a lock of the inbox.
+        let is_shared_store = self.linger.is_some();
+        let may_begin = self.phase == Phase::Serving && is_shared_store && self.store.is_some();
         may_begin && self.inbox.take_ownership_check_request() && self.pipeline.begin_idle_ownership_check()
     }
 
-    /// Answers whoever waits. What has changed is shown before that, and has its lines later: nobody waits for them.
-    fn tell(&mut self) {
-        let (mut answers, mut transitions) = (Vec::new(), Vec::new());
+    /// Sends the responses that the pipeline has released. State changes reach the event feed first, so a caller finds
+    /// its own change there. Logging is left for later, so that it delays no response.
+    fn send_responses(&mut self) {
+        let mut responses = Vec::new();
+        let mut transitions = Vec::new();
         for release in self.pipeline.take_released() {
             match release {
-                Release::Reply(ticket, answer) => answers.push((ticket, answer)),
+                Release::Reply(ticket, response) => responses.push((ticket, response)),
                 release => {
                     if let Release::Transition(transition, _) = &release {
                         transitions.push(transition.clone());
                     }
-                    self.unwritten.push(release);
+                    self.unlogged.push(release);
                 }
             }
         }
         if !transitions.is_empty() {
             self.inbox.events().push(self.clock.now().wall, transitions);
         }
-        for (ticket, answer) in answers {
-            self.reply(ticket, Ok(answer));
+        for (ticket, response) in responses {
+            self.reply(ticket, Ok(response));
         }
     }
 
-    fn release(&mut self) {
-        self.tell();
-        for release in std::mem::take(&mut self.unwritten) {
+    /// Sends the released responses, logs the durable changes, and schedules the sweeps that have more to do.
+    fn respond_and_log(&mut self) {
+        self.send_responses();
+        for release in std::mem::take(&mut self.unlogged) {
             match release {
-                Release::Reply(ticket, answer) => self.reply(ticket, Ok(answer)),
+                Release::Reply(ticket, response) => self.reply(ticket, Ok(response)),
                 Release::Transition(transition, trace) => log::transition(&transition, trace, self.is_quiet),
-                Release::Checked(checked) => log::check_result(&checked),
+                Release::Checked(check_back) => log::check_result(&check_back),
                 Release::Ownership(ownership) => log::ownership_change(&ownership, self.is_quiet),
-                Release::Audit(number, act) => {
-                    self.metrics.record_operator_action(act.act);
-                    log::operator_action(number, &act);
+                Release::Audit(number, record) => {
+                    self.metrics.record_operator_action(record.act);
+                    log::operator_action(number, &record);
                 }
             }
         }
@@ -372,24 +412,26 @@ impl Writer {
         }
     }
 
-    // Whoever hung up is not told; the step is done all the same.
-    fn reply(&mut self, ticket: Ticket, answer: Result<Answer, Code>) {
+    fn reply(&mut self, ticket: Ticket, response: Result<Answer, Code>) {
         if let Some(reply) = self.replies.remove(&ticket) {
-            let _ = reply.send(answer);
+            // Sending fails if the caller has disconnected. Its request stays applied.
+            let _ = reply.send(response);
         }
     }
 
-    /// There is nothing to do until the next sweep, unless there is no room for one. A sync that begins meanwhile is not
-    /// told, and must be found to be late all the same.
-    fn sleep(&self) -> NextAction {
-        let room = self.pipeline.remaining_capacity();
-        let sync =
-            self.storage_timeout.saturating_sub(self.sync_began.map(|began| began.elapsed()).unwrap_or_default());
-        let sweep = (room.requests > 0).then(|| {
-            let wake_at = self.sweeps.wake_at(self.pipeline.machine().next_deadline());
-            Duration::from_millis(wake_at.millis_since(self.clock.now().uptime))
-        });
-        NextAction::Sleep(room, sweep.map_or(sync, |sweep| sweep.min(sync)))
+    /// Returns a sleep that lasts until the next sweep is due or the job in flight times out.
+    fn sleep_action(&self) -> NextAction {
+        let capacity = self.pipeline.remaining_capacity();
+        // The storage timeout limits the sleep even without a job in flight. The other thread may start one without
+        // waking this thread, which must still notice if that job hangs.
+        let job_duration = self.job_started.map(|started| started.elapsed()).unwrap_or_default();
+        let mut timeout = self.storage_timeout.saturating_sub(job_duration);
+        // A sweep cannot run while the batch is full.
+        if capacity.requests > 0 {
+            let next_sweep = self.sweeps.wake_at(self.pipeline.machine().next_deadline());
+            timeout = timeout.min(Duration::from_millis(next_sweep.millis_since(self.clock.now().uptime)));
+        }
+        NextAction::Sleep(capacity, timeout)
     }
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the writer's turns. Each test plays both writer threads by calling the [`Writer`] in a fixed order.
+
 use ratified_core::{Limits, Request};
 use ratified_protocol::{Incarnation, OpenRequest};
 use uuid::Uuid;
@@ -9,69 +11,72 @@ use crate::{
     writer::{RandomIds, load},
 };
 
-type Told = oneshot::Receiver<Result<Answer, Code>>;
+type Response = oneshot::Receiver<Result<Answer, Code>>;
 
-/// A writer that has its first batch on the way, and who waits for it.
-fn syncing() -> (Writer, StoreJob, Told) {
+/// Returns a writer with one batch in flight, the job that writes it, and the channel of its only request.
+fn writer_with_batch_in_flight() -> (Writer, StoreJob, Response) {
     let (clock, config) = (Arc::new(SystemClock::new()), Config::default());
     let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
     let mut store = Box::new(MemoryStore::new());
-    let room = BatchCapacity { requests: 100, bytes: 1 << 20 };
-    let loaded = load(store.as_mut(), Limits::default(), room, clock.as_ref(), RandomIds::generate()).unwrap();
+    let capacity = BatchCapacity { requests: 100, bytes: 1 << 20 };
+    let loaded = load(store.as_mut(), Limits::default(), capacity, clock.as_ref(), RandomIds::generate()).unwrap();
     let mut writer = Writer::new(loaded, store, inbox, clock, Arc::new(Metrics::new()), &config);
-    let told = open(&writer, "a");
+    let response = open(&writer, "a");
     match writer.run_turn() {
-        NextAction::Sync(job) => (writer, job, told),
-        _ => panic!("there is something to write"),
+        NextAction::Sync(job) => (writer, job, response),
+        _ => panic!("the open request should start a write"),
     }
 }
 
-fn open(writer: &Writer, client: &str) -> Told {
+/// Queues a request that opens this client.
+fn open(writer: &Writer, client: &str) -> Response {
     let body = OpenRequest { create: true, ..OpenRequest::new(Incarnation::new(Uuid::from_bytes([7; 16]))) };
     writer.inbox.submit(Request::Open { client: client.parse().unwrap(), body, by: None }, 10).unwrap()
 }
 
 #[test]
-fn what_the_other_thread_has_not_come_to_is_told_and_stepped_by_whoever_has_synced() {
-    let (mut writer, job, mut first) = syncing();
+fn syncing_thread_responds_and_applies_requests_that_the_other_thread_has_not_taken() {
+    let (mut writer, job, mut first) = writer_with_batch_in_flight();
     let mut second = open(&writer, "b");
-    let NextAction::Sync(job) = writer.on_job_done(job.run()) else { panic!("the second call is to be written") };
+    let NextAction::Sync(job) = writer.on_job_done(job.run()) else {
+        panic!("the second request should start a write")
+    };
     assert!(matches!(first.try_recv(), Ok(Ok(Answer::Open(_)))));
-    assert!(second.try_recv().is_err(), "it is not synced");
+    assert!(second.try_recv().is_err(), "the second batch is not synced yet");
     assert!(matches!(writer.on_job_done(job.run()), NextAction::Sleep(..)));
     assert!(matches!(second.try_recv(), Ok(Ok(Answer::Open(_)))));
 }
 
 #[test]
-fn who_waits_is_told_by_whoever_has_synced_and_the_lines_about_it_are_the_other_threads() {
-    let (mut writer, job, mut first) = syncing();
+fn syncing_thread_responds_and_leaves_logging_to_the_other_thread() {
+    let (mut writer, job, mut first) = writer_with_batch_in_flight();
     let mut second = open(&writer, "b");
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)), "another batch is being written");
     assert!(matches!(writer.on_job_done(job.run()), NextAction::WakeOtherAndSync(_)));
     assert!(matches!(first.try_recv(), Ok(Ok(Answer::Open(_)))));
-    assert!(second.try_recv().is_err(), "it is not synced");
-    assert!(!writer.unwritten.is_empty());
+    assert!(second.try_recv().is_err(), "the second batch is not synced yet");
+    assert!(!writer.unlogged.is_empty());
     writer.run_turn();
-    assert!(writer.unwritten.is_empty());
+    assert!(writer.unlogged.is_empty());
 }
 
 #[test]
-fn a_batch_waits_for_those_who_were_just_answered() {
-    let (mut writer, job, _first) = syncing();
-    writer.returning = Some(Linger::default());
+fn batch_lingers_for_callers_that_just_got_a_response() {
+    let (mut writer, job, _first) = writer_with_batch_in_flight();
+    writer.linger = Some(Linger::default());
     let _many: Vec<_> = (0..16).map(|n| open(&writer, &format!("many-{n}"))).collect();
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)), "another batch is being written");
     let NextAction::WakeOtherAndSync(job) = writer.on_job_done(job.run()) else {
-        panic!("one that was answered is not waited for")
+        panic!("a batch with one caller should not delay the next")
     };
     assert!(matches!(writer.on_job_done(job.run()), NextAction::Sleep(..)));
     let hour = Duration::from_secs(3600);
-    let returning = writer.returning.as_mut().unwrap();
-    assert_eq!(returning.expected, 9);
-    // The same, an hour later: the test takes as long as it likes.
-    returning.on_request_staged(16);
-    returning.on_batch_sent();
-    returning.on_batch_synced(hour, Instant::now() + hour);
+    let linger = writer.linger.as_mut().unwrap();
+    assert_eq!(linger.expected_callers, 9);
+    // Repeat that delay with a deadline an hour away, so that a slow test cannot reach it.
+    linger.on_request_staged(16);
+    linger.on_batch_sent();
+    linger.on_batch_synced(hour, Instant::now() + hour);
     let _one = open(&writer, "one");
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)));
     let _others: Vec<_> = (0..8).map(|n| open(&writer, &format!("other-{n}"))).collect();

@@ -1,4 +1,8 @@
-//! Changes of transactions that are durable, for those who watch.
+//! The event feed: the most recent durable state changes of a partition's transactions, which callers can long-poll.
+//!
+//! The writer adds each change after its batch is synced. The feed is only in memory, so changes are numbered from 1 at
+//! each load (each start on the store). A cursor is `<load>.<number>`. A response reports a *gap* if its cursor is from
+//! another load, or if changes after the cursor have been evicted.
 
 use std::{
     collections::VecDeque,
@@ -13,37 +17,39 @@ use tokio::{
     time::Instant,
 };
 
-/// Changes that are kept; older ones are a gap.
+/// The number of changes that the feed keeps. A watcher that falls further behind gets a gap.
 pub const MAX_EVENTS: usize = 10_000;
-/// Most watchers that wait at once; beyond, how things stand is told at once.
+/// The number of watchers that may wait at once. Any more get an immediate response, even if it is empty.
 const MAX_WATCHERS: usize = 1000;
-/// How long a watcher that was woken waits for more, so that a busy coordinator is not asked for every change.
-const GATHER: Duration = Duration::from_millis(100);
+/// How long a woken watcher waits for further changes, so that a busy coordinator does not get one poll per change.
+const BATCHING_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 struct Ring {
-    /// The number of the newest; the first of a load is 1.
+    /// The number of the newest change; 0 before the first.
     newest: u64,
-    kept: VecDeque<(WallTime, Transition)>,
+    /// The newest changes and their times, oldest first.
+    changes: VecDeque<(WallTime, Transition)>,
 }
 
-/// What is asked for.
+/// Selects changes from the feed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// The load and number that an earlier answer ended with; without it the newest are told.
+    /// The cursor of an earlier response: a load number and a change number. `None` selects the newest changes.
     pub after: Option<(u64, u64)>,
-    /// Of clients whose names start so.
+    /// Selects only clients whose names start with this prefix.
     pub client_prefix: String,
-    /// Of clients whose transactions the caller may be shown.
+    /// The clients whose transactions the caller has permission to read.
     pub visible: NameSet,
-    /// At most so many.
+    /// The maximum number of changes to return.
     pub size: usize,
 }
 
-/// The newest changes of one load of a store.
+/// The newest state changes since the store was loaded.
 #[derive(Debug)]
 pub struct Events {
     ring: Mutex<Ring>,
+    /// Publishes the number of the newest change, to wake the watchers.
     newest: watch::Sender<u64>,
     watchers: Semaphore,
 }
@@ -55,84 +61,90 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Takes what has become durable, oldest first.
+    /// Appends changes that have become durable, oldest first, and wakes the watchers.
     pub fn push(&self, time: WallTime, transitions: Vec<Transition>) {
         if transitions.is_empty() {
             return;
         }
         let mut ring = self.lock();
         ring.newest += transitions.len() as u64;
-        ring.kept.extend(transitions.into_iter().map(|transition| (time, transition)));
-        let surplus = ring.kept.len().saturating_sub(MAX_EVENTS);
-        ring.kept.drain(..surplus);
+        ring.changes.extend(transitions.into_iter().map(|transition| (time, transition)));
+        let excess = ring.changes.len().saturating_sub(MAX_EVENTS);
+        ring.changes.drain(..excess);
         let newest = ring.newest;
         drop(ring);
         self.newest.send_replace(newest);
     }
 
-    /// What has happened since, waiting so long for the first of it.
-    pub async fn watch(&self, loads: u64, watched: &EventFilter, wait: Duration) -> Feed<EventItem> {
+    /// Returns the changes that match `filter`. If there is none after the filter's cursor, waits up to `wait` for one.
+    /// `current_load` is the number of the store's current load.
+    pub async fn watch(&self, current_load: u64, filter: &EventFilter, wait: Duration) -> Feed<EventItem> {
         let deadline = Instant::now() + wait;
         let mut newest = self.newest.subscribe();
         let permit = if wait.is_zero() { None } else { self.watchers.try_acquire().ok() };
-        let mut watched = watched.clone();
+        let mut filter = filter.clone();
         loop {
-            let (feed, seen) = self.read(loads, &watched);
-            let goes_on = feed.items.is_empty() && !feed.gap && watched.after.is_some() && permit.is_some();
-            if !goes_on || Instant::now() >= deadline {
+            let (feed, scanned_to) = self.read(current_load, &filter);
+            let has_news = !feed.items.is_empty() || feed.gap;
+            let may_wait = filter.after.is_some() && permit.is_some();
+            if has_news || !may_wait || Instant::now() >= deadline {
                 return feed;
             }
-            // What was seen is of others: it is not looked at again.
-            watched.after = Some((loads, seen));
-            let changed = newest.wait_for(|newest| *newest > seen);
+            // No change so far matched the filter, so the next read skips them.
+            filter.after = Some((current_load, scanned_to));
+            let changed = newest.wait_for(|newest| *newest > scanned_to);
             if !matches!(tokio::time::timeout_at(deadline, changed).await, Ok(Ok(_))) {
-                return self.read(loads, &watched).0;
+                return self.read(current_load, &filter).0;
             }
-            tokio::time::sleep_until(deadline.min(Instant::now() + GATHER)).await;
+            tokio::time::sleep_until(deadline.min(Instant::now() + BATCHING_DELAY)).await;
         }
     }
 
-    /// What there is, and the number of the last change that was looked at.
-    fn read(&self, loads: u64, watched: &EventFilter) -> (Feed<EventItem>, u64) {
+    /// Returns the matching changes without waiting, and the number of the last change that it scanned.
+    fn read(&self, current_load: u64, filter: &EventFilter) -> (Feed<EventItem>, u64) {
         let ring = self.lock();
-        // The number of the last one that is no longer kept.
-        let dropped = ring.newest - ring.kept.len() as u64;
-        let prefix = watched.client_prefix.as_str();
-        let is_wanted = |(_, (_, change)): &(usize, &(WallTime, Transition))| {
+        // This is also the number of the last evicted change.
+        let evicted = ring.newest - ring.changes.len() as u64;
+        let prefix = filter.client_prefix.as_str();
+        let matches_filter = |(_, (_, change)): &(usize, &(WallTime, Transition))| {
             let client = change.client.as_str();
-            client.starts_with(prefix) && watched.visible.covers(client)
+            client.starts_with(prefix) && filter.visible.covers(client)
         };
-        let kept = ring.kept.iter().enumerate();
-        let (found, gap): (Vec<_>, _) = match watched.after {
+        let indexed = ring.changes.iter().enumerate();
+        let (page, gap): (Vec<_>, _) = match filter.after {
             None => {
-                let mut newest: Vec<_> = kept.rev().filter(is_wanted).take(watched.size).collect();
+                let mut newest: Vec<_> = indexed.rev().filter(matches_filter).take(filter.size).collect();
                 newest.reverse();
                 (newest, false)
             }
-            Some((of, after)) => {
-                // A cursor of another load, or one of the future, has missed what it cannot name.
-                let is_ours = of == loads && after <= ring.newest;
-                let seen = if is_ours { after.saturating_sub(dropped) } else { 0 };
-                let rest = kept.skip(usize::try_from(seen).unwrap_or(usize::MAX));
-                (rest.filter(is_wanted).take(watched.size).collect(), !is_ours || after < dropped)
+            Some((cursor_load, after)) => {
+                // A cursor from another load, or beyond the newest change, may have missed anything. Start over.
+                let is_valid_cursor = cursor_load == current_load && after <= ring.newest;
+                let already_seen = if is_valid_cursor { after.saturating_sub(evicted) } else { 0 };
+                let unseen = indexed.skip(usize::try_from(already_seen).unwrap_or(usize::MAX));
+                let gap = !is_valid_cursor || after < evicted;
+                (unseen.filter(matches_filter).take(filter.size).collect(), gap)
             }
         };
-        let is_cut = watched.after.is_some() && found.len() == watched.size;
-        let last = found.last().filter(|_| is_cut).map(|(index, _)| dropped + 1 + *index as u64);
-        let seen = last.unwrap_or(ring.newest);
-        let items = found.into_iter().map(|(_, (time, change))| item(*time, change)).collect();
-        let mut feed = Feed::new(items, format!("{loads}.{seen}"), gap);
-        feed.visible = watched.visible.visible_patterns(prefix);
-        (feed, seen)
+        // After a full page, the next one must start right after its last change.
+        let stopped_at_size = filter.after.is_some() && page.len() == filter.size;
+        let scanned_to = match page.last() {
+            Some((index, _)) if stopped_at_size => evicted + 1 + *index as u64,
+            _ => ring.newest,
+        };
+        let items = page.into_iter().map(|(_, (time, change))| event_item(*time, change)).collect();
+        let mut feed = Feed::new(items, format!("{current_load}.{scanned_to}"), gap);
+        feed.visible = filter.visible.visible_patterns(prefix);
+        (feed, scanned_to)
     }
 
-    // A panic elsewhere leaves the ring as it was before or after one whole change.
+    // Poisoning is ignored: a panic leaves the ring either before or after a complete update.
     fn lock(&self) -> MutexGuard<'_, Ring> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn item(time: WallTime, change: &Transition) -> EventItem {
+fn event_item(time: WallTime, change: &Transition) -> EventItem {
     let mut item = EventItem::new(time, change.client.clone(), change.txn_id, change.to);
     item.from = change.from.map(Into::into);
     item.end_reason = change.reason.map(Into::into);
@@ -145,6 +157,7 @@ mod tests {
 
     use super::*;
 
+    /// Returns the state changes of `count` new transactions.
     fn changes(client: &str, count: u8) -> Vec<Transition> {
         let client: ClientName = client.parse().unwrap();
         let id = |n| TxnId::from_bytes([1, 1, 1, 1, 1, 1, 0x70, 1, 0x80, 1, 1, 1, 1, 1, 1, n]).unwrap();
@@ -153,21 +166,21 @@ mod tests {
         (1..=count).map(begun).collect()
     }
 
-    fn all(after: Option<(u64, u64)>) -> EventFilter {
+    fn unfiltered(after: Option<(u64, u64)>) -> EventFilter {
         EventFilter { after, client_prefix: String::new(), visible: NameSet::all(), size: 1000 }
     }
 
-    /// How many items, the cursor, and whether there is a gap.
-    fn short(feed: &Feed<EventItem>) -> (usize, &str, bool) {
+    /// Returns the number of items, the cursor, and whether there is a gap.
+    fn summary(feed: &Feed<EventItem>) -> (usize, &str, bool) {
         (feed.items.len(), feed.cursor.as_str(), feed.gap)
     }
 
     #[test]
-    fn a_cursor_goes_on_where_it_ended_and_tells_what_it_missed() {
+    fn cursor_resumes_after_its_change_and_an_invalid_cursor_reports_a_gap() {
         let events = Events::default();
         events.push(WallTime::default(), changes("a", 3));
-        let (feed, _) = events.read(7, &all(None));
-        assert_eq!(short(&feed), (3, "7.3", false));
+        let (feed, _) = events.read(7, &unfiltered(None));
+        assert_eq!(summary(&feed), (3, "7.3", false));
         events.push(WallTime::default(), changes("b", 2));
         for (after, expected) in [
             ((7, 3), (2, "7.5", false)),
@@ -176,63 +189,67 @@ mod tests {
             ((6, 5), (5, "7.5", true)),
             ((7, 6), (5, "7.5", true)),
         ] {
-            assert_eq!(short(&events.read(7, &all(Some(after))).0), expected, "{after:?}");
+            assert_eq!(summary(&events.read(7, &unfiltered(Some(after))).0), expected, "{after:?}");
         }
     }
 
     #[test]
-    fn a_page_ends_at_its_size_and_the_cursor_with_it() {
+    fn cursor_of_a_full_page_points_at_its_last_change() {
         let events = Events::default();
         events.push(WallTime::default(), changes("a", 4));
         events.push(WallTime::default(), changes("b", 4));
-        let of_b = |after, size| EventFilter { client_prefix: "b".to_owned(), size, ..all(after) };
-        assert_eq!(short(&events.read(1, &of_b(Some((1, 0)), 3)).0), (3, "1.7", false));
-        assert_eq!(short(&events.read(1, &of_b(Some((1, 7)), 3)).0), (1, "1.8", false));
-        assert_eq!(short(&events.read(1, &of_b(None, 1)).0), (1, "1.8", false), "the newest");
+        let only_b = |after, size| EventFilter { client_prefix: "b".to_owned(), size, ..unfiltered(after) };
+        assert_eq!(summary(&events.read(1, &only_b(Some((1, 0)), 3)).0), (3, "1.7", false));
+        assert_eq!(summary(&events.read(1, &only_b(Some((1, 7)), 3)).0), (1, "1.8", false));
+        assert_eq!(
+            summary(&events.read(1, &only_b(None, 1)).0),
+            (1, "1.8", false),
+            "without a cursor, the newest change is returned"
+        );
     }
 
     #[test]
-    fn nobody_is_told_what_happens_to_clients_that_it_may_not_read() {
+    fn feed_hides_clients_that_the_caller_may_not_read() {
         let events = Events::default();
         events.push(WallTime::default(), changes("bills", 1));
         events.push(WallTime::default(), changes("orders.1", 2));
         let orders = || std::iter::once("orders.*".parse().unwrap()).collect::<NameSet>();
-        let told = |prefix: &str, after| {
-            let watched = EventFilter { client_prefix: prefix.to_owned(), visible: orders(), ..all(after) };
-            let feed = events.read(1, &watched).0;
+        let read = |prefix: &str, after| {
+            let filter = EventFilter { client_prefix: prefix.to_owned(), visible: orders(), ..unfiltered(after) };
+            let feed = events.read(1, &filter).0;
             (feed.items.len(), feed.cursor, feed.visible)
         };
-        let cut = Some(vec!["orders.*".to_owned()]);
-        assert_eq!(told("", None), (2, "1.3".to_owned(), cut.clone()));
-        assert_eq!(told("", Some((1, 0))), (2, "1.3".to_owned(), cut.clone()));
-        assert_eq!(told("bills", Some((1, 0))), (0, "1.3".to_owned(), cut));
-        assert_eq!(told("orders.", Some((1, 0))), (2, "1.3".to_owned(), None), "nothing of that is hidden");
+        let patterns = Some(vec!["orders.*".to_owned()]);
+        assert_eq!(read("", None), (2, "1.3".to_owned(), patterns.clone()));
+        assert_eq!(read("", Some((1, 0))), (2, "1.3".to_owned(), patterns.clone()));
+        assert_eq!(read("bills", Some((1, 0))), (0, "1.3".to_owned(), patterns));
+        assert_eq!(read("orders.", Some((1, 0))), (2, "1.3".to_owned(), None), "no client with this prefix is hidden");
     }
 
     #[test]
-    fn ten_thousand_are_kept_and_what_fell_out_is_a_gap() {
+    fn feed_keeps_ten_thousand_changes_and_reports_evicted_ones_as_a_gap() {
         let events = Events::default();
         for _ in 0..101 {
             events.push(WallTime::default(), changes("a", 100));
         }
-        assert_eq!(events.lock().kept.len(), MAX_EVENTS);
-        assert!(!events.read(1, &all(Some((1, 100)))).0.gap);
-        assert!(events.read(1, &all(Some((1, 99)))).0.gap);
+        assert_eq!(events.lock().changes.len(), MAX_EVENTS);
+        assert!(!events.read(1, &unfiltered(Some((1, 100)))).0.gap);
+        assert!(events.read(1, &unfiltered(Some((1, 99)))).0.gap);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_watcher_is_woken_by_what_it_looks_for_only() {
+    async fn watcher_returns_only_for_a_matching_change_or_at_its_deadline() {
         let events = std::sync::Arc::new(Events::default());
-        let watched = EventFilter { client_prefix: "b".to_owned(), ..all(Some((1, 0))) };
-        let other = events.clone();
-        let watcher = tokio::spawn(async move { other.watch(1, &watched, Duration::from_secs(30)).await });
+        let filter = EventFilter { client_prefix: "b".to_owned(), ..unfiltered(Some((1, 0))) };
+        let watcher_events = events.clone();
+        let watcher = tokio::spawn(async move { watcher_events.watch(1, &filter, Duration::from_secs(30)).await });
         tokio::task::yield_now().await;
         events.push(WallTime::default(), changes("a", 1));
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(!watcher.is_finished());
         events.push(WallTime::default(), changes("b", 1));
-        assert_eq!(short(&watcher.await.unwrap()), (1, "1.2", false));
-        let silent = EventFilter { after: Some((1, 2)), ..all(None) };
-        assert_eq!(short(&events.watch(1, &silent, Duration::from_secs(30)).await), (0, "1.2", false));
+        assert_eq!(summary(&watcher.await.unwrap()), (1, "1.2", false));
+        let up_to_date = EventFilter { after: Some((1, 2)), ..unfiltered(None) };
+        assert_eq!(summary(&events.watch(1, &up_to_date, Duration::from_secs(30)).await), (0, "1.2", false));
     }
 }

@@ -1,4 +1,8 @@
-//! The order of what waits: a queue for each client, each getting on as fast as the others, whatever one of them sends.
+//! The order of the requests in the inbox: start-time fair queuing, so that a busy client cannot delay the others.
+//!
+//! Each client's requests form a *flow*, and keep their order. A request gets a virtual start time: the time at which
+//! the flow's previous request finishes, or the current virtual time if that is later. It finishes at its start plus
+//! its cost. The earliest start is served first. An idle flow earns no credit that it could spend on a burst later.
 
 use std::collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry};
 
@@ -7,108 +11,122 @@ use ratified_protocol::{ClientName, ParticipantName};
 
 use super::inbox::QueuedRequest;
 
-/// Bytes of a body that count as much as a request.
-const BYTES_AS_ONE: usize = 16 * 1024;
+/// A request costs 1, plus 1 for each this many bytes of its body.
+const BYTES_PER_COST: usize = 16 * 1024;
 
-/// Whose queue it is.
+/// Identifies the requests that together get one fair share.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Lane {
+enum Flow {
     Client(ClientName),
     Participant(ParticipantName),
-    /// Lists and what operators do with participants, which are about no client.
-    Rest,
+    /// Requests that name no client, such as listings and operator actions on participants.
+    Other,
 }
 
-impl Lane {
+impl Flow {
     fn of(request: &Request) -> Self {
         if let Some(client) = request.client() {
             return Self::Client(client.clone());
         }
         match request {
-            // The calls of one process come together: the first stands for all.
+            // A batch for several clients comes from one process. Its first valid item's client is charged for all.
             Request::Many { items } => {
                 let first = items.iter().find_map(|item| item.as_ref().ok());
-                first.map_or(Self::Rest, |item| Self::Client(item.client_name.clone()))
+                first.map_or(Self::Other, |item| Self::Client(item.client_name.clone()))
             }
             Request::Decisions { participant, .. } | Request::Checks { group: participant, .. } => {
                 Self::Participant(participant.clone())
             }
-            _ => Self::Rest,
+            _ => Self::Other,
         }
     }
 }
 
-/// Where a request stands: first what its client has had by then, in requests, then the order of arrival.
-type Place = (u64, u64);
+#[derive(Debug)]
+struct FlowState {
+    /// The number of the flow's requests in the queue.
+    queued: usize,
+    /// The virtual time at which the flow's last queued request finishes.
+    finish: u64,
+}
 
-/// Requests that wait. The next one is that of the client that has had least; one that comes anew is not given what it has
-/// not asked for before.
+/// A request's position in the queue. The order of the fields is the sort order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    /// The virtual start time.
+    start: u64,
+    /// The order of arrival, which breaks ties.
+    sequence: u64,
+}
+
+/// Queued requests, in the order that the module describes.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    waiting: BTreeMap<Place, (Lane, QueuedRequest)>,
-    /// How many wait of each client, and what it will have had after them.
-    lanes: HashMap<Lane, (usize, u64)>,
-    /// By the order of arrival.
-    ages: BTreeMap<u64, Now>,
-    /// What was taken and given back.
-    returned: VecDeque<QueuedRequest>,
-    /// What whoever is served now has had.
-    had: u64,
-    arrived: u64,
+    waiting: BTreeMap<Position, (Flow, QueuedRequest)>,
+    /// The flows that have a request in `waiting`.
+    flows: HashMap<Flow, FlowState>,
+    /// The arrival time of each request in `waiting`, by its sequence number.
+    arrival_times: BTreeMap<u64, Now>,
+    /// Requests that were popped but did not fit in the batch. They come before all others.
+    requeued: VecDeque<QueuedRequest>,
+    /// The start time of the request that was last popped from `waiting`.
+    virtual_time: u64,
+    next_sequence: u64,
 }
 
 impl FairQueue {
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.returned.len()
+        self.waiting.len() + self.requeued.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// When the oldest came.
+    /// Returns the arrival time of the oldest request; `None` if the queue is empty.
     pub(super) fn oldest_arrival(&self) -> Option<Now> {
-        let waiting = self.ages.first_key_value().map(|(_, now)| *now);
-        self.returned.iter().map(|arrival| arrival.now).chain(waiting).min_by_key(|now| now.uptime)
+        let oldest_waiting = self.arrival_times.first_key_value().map(|(_, now)| *now);
+        self.requeued.iter().map(|queued| queued.now).chain(oldest_waiting).min_by_key(|now| now.uptime)
     }
 
-    pub(super) fn push(&mut self, arrival: QueuedRequest) {
-        let lane = Lane::of(&arrival.request);
-        let cost = 1 + (arrival.bytes / BYTES_AS_ONE) as u64;
-        let (count, had) = self.lanes.entry(lane.clone()).or_insert((0, self.had));
-        let place = (self.had.max(*had), self.arrived);
-        *count += 1;
-        *had = place.0.saturating_add(cost);
-        self.arrived += 1;
-        self.ages.insert(place.1, arrival.now);
-        self.waiting.insert(place, (lane, arrival));
+    pub(super) fn push(&mut self, queued: QueuedRequest) {
+        let flow = Flow::of(&queued.request);
+        let cost = 1 + (queued.bytes / BYTES_PER_COST) as u64;
+        let state = self.flows.entry(flow.clone()).or_insert(FlowState { queued: 0, finish: self.virtual_time });
+        let start = self.virtual_time.max(state.finish);
+        state.queued += 1;
+        state.finish = start.saturating_add(cost);
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        self.arrival_times.insert(sequence, queued.now);
+        self.waiting.insert(Position { start, sequence }, (flow, queued));
     }
 
     pub(super) fn pop(&mut self) -> Option<QueuedRequest> {
-        if let Some(returned) = self.returned.pop_front() {
-            return Some(returned);
+        if let Some(requeued) = self.requeued.pop_front() {
+            return Some(requeued);
         }
-        let ((had, arrived), (lane, arrival)) = self.waiting.pop_first()?;
-        self.ages.remove(&arrived);
-        self.had = had;
-        if let Entry::Occupied(mut lane) = self.lanes.entry(lane) {
-            lane.get_mut().0 -= 1;
-            // Kept until it has nothing more: it would else begin again where the others are.
-            if lane.get().0 == 0 {
-                lane.remove();
+        let (position, (flow, queued)) = self.waiting.pop_first()?;
+        self.arrival_times.remove(&position.sequence);
+        self.virtual_time = position.start;
+        if let Entry::Occupied(mut state) = self.flows.entry(flow) {
+            state.get_mut().queued -= 1;
+            // Forgetting a flow any earlier would let its next request start at the current virtual time.
+            if state.get().queued == 0 {
+                state.remove();
             }
         }
-        Some(arrival)
+        Some(queued)
     }
 
-    /// Gives back what was popped last: it is popped first again.
-    pub(super) fn requeue(&mut self, arrival: QueuedRequest) {
-        self.returned.push_front(arrival);
+    /// Returns the request that was popped last to the front of the queue.
+    pub(super) fn requeue(&mut self, queued: QueuedRequest) {
+        self.requeued.push_front(queued);
     }
 
-    /// Everything, in no order.
+    /// Removes all requests, in no particular order.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = QueuedRequest> + use<> {
-        let Self { waiting, returned, .. } = std::mem::take(self);
-        returned.into_iter().chain(waiting.into_values().map(|(_, arrival)| arrival))
+        let Self { waiting, requeued, .. } = std::mem::take(self);
+        requeued.into_iter().chain(waiting.into_values().map(|(_, queued)| queued))
     }
 }

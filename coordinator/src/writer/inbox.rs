@@ -1,4 +1,10 @@
-//! The queue between those who ask and the writer, and what the writer tells all of them.
+//! The bounded queue between the HTTP handlers and a partition's writer.
+//!
+//! A handler submits a request and awaits the response on a channel. The writer takes many requests at once, in the
+//! order of `fair_queue.rs`. The inbox also carries requests for statistics and snapshots, and the signal to stop.
+//!
+//! The writer's two threads sleep on the inbox. Waking one costs a system call, so a new request wakes a thread only if
+//! no thread is about to check the queue anyway.
 
 use std::{
     collections::HashMap,
@@ -21,92 +27,97 @@ use crate::{
     store::{Snapshot, StoreError},
 };
 
-/// Takes what the store held at its last synced batch.
+/// The channel for a snapshot of the store as of its last synced batch.
 pub type FreezeReply = oneshot::Sender<Result<Box<dyn Snapshot>, StoreError>>;
 
-/// Places beyond the bound of the queue, for operators: they must get through when nobody else does.
-const OPERATORS_PLACES: usize = 64;
+/// Extra queue slots for operators, whose requests must get through even when the queue is full.
+const OPERATOR_SLOTS: usize = 64;
 
-/// Who sends a request, as far as its place in the queue goes.
+/// The sender of a request, for the queue's limits and for tracing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sender {
-    /// Its name in the table of rights; a named one takes half of the queue at most.
+    /// The authenticated caller. A named caller may fill at most half of the queue.
     pub name: Option<CallerName>,
-    /// Whether it does what an operator does.
+    /// Whether this is an operator's request, which may exceed the queue's limits.
     pub is_operator: bool,
-    /// The trace that the request belongs to, if it says one.
+    /// The trace that the request belongs to, if it named one.
     pub trace: Option<TraceId>,
 }
 
 /// A request in the queue.
 #[derive(Debug)]
 pub struct QueuedRequest {
-    /// When it came: what its step is judged at.
+    /// The arrival time. The state machine evaluates the request at this time, however long it was queued.
     pub now: Now,
-    /// What is asked.
+    /// The request for the state machine.
     pub request: Request,
-    /// Where the answer goes; nobody may be listening any more.
+    /// The channel for the response. The caller may have dropped its end.
     pub reply: oneshot::Sender<Result<Answer, Code>>,
-    /// The size of its body.
+    /// The size of the request body.
     pub bytes: usize,
-    /// Who sent it.
+    /// The request's sender.
     pub sender: Sender,
 }
 
-/// Why a request is not taken.
+/// Why a request was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SubmitError {
     /// The queue is full.
     Full,
-    /// Half of the queue is this caller's own already.
+    /// This caller already fills half of the queue.
     TooMany,
-    /// Nothing more is taken: this code says why.
+    /// The inbox is closed, for the reason that the code gives.
     Closed(Code),
 }
 
-/// What the writer is given at once.
+/// The work that the writer takes from the inbox at once.
 #[derive(Debug, Default)]
 pub struct Turn {
-    /// Requests, in the order in which they are to be carried out.
+    /// The requests, in the order in which to apply them.
     pub arrivals: Vec<QueuedRequest>,
-    /// Those who want to see the state machine's numbers.
+    /// Requests for the state machine's statistics. See [`Inbox::probe`].
     pub probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
-    /// Those who want to read the store while it goes on.
+    /// Requests for a snapshot of the store. See [`Inbox::freeze`].
     pub freezes: Vec<FreezeReply>,
-    /// What sweeps are judged at: the arrival of the oldest request in the queue, or now.
+    /// The time at which to evaluate sweeps: the arrival of the oldest queued request, or now if there is none. Time in
+    /// the queue therefore cannot make a transaction time out.
     pub sweep_at: Now,
-    /// Whether to stop; told once.
+    /// Whether the writer must stop. It is set in one turn after [`Inbox::close`].
     pub stop: bool,
 }
 
 #[derive(Default)]
 struct State {
     queue: FairQueue,
-    /// How many wait of each named caller.
-    of_callers: HashMap<CallerName, usize>,
-    /// Of what waits in all queues of the process.
-    part: InboxUsage,
-    probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
-    freezes: Vec<FreezeReply>,
+    /// The number of queued requests of each named caller.
+    queued_by_caller: HashMap<CallerName, usize>,
+    /// This queue's part of the process-wide totals.
+    usage: InboxUsage,
+    stats_requests: Vec<oneshot::Sender<(Stats, Gauges)>>,
+    snapshot_requests: Vec<FreezeReply>,
+    /// Once the inbox is closed, the error for new requests.
     closed: Option<Code>,
-    stop: bool,
-    wants_proof: bool,
-    /// Whether a thread that is awake looks into the queue before it sleeps.
-    is_attended: bool,
-    /// Whether whoever sleeps has no room for requests.
-    is_full: bool,
-    /// Whether a thread is to look what there is. Waking one costs a call of the system, even if none sleeps.
-    is_called: bool,
-    asleep: usize,
+    stop_requested: bool,
+    ownership_check_requested: bool,
+    /// Whether a writer thread will check the queue before it sleeps, so that a new request need not wake one.
+    writer_will_check: bool,
+    /// Whether the batch was full at the last call of `sleep`. Waking a thread for a request is then useless.
+    is_batch_full: bool,
+    /// Whether a wake-up awaits a thread. It prevents lost wake-ups, and repeated ones, which each cost a system call
+    /// even if no thread sleeps.
+    wake_pending: bool,
+    sleeping_threads: usize,
 }
 
-/// A bounded queue. Arrivals are stamped as they are queued; the requests of one client keep their order, and each client gets
-/// on as fast as the others.
+/// A bounded, fair queue of requests for one writer. Each request gets a timestamp when it is queued. The requests of
+/// one client keep their order, and a busy client cannot delay the others.
 pub struct Inbox {
     state: Mutex<State>,
-    changed: Condvar,
-    arrived: tokio::sync::Notify,
+    /// Wakes a writer thread.
+    thread_waker: Condvar,
+    /// Wakes a writer that runs as an async task, as in a simulation.
+    task_waker: tokio::sync::Notify,
     clock: Arc<dyn Clock>,
     events: Events,
     max_requests: usize,
@@ -114,58 +125,70 @@ pub struct Inbox {
 }
 
 impl State {
-    /// Whether there is a place for a request of this sender.
-    fn place_for(
+    /// Checks that a request of `bytes` bytes from this sender fits within the limits.
+    fn check_limits(
         &self,
         sender: &Sender,
         bytes: usize,
         max_requests: usize,
         max_bytes: usize,
     ) -> Result<(), SubmitError> {
-        let reserved = if sender.is_operator { OPERATORS_PLACES } else { 0 };
-        let all = &self.part.total;
-        let is_full = all.requests() >= max_requests.saturating_add(reserved);
-        if is_full || (all.bytes().saturating_add(bytes) > max_bytes && !sender.is_operator) {
+        let extra_slots = if sender.is_operator { OPERATOR_SLOTS } else { 0 };
+        let total = &self.usage.total;
+        if total.requests() >= max_requests.saturating_add(extra_slots) {
             return Err(SubmitError::Full);
         }
-        let own = sender.name.as_ref().and_then(|name| self.of_callers.get(name)).copied().unwrap_or_default();
-        if own >= max_requests.div_ceil(2) && !sender.is_operator { Err(SubmitError::TooMany) } else { Ok(()) }
-    }
-
-    fn push(&mut self, arrival: QueuedRequest) {
-        self.count(&arrival);
-        self.queue.push(arrival);
-    }
-
-    fn put_back(&mut self, arrival: QueuedRequest) {
-        self.count(&arrival);
-        self.queue.requeue(arrival);
-    }
-
-    fn count(&mut self, arrival: &QueuedRequest) {
-        if let Some(name) = &arrival.sender.name {
-            *self.of_callers.entry(name.clone()).or_default() += 1;
+        // The other limits do not apply to operators.
+        if sender.is_operator {
+            return Ok(());
         }
-        self.part.add(arrival.bytes);
+        if total.bytes().saturating_add(bytes) > max_bytes {
+            return Err(SubmitError::Full);
+        }
+        let queued = sender.name.as_ref().and_then(|name| self.queued_by_caller.get(name)).copied().unwrap_or_default();
+        if queued >= max_requests.div_ceil(2) {
+            return Err(SubmitError::TooMany);
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, queued: QueuedRequest) {
+        self.add_to_counts(&queued);
+        self.queue.push(queued);
+    }
+
+    fn requeue(&mut self, queued: QueuedRequest) {
+        self.add_to_counts(&queued);
+        self.queue.requeue(queued);
+    }
+
+    fn add_to_counts(&mut self, queued: &QueuedRequest) {
+        if let Some(name) = &queued.sender.name {
+            *self.queued_by_caller.entry(name.clone()).or_default() += 1;
+        }
+        self.usage.add(queued.bytes);
     }
 
     fn pop(&mut self) -> Option<QueuedRequest> {
-        let arrival = self.queue.pop()?;
-        self.part.remove(arrival.bytes);
-        if let Some(name) = &arrival.sender.name
-            && let Some(count) = self.of_callers.get_mut(name)
+        let queued = self.queue.pop()?;
+        self.usage.remove(queued.bytes);
+        if let Some(name) = &queued.sender.name
+            && let Some(count) = self.queued_by_caller.get_mut(name)
         {
             *count -= 1;
             if *count == 0 {
-                self.of_callers.remove(name);
+                self.queued_by_caller.remove(name);
             }
         }
-        Some(arrival)
+        Some(queued)
     }
 
     fn has_work(&self) -> bool {
-        let has_requests = !self.is_full && !self.queue.is_empty();
-        has_requests || !self.probes.is_empty() || !self.freezes.is_empty() || self.stop
+        let can_take_requests = !self.is_batch_full && !self.queue.is_empty();
+        can_take_requests
+            || !self.stats_requests.is_empty()
+            || !self.snapshot_requests.is_empty()
+            || self.stop_requested
     }
 }
 
@@ -176,12 +199,12 @@ impl std::fmt::Debug for Inbox {
 }
 
 impl Inbox {
-    /// An empty queue that takes this many requests, with bodies of this many bytes in all.
+    /// Creates an empty queue for at most `max_requests` requests, whose bodies total at most `max_bytes`.
     pub fn new(clock: Arc<dyn Clock>, max_requests: usize, max_bytes: usize) -> Self {
         Self {
             state: Mutex::default(),
-            changed: Condvar::new(),
-            arrived: tokio::sync::Notify::new(),
+            thread_waker: Condvar::new(),
+            task_waker: tokio::sync::Notify::new(),
             clock,
             events: Events::default(),
             max_requests,
@@ -189,17 +212,17 @@ impl Inbox {
         }
     }
 
-    /// The same bounds for all queues that share this.
+    /// Applies the limits to the sum of all inboxes that share `total`. Call it before any request is queued.
     #[must_use]
-    pub fn with_shared_usage(self, all: Arc<QueueUsage>) -> Self {
-        Self { state: Mutex::new(State { part: InboxUsage::within(all), ..State::default() }), ..self }
+    pub fn with_shared_usage(self, total: Arc<QueueUsage>) -> Self {
+        Self { state: Mutex::new(State { usage: InboxUsage::within(total), ..State::default() }), ..self }
     }
 
-    /// Queues a request whose body had this many bytes. What is queued is carried out, whether or not the caller still
-    /// listens.
+    /// Queues a request whose body had `bytes` bytes, and returns the channel for its response. Dropping the channel
+    /// does not cancel the request.
     ///
     /// # Errors
-    /// The queue is full or closed; the request was not taken.
+    /// The queue is full or closed. The request was not queued.
     pub fn submit(
         &self,
         request: Request,
@@ -208,10 +231,10 @@ impl Inbox {
         self.submit_as(Sender::default(), request, bytes)
     }
 
-    /// As [`Inbox::submit`], for this sender.
+    /// Like [`Inbox::submit`], with the limits that apply to this sender.
     ///
     /// # Errors
-    /// The queue is full, closed, or half of it is this sender's; the request was not taken.
+    /// The queue is full or closed, or this sender fills half of it. The request was not queued.
     pub fn submit_as(
         &self,
         sender: Sender,
@@ -222,158 +245,167 @@ impl Inbox {
         if let Some(code) = state.closed {
             return Err(SubmitError::Closed(code));
         }
-        state.place_for(&sender, bytes, self.max_requests, self.max_bytes)?;
+        state.check_limits(&sender, bytes, self.max_requests, self.max_bytes)?;
         let (reply, receiver) = oneshot::channel();
         state.push(QueuedRequest { now: self.clock.now(), request, reply, bytes, sender });
-        if !state.is_attended && !state.is_full {
-            state.is_attended = true;
-            self.wake(&mut state);
+        if !state.writer_will_check && !state.is_batch_full {
+            state.writer_will_check = true;
+            self.wake_thread(&mut state);
         }
         drop(state);
-        self.arrived.notify_one();
+        self.task_waker.notify_one();
         Ok(receiver)
     }
 
-    /// Asks for the state machine's numbers; the writer answers in its next turn.
+    /// Requests the state machine's statistics. The writer responds in its next turn, so this also tests its liveness.
     pub fn probe(&self) -> oneshot::Receiver<(Stats, Gauges)> {
-        self.ask_aside(|state| &mut state.probes)
+        self.request_outside_queue(|state| &mut state.stats_requests)
     }
 
-    /// Asks for what the store holds, to be read while it goes on; the writer answers when nothing is on its way to the disk.
+    /// Requests a snapshot that can be read while the store keeps serving. The writer responds between two writes.
     pub fn freeze(&self) -> oneshot::Receiver<Result<Box<dyn Snapshot>, StoreError>> {
-        self.ask_aside(|state| &mut state.freezes)
+        self.request_outside_queue(|state| &mut state.snapshot_requests)
     }
 
-    /// Has the writer check its ownership of the store, without using a place in the queue.
+    /// Makes the writer check that it still owns the store. This uses no slot in the queue.
     pub fn request_ownership_check(&self) {
-        self.lock().wants_proof = true;
+        self.lock().ownership_check_requested = true;
         self.wake_writer();
     }
 
-    /// Whether [`request_proof`](Self::request_proof) was called since the last call of this.
+    /// Returns whether [`Self::request_ownership_check`] was called, and clears that request.
     pub(super) fn take_ownership_check_request(&self) -> bool {
-        std::mem::take(&mut self.lock().wants_proof)
+        std::mem::take(&mut self.lock().ownership_check_requested)
     }
 
-    /// Asks for what needs no step. Nobody answers once the queue is closed.
-    fn ask_aside<T>(&self, queue: impl FnOnce(&mut State) -> &mut Vec<oneshot::Sender<T>>) -> oneshot::Receiver<T> {
+    /// Adds a response channel to the list that `list` selects, for work that needs no step of the state machine. If
+    /// the inbox is closed, the channel closes without a response.
+    fn request_outside_queue<T>(
+        &self,
+        list: impl FnOnce(&mut State) -> &mut Vec<oneshot::Sender<T>>,
+    ) -> oneshot::Receiver<T> {
         let (reply, receiver) = oneshot::channel();
         let mut state = self.lock();
         if state.closed.is_none() {
-            queue(&mut state).push(reply);
+            list(&mut state).push(reply);
         }
-        self.wake(&mut state);
+        self.wake_thread(&mut state);
         drop(state);
-        self.arrived.notify_one();
+        self.task_waker.notify_one();
         receiver
     }
 
-    /// Takes nothing more, and makes the writer stop when it has finished its batch. Whoever is still in the queue is
-    /// told the code.
+    /// Rejects all queued and future requests with `code`. The writer stops once it has finished its batch.
     pub fn close(&self, code: Code) {
         let mut state = self.lock();
         state.closed.get_or_insert(code);
-        state.stop = true;
-        state.of_callers.clear();
-        for arrival in state.queue.drain() {
-            let _ = arrival.reply.send(Err(code));
+        state.stop_requested = true;
+        state.queued_by_caller.clear();
+        for queued in state.queue.drain() {
+            let _ = queued.reply.send(Err(code));
         }
-        state.part.clear();
-        state.probes.clear();
-        state.freezes.clear();
-        self.wake(&mut state);
+        state.usage.clear();
+        state.stats_requests.clear();
+        state.snapshot_requests.clear();
+        self.wake_thread(&mut state);
         drop(state);
-        self.arrived.notify_one();
+        self.task_waker.notify_one();
     }
 
-    /// What the writer tells everybody who watches.
+    /// Returns the feed in which the writer publishes durable state changes.
     pub const fn events(&self) -> &Events {
         &self.events
     }
 
-    /// How many requests are in the queue.
+    /// Returns the number of queued requests.
     pub fn len(&self) -> usize {
         self.lock().queue.len()
     }
 
-    /// Whether no request is in the queue.
+    /// Returns whether no request is queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Waits until something has been queued or has ended; for a writer that is a task rather than a thread.
+    /// Waits until there is new work or the inbox closes. This replaces [`Inbox::sleep`] for a writer that is a task.
     pub async fn changed(&self) {
-        self.arrived.notified().await;
+        self.task_waker.notified().await;
     }
 
-    /// Takes what there is, and of the requests what there is room for.
-    pub fn take(&self, room: BatchCapacity) -> Turn {
-        Self::turn(&mut self.lock(), room, self.clock.as_ref())
-    }
-
-    /// Gives back, in their order, what was taken last and found no room: it is taken first again.
-    pub fn requeue(&self, arrivals: impl DoubleEndedIterator<Item = QueuedRequest>) {
+    /// Takes as many requests as fit in `capacity`, and all other pending work. The last request may exceed its bytes.
+    pub fn take(&self, capacity: BatchCapacity) -> Turn {
         let mut state = self.lock();
-        for arrival in arrivals.rev() {
+        let sweep_at = state.queue.oldest_arrival().unwrap_or_else(|| self.clock.now());
+        let mut arrivals = Vec::new();
+        let mut bytes = 0;
+        while arrivals.len() < capacity.requests && bytes < capacity.bytes {
+            let Some(queued) = state.pop() else { break };
+            bytes = bytes.saturating_add(queued.bytes);
+            arrivals.push(queued);
+        }
+        Turn {
+            arrivals,
+            probes: std::mem::take(&mut state.stats_requests),
+            freezes: std::mem::take(&mut state.snapshot_requests),
+            sweep_at,
+            stop: std::mem::take(&mut state.stop_requested),
+        }
+    }
+
+    /// Returns requests that were just taken, but did not fit in the batch, to the front of the queue. They keep their
+    /// order. If the inbox has closed meanwhile, they are rejected.
+    pub fn requeue(&self, requests: impl DoubleEndedIterator<Item = QueuedRequest>) {
+        let mut state = self.lock();
+        for queued in requests.rev() {
             match state.closed {
-                Some(code) => drop(arrival.reply.send(Err(code))),
-                None => {
-                    state.put_back(arrival);
-                }
+                Some(code) => drop(queued.reply.send(Err(code))),
+                None => state.requeue(queued),
             }
         }
     }
 
-    /// Sleeps until there is something to do, somebody calls, or for this long. The caller looks with [`Inbox::take`].
-    pub fn sleep(&self, room: BatchCapacity, timeout: Duration) {
+    /// Blocks until there is work, [`Inbox::wake_writer`] is called, or `timeout` passes. Requests count as work only
+    /// if the batch has `capacity` for them. The caller must then call [`Inbox::take`].
+    pub fn sleep(&self, capacity: BatchCapacity, timeout: Duration) {
         let mut state = self.lock();
-        state.is_full = room.requests == 0;
-        if !state.has_work() && !state.is_called {
-            state.is_attended = false;
-            state.asleep += 1;
-            let slept = self.changed.wait_timeout_while(state, timeout, |state| !state.is_called);
-            (state, _) = slept.unwrap_or_else(PoisonError::into_inner);
-            state.asleep -= 1;
+        state.is_batch_full = capacity.requests == 0;
+        if !state.has_work() && !state.wake_pending {
+            state.writer_will_check = false;
+            state.sleeping_threads += 1;
+            let woken = self.thread_waker.wait_timeout_while(state, timeout, |state| !state.wake_pending);
+            state = woken.unwrap_or_else(PoisonError::into_inner).0;
+            state.sleeping_threads -= 1;
         }
-        (state.is_attended, state.is_called) = (true, false);
+        state.writer_will_check = true;
+        state.wake_pending = false;
     }
 
-    /// The caller does something else for a while: whatever comes, or has come, is another thread's.
+    /// Leaves queued and future work to the other writer thread. A thread calls this before it blocks on the store.
     pub fn hand_off(&self) {
         let mut state = self.lock();
-        (state.is_attended, state.is_full) = (false, false);
+        state.writer_will_check = false;
+        // The caller has just sealed the batch, so the next one is empty.
+        state.is_batch_full = false;
         if state.has_work() {
-            state.is_attended = true;
-            self.wake(&mut state);
+            state.writer_will_check = true;
+            self.wake_thread(&mut state);
         }
     }
 
-    /// Has another thread, or a writer that is a task, look what there is, now or before it sleeps.
+    /// Wakes a writer thread or task. If none is asleep, the next attempt to sleep returns at once.
     pub fn wake_writer(&self) {
-        self.wake(&mut self.lock());
-        self.arrived.notify_one();
+        self.wake_thread(&mut self.lock());
+        self.task_waker.notify_one();
     }
 
-    fn turn(state: &mut State, room: BatchCapacity, clock: &dyn Clock) -> Turn {
-        let sweep_at = state.queue.oldest_arrival().unwrap_or_else(|| clock.now());
-        let mut arrivals = Vec::new();
-        let mut bytes = 0;
-        while arrivals.len() < room.requests && bytes < room.bytes {
-            let Some(arrival) = state.pop() else { break };
-            bytes = bytes.saturating_add(arrival.bytes);
-            arrivals.push(arrival);
-        }
-        let (probes, freezes) = (std::mem::take(&mut state.probes), std::mem::take(&mut state.freezes));
-        Turn { arrivals, probes, freezes, sweep_at, stop: std::mem::take(&mut state.stop) }
-    }
-
-    fn wake(&self, state: &mut State) {
-        if !std::mem::replace(&mut state.is_called, true) && state.asleep > 0 {
-            self.changed.notify_one();
+    fn wake_thread(&self, state: &mut State) {
+        let was_pending = std::mem::replace(&mut state.wake_pending, true);
+        if !was_pending && state.sleeping_threads > 0 {
+            self.thread_waker.notify_one();
         }
     }
 
-    // A panic elsewhere leaves the queue as it was before or after one whole change.
+    // Poisoning is ignored: a panic leaves the state either before or after a complete update.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,59 +1,63 @@
 //! Delays a batch for callers that have just received a response, because most send their next request at once.
 //!
-//! On a replicated store, each write has a high fixed cost, and the delay halves the number of writes. After responding to 16 or
-//! more callers, the writer waits for three fifths as many new requests. It waits for at most 10 ms or the last write's duration.
+//! On a replicated store, each write has a high fixed cost, and the delay halves the number of writes. After responding
+//! to 16 or more callers, the writer waits for three fifths as many new requests. The delay is at most 10 ms, and no
+//! longer than the last write took.
 
 use std::time::{Duration, Instant};
 
 use ratified_core::Request;
 
-/// For fewer that were answered together nobody waits.
-const WORTH_WAITING: usize = 16;
-/// The longest wait, however long a write takes.
-const LONGEST: Duration = Duration::from_millis(10);
+/// A batch with fewer callers does not delay the next one.
+const MIN_CALLERS: usize = 16;
+/// The longest delay, however long a write takes.
+const MAX_DELAY: Duration = Duration::from_millis(10);
 
-/// Who is expected back, and until when.
+/// Tracks how many callers the next batch waits for, and until when.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
-    /// Callers in the batch that is gathered.
-    staged: usize,
-    /// Callers in the one that is on its way.
-    on_the_way: usize,
-    /// How many of those who were answered are still waited for.
-    pub(super) expected: usize,
-    until: Option<Instant>,
+    /// The callers in the batch that is being filled.
+    staged_callers: usize,
+    /// The callers in the batch that is being written.
+    in_flight_callers: usize,
+    /// How many more callers the staged batch waits for.
+    pub(super) expected_callers: usize,
+    deadline: Option<Instant>,
 }
 
 impl Linger {
-    /// A request has joined the batch that is gathered.
+    /// Records that a request for this many callers has joined the staged batch.
     pub(super) fn on_request_staged(&mut self, callers: usize) {
-        self.staged += callers;
-        self.expected = self.expected.saturating_sub(callers);
+        self.staged_callers += callers;
+        self.expected_callers = self.expected_callers.saturating_sub(callers);
     }
 
-    /// What was gathered is on its way.
+    /// Records that the staged batch is being written, which ends the delay.
     pub(super) fn on_batch_sent(&mut self) {
-        *self = Self { on_the_way: self.staged, ..Self::default() };
+        *self = Self { in_flight_callers: self.staged_callers, ..Self::default() };
     }
 
-    /// Everybody on the way was answered just now, after so long. Three fifths of them are enough to go on with: callers who share
-    /// requests come in two halves, of which one alone is not, and some wait for an answer before they leave.
+    /// Starts the delay after a write that lasted `took`, and whose callers have just received their responses.
     pub(super) fn on_batch_synced(&mut self, took: Duration, now: Instant) {
-        let answered = std::mem::take(&mut self.on_the_way);
-        if answered >= WORTH_WAITING {
-            self.expected = answered * 3 / 5;
-            self.until = now.checked_add(took.min(LONGEST));
+        let responded = std::mem::take(&mut self.in_flight_callers);
+        if responded >= MIN_CALLERS {
+            // More than half, because callers that share batch requests return in two halves, and both should join.
+            // Fewer than all, because some wait for another response before they send again.
+            self.expected_callers = responded * 3 / 5;
+            self.deadline = now.checked_add(took.min(MAX_DELAY));
         }
     }
 
-    /// How long the batch that is gathered waits from now on, if it does.
+    /// Returns how much longer the staged batch should wait; `None` if it should be written now.
     pub(super) fn remaining_delay(&self, now: Instant) -> Option<Duration> {
-        let until = self.until.filter(|_| self.expected > 0)?;
-        until.checked_duration_since(now).filter(|wait| !wait.is_zero())
+        if self.expected_callers == 0 {
+            return None;
+        }
+        self.deadline?.checked_duration_since(now).filter(|delay| !delay.is_zero())
     }
 }
 
-/// How many callers wait for the answer to a request.
+/// Returns how many callers wait for the response to a request. The SDK may combine several calls in one request.
 pub(super) fn caller_count(request: &Request) -> usize {
     if let Request::Many { items } = request { items.len() } else { 1 }
 }
@@ -64,38 +68,39 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn answered(callers: usize, took: Duration, now: Instant) -> Linger {
-        let mut returning = Linger::default();
-        returning.on_request_staged(callers);
-        returning.on_batch_sent();
-        returning.on_batch_synced(took, now);
-        returning
+    fn after_responding_to(callers: usize, took: Duration, now: Instant) -> Linger {
+        let mut linger = Linger::default();
+        linger.on_request_staged(callers);
+        linger.on_batch_sent();
+        linger.on_batch_synced(took, now);
+        linger
     }
 
     #[test]
-    fn a_batch_waits_until_three_fifths_are_back_and_no_longer_than_a_write_takes() {
+    fn delay_ends_when_three_fifths_have_returned_or_after_the_duration_of_a_write() {
         let now = Instant::now();
-        let mut returning = answered(20, 4 * MS, now);
+        let mut linger = after_responding_to(20, 4 * MS, now);
+        assert_eq!([0, 3, 4, 5].map(|ms| linger.remaining_delay(now + ms * MS)), [Some(4 * MS), Some(MS), None, None]);
+        linger.on_request_staged(11);
+        assert_eq!(linger.remaining_delay(now), Some(4 * MS));
+        linger.on_request_staged(1);
+        assert_eq!(linger.remaining_delay(now), None);
         assert_eq!(
-            [0, 3, 4, 5].map(|ms| returning.remaining_delay(now + ms * MS)),
-            [Some(4 * MS), Some(MS), None, None]
+            after_responding_to(20, 400 * MS, now).remaining_delay(now),
+            Some(10 * MS),
+            "a slow write does not raise the limit"
         );
-        returning.on_request_staged(11);
-        assert_eq!(returning.remaining_delay(now), Some(4 * MS));
-        returning.on_request_staged(1);
-        assert_eq!(returning.remaining_delay(now), None);
-        assert_eq!(answered(20, 400 * MS, now).remaining_delay(now), Some(10 * MS), "etcd is slow");
     }
 
     #[test]
-    fn nobody_waits_for_a_few_or_for_those_of_an_earlier_batch() {
+    fn no_delay_for_few_callers_or_for_those_of_an_earlier_batch() {
         let now = Instant::now();
-        assert_eq!(answered(15, MS, now).remaining_delay(now), None);
-        let mut returning = answered(16, MS, now);
-        assert_eq!(returning.remaining_delay(now), Some(MS));
-        returning.on_batch_sent();
-        assert_eq!(returning.remaining_delay(now), None);
-        returning.on_batch_synced(MS, now);
-        assert_eq!(returning.remaining_delay(now), None, "nobody was in it");
+        assert_eq!(after_responding_to(15, MS, now).remaining_delay(now), None);
+        let mut linger = after_responding_to(16, MS, now);
+        assert_eq!(linger.remaining_delay(now), Some(MS));
+        linger.on_batch_sent();
+        assert_eq!(linger.remaining_delay(now), None);
+        linger.on_batch_synced(MS, now);
+        assert_eq!(linger.remaining_delay(now), None, "the last batch had no callers");
     }
 }

@@ -1,4 +1,13 @@
-//! From what is on disk to a state machine that may serve.
+//! Rebuilds the state machine from the store, before the writer serves its first request.
+//!
+//! Each start on a store is a *load*, with an increasing number and a random nonce. The store keeps a history of its
+//! loads, by which clients detect that it was restored from an older copy. *Meta records* hold this history and other
+//! facts about the store as a whole.
+//!
+//! 1. Claim the store, which fences earlier owners.
+//! 2. Read every record, and rebuild the state machine.
+//! 3. Write and sync one batch with the new load and the changes that recovery made.
+//! 4. Confirm that no other coordinator has taken over meanwhile.
 
 use std::sync::mpsc;
 
@@ -16,11 +25,11 @@ use crate::{
     },
 };
 
-/// Why a load is refused. The caller must not serve.
+/// Why a load failed. The caller must not serve requests.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The store cannot be read, or what is in it cannot be what a coordinator wrote.
+    /// The store failed, or holds data that no coordinator can have written.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The records contradict each other.
@@ -35,149 +44,171 @@ impl LoadError {
     }
 }
 
-/// A loaded coordinator.
+/// The result of [`load`].
 #[derive(Debug)]
 pub struct Loaded {
-    /// Ready to step.
+    /// The pipeline, ready for requests.
     pub pipeline: Pipeline,
-    /// Which store, which start of it, and the starts before.
+    /// The store's id, this load and the earlier loads.
     pub history: LoadHistory,
-    /// What every write must carry.
+    /// The fencing token that every write must carry.
     pub claim: Claim,
-    /// How many records were read back.
+    /// The number of records read, without the meta records.
     pub records: u64,
 }
 
-/// What was drawn at random for a start.
+/// The random values that a load needs. The caller supplies them, so that a simulation is deterministic.
 #[derive(Debug, Clone, Copy)]
 pub struct RandomIds {
-    /// The name of the store, if it is new.
+    /// The id for the store, used only if the store is new.
     pub cluster_id: Uuid,
-    /// Tells this load from every other one, those of a copy that is put back later included.
+    /// Distinguishes this load from all others, including a load of a restored copy that has the same number.
     pub nonce: LoadNonce,
 }
 
 impl RandomIds {
-    /// Draws.
+    /// Generates new random values.
     pub fn generate() -> Self {
         Self { cluster_id: Uuid::new_v4(), nonce: LoadNonce::new(Uuid::new_v4()) }
     }
 }
 
-/// Records that are handed over at once while loading.
+/// The number of records that the reading thread sends to the recovery thread at once.
 const PAGE_RECORDS: usize = 1024;
-/// Pages that wait to be added.
+/// The number of pages by which reading may run ahead of recovery.
 const PAGES_AHEAD: usize = 16;
 
-/// What the meta records say.
-#[derive(Debug, Default)]
-struct Found {
-    format: Option<u64>,
-    cluster_id: Option<Uuid>,
-    loads: Option<u64>,
-    batch: Option<u64>,
-    uptime: Option<Uptime>,
-    history: Option<Vec<(u64, LoadNonce)>>,
-    lineage: Lineage,
-    records: u64,
-    bytes: u64,
+/// Decoded records, on their way to the recovery thread.
+struct RecordPage {
+    load_number: u64,
+    records: Vec<Record>,
 }
 
-/// Reads the store back, rebuilds the state machine, and makes the start durable: the load record, with whatever recovery has
-/// to write, is synced before this returns.
+/// The meta records that were read, and the size of the store. `None` means that a record is absent.
+#[derive(Debug, Default)]
+struct StoredMeta {
+    format: Option<u64>,
+    cluster_id: Option<Uuid>,
+    last_load: Option<u64>,
+    last_batch: Option<u64>,
+    uptime: Option<Uptime>,
+    history: Option<Vec<(u64, LoadNonce)>>,
+    /// The restores that the store has gone through.
+    lineage: Lineage,
+    /// The number of records other than meta records.
+    record_count: u64,
+    /// The size of all keys and values.
+    live_bytes: u64,
+}
+
+/// Reads the store and rebuilds the state machine. The new load and the changes that recovery made are synced before
+/// this returns.
 ///
 /// # Errors
-/// The load is refused; nothing may be served.
+/// See [`LoadError`]. The caller must not serve requests.
 pub fn load(
     store: &mut dyn Store,
     limits: Limits,
-    room: BatchCapacity,
+    capacity: BatchCapacity,
     clock: &dyn Clock,
-    drawn: RandomIds,
+    random_ids: RandomIds,
 ) -> Result<Loaded, LoadError> {
-    let given = store.claim(drawn.nonce)?;
-    let (mut found, recovery) = read(store, limits, given)?;
-    let cluster_id = store.cluster_id().unwrap_or(drawn.cluster_id);
-    let history = found.history(RandomIds { cluster_id, ..drawn }, given)?.restored_from(found.lineage.clone());
-    let history = history.of_partition(store.partition());
-    if store.cluster_id().is_some_and(|own| own != history.store_id().cluster_id()) {
+    let assigned_load = store.claim(random_ids.nonce)?;
+    let (mut stored, recovery) = read_store(store, limits, assigned_load)?;
+
+    let cluster_id = store.cluster_id().unwrap_or(random_ids.cluster_id);
+    let history = stored.next_history(RandomIds { cluster_id, ..random_ids }, assigned_load)?;
+    let history = history.restored_from(stored.lineage.clone()).of_partition(store.partition());
+    if store.cluster_id().is_some_and(|expected| expected != history.store_id().cluster_id()) {
         let problem = format!("the partition belongs to store {}, not {cluster_id}", history.store_id().cluster_id());
         return Err(StoreError::damaged("meta clusterId", problem).into());
     }
     let store_id = history.store_id();
-    let claim = Claim { loads: store_id.max_load_count(), nonce: drawn.nonce };
-    clock.resume(found.uptime.unwrap_or_default());
+    let claim = Claim { loads: store_id.max_load_count(), nonce: random_ids.nonce };
+
+    clock.resume(stored.uptime.unwrap_or_default());
     let recovery = recovery.unwrap_or_else(|| Recovery::new(limits, store_id.max_load_count()));
-    let (machine, effects) = recovery.restored_from(found.lineage.clone()).finish(clock.now())?;
-    let pipeline = Pipeline::new(machine, found.batch.unwrap_or_default(), effects, room, store.limits())?;
-    let mut pipeline = pipeline.with_store_status(store.status(), found.bytes).shared(store.is_shared());
-    let mut start = vec![
+    let (machine, effects) = recovery.restored_from(stored.lineage.clone()).finish(clock.now())?;
+    let pipeline = Pipeline::new(machine, stored.last_batch.unwrap_or_default(), effects, capacity, store.limits())?;
+    let mut pipeline = pipeline.with_store_status(store.status(), stored.live_bytes).shared(store.is_shared());
+
+    let mut load_meta = vec![
         Meta::Format(FORMAT),
         Meta::ClusterId(store_id.cluster_id()),
         Meta::Loads(store_id.max_load_count()),
         Meta::History(history.loads().collect()),
     ];
-    if found.lineage != Lineage::default() {
-        start.push(Meta::Lineage(found.lineage));
+    if stored.lineage != Lineage::default() {
+        load_meta.push(Meta::Lineage(stored.lineage));
     }
-    if let Some(batch) = pipeline.seal_with(&start)? {
+    if let Some(batch) = pipeline.seal_with(&load_meta)? {
         store.write(claim, batch)?;
         store.sync()?;
         pipeline.synced();
     }
     store.confirm(claim)?;
-    Ok(Loaded { pipeline, history, claim, records: found.records })
+    Ok(Loaded { pipeline, history, claim, records: stored.record_count })
 }
 
-// Meta records come first in the order of keys, and so the number of this load is known before the first record.
-fn read(store: &mut dyn Store, limits: Limits, given: Option<u64>) -> Result<(Found, Option<Recovery>), LoadError> {
-    let (mut found, mut decoder) = (Found::default(), Decoder::default());
-    let (to_add, records) = mpsc::sync_channel(PAGES_AHEAD);
+/// Reads every entry of the store. The [`Recovery`] is `None` if the store has only meta records, or none at all.
+/// `assigned_load` is the number of this load, if the store assigns it.
+fn read_store(
+    store: &mut dyn Store,
+    limits: Limits,
+    assigned_load: Option<u64>,
+) -> Result<(StoredMeta, Option<Recovery>), LoadError> {
+    let mut stored = StoredMeta::default();
+    let mut decoder = Decoder::default();
+    let (page_sender, page_receiver) = mpsc::sync_channel(PAGES_AHEAD);
     std::thread::scope(|scope| {
-        // Reading and decoding take about as long as adding.
-        let adding = scope.spawn(move || add(limits, &records));
+        // Recovery takes about as long as reading and decoding, so it gets its own thread.
+        let recovery_thread = scope.spawn(move || recover_pages(limits, &page_receiver));
         let mut page = Vec::new();
-        let read = store.load(&mut |key, value| {
-            found.bytes = found.bytes.saturating_add((key.len() + value.len()) as u64);
+        let read_result = store.load(&mut |key, value| {
+            stored.live_bytes = stored.live_bytes.saturating_add((key.len() + value.len()) as u64);
             match decoder.decode(key, value)? {
-                Entry::Meta(meta) => found.take(meta)?,
+                Entry::Meta(meta) => stored.set(meta)?,
                 Entry::Record(record) => {
-                    found.records += 1;
+                    stored.record_count += 1;
                     page.push(record);
                 }
             }
             if page.len() < PAGE_RECORDS {
                 return Ok(());
             }
-            let loads = given.unwrap_or_else(|| found.loads.unwrap_or_default().saturating_add(1));
-            let next = std::mem::replace(&mut page, Vec::with_capacity(PAGE_RECORDS));
-            to_add.send((loads, next)).map_err(|_| StoreError::damaged("records", "they contradict each other"))
+            // Meta records sort before all other keys, so the load number is known before the first page is full.
+            let load_number = stored.load_number(assigned_load);
+            let records = std::mem::replace(&mut page, Vec::with_capacity(PAGE_RECORDS));
+            // Sending fails only if the recovery thread has failed.
+            let sent = page_sender.send(RecordPage { load_number, records });
+            sent.map_err(|_| StoreError::damaged("records", "they contradict each other"))
         });
-        let loads = given.unwrap_or_else(|| found.loads.unwrap_or_default().saturating_add(1));
-        if read.is_ok() && !page.is_empty() {
-            let _ = to_add.send((loads, page));
+        if read_result.is_ok() && !page.is_empty() {
+            let _ = page_sender.send(RecordPage { load_number: stored.load_number(assigned_load), records: page });
         }
-        drop(to_add);
-        // What it met came first.
-        let added = adding.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked));
-        let recovery = added.map_err(|e| StoreError::damaged(e.place, e.problem))?;
-        read?;
-        Ok((found, recovery))
+        drop(page_sender);
+        // Report a recovery error before a read error, because it concerns an earlier record.
+        let recovery_result = recovery_thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let recovery = recovery_result.map_err(|e| StoreError::damaged(e.place, e.problem))?;
+        read_result?;
+        Ok((stored, recovery))
     })
 }
 
-/// Adds what was decoded, a page of one load after the other; gives nothing if there was nothing.
-fn add(limits: Limits, pages: &mpsc::Receiver<(u64, Vec<Record>)>) -> Result<Option<Recovery>, RecoveryError> {
+/// Adds each page's records to a new [`Recovery`], until the channel closes. Returns `None` if no page arrived.
+fn recover_pages(limits: Limits, pages: &mpsc::Receiver<RecordPage>) -> Result<Option<Recovery>, RecoveryError> {
     let mut recovery = None;
-    for (loads, page) in pages {
-        let recovery = recovery.get_or_insert_with(|| Recovery::new(limits, loads));
-        page.into_iter().try_for_each(|record| recovery.add(record))?;
+    for page in pages {
+        let recovery = recovery.get_or_insert_with(|| Recovery::new(limits, page.load_number));
+        for record in page.records {
+            recovery.add(record)?;
+        }
     }
     Ok(recovery)
 }
 
-impl Found {
-    fn take(&mut self, meta: Meta) -> Result<(), StoreError> {
+impl StoredMeta {
+    fn set(&mut self, meta: Meta) -> Result<(), StoreError> {
         match meta {
             Meta::Format(FORMAT) => self.format = Some(FORMAT),
             Meta::Format(other) => {
@@ -185,8 +216,8 @@ impl Found {
                 return Err(StoreError::damaged("meta format", problem));
             }
             Meta::ClusterId(id) => self.cluster_id = Some(id),
-            Meta::Loads(loads) => self.loads = Some(loads),
-            Meta::Batch(batch) => self.batch = Some(batch),
+            Meta::Loads(number) => self.last_load = Some(number),
+            Meta::Batch(number) => self.last_batch = Some(number),
             Meta::Uptime(uptime) => self.uptime = Some(uptime),
             Meta::History(loads) => self.history = Some(loads),
             Meta::Lineage(lineage) => self.lineage = lineage,
@@ -194,26 +225,32 @@ impl Found {
         Ok(())
     }
 
-    /// All meta records are written by the first batch and never removed: either all are there, or nothing is.
-    fn history(&mut self, drawn: RandomIds, given: Option<u64>) -> Result<LoadHistory, LoadError> {
-        let is_new = self.records == 0
+    /// Returns the number of this load: the one that the store assigned, or else the last one plus 1.
+    fn load_number(&self, assigned_load: Option<u64>) -> u64 {
+        assigned_load.unwrap_or_else(|| self.last_load.unwrap_or_default().saturating_add(1))
+    }
+
+    /// Returns the stored history with this load appended, or a new history for an empty store.
+    fn next_history(&mut self, random_ids: RandomIds, assigned_load: Option<u64>) -> Result<LoadHistory, LoadError> {
+        let load_number = self.load_number(assigned_load);
+        let is_new = self.record_count == 0
             && self.format.is_none()
             && self.cluster_id.is_none()
-            && self.loads.is_none()
-            && self.batch.is_none()
+            && self.last_load.is_none()
+            && self.last_batch.is_none()
             && self.uptime.is_none()
             && self.history.is_none();
         if is_new {
-            return Ok(LoadHistory::new(drawn.cluster_id, given.unwrap_or(1), drawn.nonce));
+            return Ok(LoadHistory::new(random_ids.cluster_id, load_number, random_ids.nonce));
         }
+        // The first batch writes all of these records, and none is ever deleted. A missing one therefore means damage.
         let missing = |name: &str| StoreError::damaged(format!("meta {name}"), "the record is missing");
         self.format.ok_or_else(|| missing("format"))?;
-        self.batch.ok_or_else(|| missing("batch"))?;
+        self.last_batch.ok_or_else(|| missing("batch"))?;
         self.uptime.ok_or_else(|| missing("uptime"))?;
         let cluster_id = self.cluster_id.ok_or_else(|| missing("clusterId"))?;
-        let loads = self.loads.ok_or_else(|| missing("loads"))?;
-        let remembered = self.history.take().ok_or_else(|| missing("history"))?;
-        let loads = given.unwrap_or_else(|| loads.saturating_add(1));
-        Ok(LoadHistory::resume(cluster_id, remembered, loads, drawn.nonce)?)
+        self.last_load.ok_or_else(|| missing("loads"))?;
+        let earlier_loads = self.history.take().ok_or_else(|| missing("history"))?;
+        Ok(LoadHistory::resume(cluster_id, earlier_loads, load_number, random_ids.nonce)?)
     }
 }

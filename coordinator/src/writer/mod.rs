@@ -1,21 +1,24 @@
-//! The single writer, which owns the state machine and orders all requests.
+//! The single writer, which owns a partition's state machine and orders all its requests.
 //!
 //! # Group commit
 //!
-//! The writer applies all queued requests, up to a count and byte limit, and writes them as one atomic batch. Two threads
-//! alternate: one syncs while the other applies new requests. At most one sync is in flight. A response is sent once the state
-//! that it depends on is synced.
+//! The writer applies all queued requests, up to a count and byte limit, and writes them as one atomic batch. Two
+//! threads alternate: one syncs while the other applies new requests. At most one sync is in flight. A response is sent
+//! once the state that it depends on is synced.
 //!
-//! A failed or timed-out write has an unknown result. Waiting requests get 503 and the writer stops. With a local store,
-//! `ratifyd` then exits with code 3. A failed sync is never retried, because the kernel may have marked unwritten pages clean.
+//! A failed or timed-out write has an unknown result. Waiting requests get 503 and the writer stops. With a local
+//! store, `ratifyd` then exits with code 3. A failed sync is never retried, because the kernel may have marked
+//! unwritten pages clean.
 //!
-//! The rules are in [`Pipeline`] and [`Sweeps`], which use neither threads nor clocks, so a simulation drives the same code.
+//! The rules are in [`Pipeline`] and [`Sweeps`]. They use neither threads nor clocks, so a simulation drives the same
+//! code.
 //!
 //! # Loading
 //!
-//! Requests get 503 `COORDINATOR_LOADING` until the loaded state, a new load number and its nonce are durable. Decided
-//! transactions resume without their client. Every timeout restarts with a full period. A damaged, contradictory or unknown
-//! record fails the load, and the error gives its location.
+//! Each start on a store is a *load*, identified by an increasing number and a random nonce. Requests get 503
+//! `COORDINATOR_LOADING` until the recovered state and the new load are durable. Decided transactions resume without
+//! their client. Every timeout restarts with a full period. A damaged, contradictory or unknown record fails the load,
+//! and the error gives its location.
 
 // The path of one request:
 //

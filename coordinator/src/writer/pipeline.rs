@@ -1,4 +1,14 @@
-//! The rules of group commit, without threads: what joins a batch, what may be told when.
+//! The rules of group commit: which requests join a batch, and when each response may be sent.
+//!
+//! The state machine runs ahead of the store, so the pipeline holds back every response and log event until the state
+//! that it depends on is durable. It uses no threads, clocks or I/O. Its caller is `driver.rs` or a simulation:
+//!
+//! 1. [`Pipeline::step`] applies a request or a sweep (a periodic cleanup), whose changes join the *staged* batch.
+//! 2. [`Pipeline::seal`] closes that batch, which is then *in flight* while the caller writes and syncs it.
+//! 3. [`Pipeline::synced`] releases what waited for the batch, and [`Pipeline::take_released`] returns it.
+//!
+//! Another coordinator can take over a *shared* store (etcd or PostgreSQL) unnoticed, which makes this one's memory
+//! stale. There, a response that can still change also waits for a later write or ownership check to succeed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,145 +27,160 @@ use crate::store::{
     codec::{self, Meta},
 };
 
-/// What a record is taken to weigh beyond what its request brought, in bytes: what a step changes is written down when
-/// its batch is sealed, and only counted before.
-const RECORD_BYTES: usize = 512;
-/// Room for the effects of a step, or of a usual batch, that is kept.
-const USUAL_EFFECTS: usize = 1024;
+/// The estimated size of a changed record, in addition to its request's body. The real size is unknown until the batch
+/// is sealed, because records are encoded only then.
+const ESTIMATED_RECORD_BYTES: usize = 512;
+/// The capacity that buffers of effects keep between uses. It is enough for one step or a typical batch.
+const RETAINED_EFFECTS: usize = 1024;
 
-/// Something that may now be carried out.
+/// A response or log event that no longer waits for the store.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Release {
-    /// Answer a request.
+    /// The response to the request with this ticket.
     Reply(Ticket, Answer),
-    /// One line in the log, with the trace of the call that changed it.
+    /// A transaction's state change to log, with the trace of the request that caused it.
     Transition(Transition, Option<TraceId>),
-    /// A line in the log about the answer to a check.
+    /// The result of a check-back to log.
     Checked(Box<CheckBackEvent>),
-    /// One line in the log.
+    /// A client's new owner, or the fencing of an old one, to log.
     Ownership(Ownership),
-    /// One line in the log about an operator's act, with its number.
+    /// An operator action to log, with its number in the audit log.
     Audit(u64, Box<AuditRecord>),
 }
 
-/// How much a batch takes before it is closed.
+/// How much a batch may take before it is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchCapacity {
-    /// Steps.
+    /// The number of requests and sweeps.
     pub requests: usize,
-    /// Bytes of the bodies of their requests.
+    /// The total size of the request bodies.
     pub bytes: usize,
 }
 
-/// An effect that is held back, and the trace of the call that it came of.
+/// A response or log event that is held back, with the trace of the request that caused it.
 #[derive(Debug)]
-struct Held {
+struct HeldEffect {
     effect: Effect,
     trace: Option<TraceId>,
 }
 
-/// A batch being gathered, or one being synced.
+/// A batch that is staged or in flight, with the effects that wait for it.
 #[derive(Debug, Default)]
-struct Stage {
+struct PendingBatch {
+    /// The encoded changes. Sealing moves them out to the caller.
     batch: Batch,
-    bytes: usize,
+    request_bytes: usize,
     steps: usize,
-    held: Vec<Held>,
+    held: Vec<HeldEffect>,
+    /// The state machine's revision that is durable once this batch is synced. Set when the batch goes in flight.
     revision: Revision,
 }
 
-/// What a request that is not yet answered waits for.
+/// A request that was applied, but whose response has not been released.
 #[derive(Debug, Clone, Copy)]
-struct Waiting {
-    decides: bool,
-    stepped: Revision,
+struct WaitingRequest {
+    /// Whether the request commits or aborts a transaction.
+    is_decision: bool,
+    /// The state machine's revision just after the request was applied.
+    revision: Revision,
 }
 
-/// Steps requests, gathers what they write, and holds back what they say until it is synced. One batch is in flight at
-/// a time; stepping goes on meanwhile.
+/// Applies requests, batches their writes, and holds back their responses until the batch is synced. One batch is in
+/// flight at a time. Meanwhile, new requests join the next one.
 #[derive(Debug)]
 pub struct Pipeline {
     machine: StateMachine,
-    room: BatchCapacity,
-    limits: BatchLimits,
-    next_batch: u64,
-    synced: Revision,
-    staged: Stage,
-    in_flight: Option<Stage>,
+    /// The configured size of a batch.
+    capacity: BatchCapacity,
+    /// The store's own limits for a batch.
+    store_limits: BatchLimits,
+    next_batch_number: u64,
+    /// The newest revision of the state machine that is durable.
+    synced_revision: Revision,
+    /// The batch that new steps join.
+    staged: PendingBatch,
+    /// The batch that is being written, or the effects that wait for the current ownership check.
+    in_flight: Option<PendingBatch>,
     released: Vec<Release>,
-    again: Vec<Sweep>,
-    waiting: BTreeMap<Ticket, Waiting>,
-    scratch: Vec<Effect>,
-    /// The trace of what is being stepped.
-    trace: Option<TraceId>,
-    rewriting: Compaction,
-    /// Whether the store can be taken by others at any time: see [`Store::is_shared`](crate::store::Store::is_shared).
+    unfinished_sweeps: Vec<Sweep>,
+    waiting: BTreeMap<Ticket, WaitingRequest>,
+    /// A reused buffer for the state machine's output, which `route_effects` empties.
+    effects: Vec<Effect>,
+    /// The trace of the request that is being applied.
+    current_trace: Option<TraceId>,
+    compaction: Compaction,
+    /// See [`Store::is_shared`](crate::store::Store::is_shared).
     is_shared: bool,
 }
 
 impl Pipeline {
-    /// A pipeline over a state machine that was just rebuilt, with what has to be written before anything is served.
+    /// Creates a pipeline for a state machine that was just recovered. `last_batch` is the number of the last stored
+    /// batch. `recovery_effects` join the first batch, which must be written before any request is served.
     ///
     /// # Errors
-    /// A record cannot be written down; a defect, the caller must stop.
+    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub fn new(
         machine: StateMachine,
         last_batch: u64,
-        first: Vec<Effect>,
-        room: BatchCapacity,
-        limits: BatchLimits,
+        recovery_effects: Vec<Effect>,
+        capacity: BatchCapacity,
+        store_limits: BatchLimits,
     ) -> Result<Self, StoreError> {
         let mut pipeline = Self {
             machine,
-            room,
-            limits,
-            next_batch: last_batch.saturating_add(1),
-            synced: Revision::default(),
-            staged: Stage::default(),
+            capacity,
+            store_limits,
+            next_batch_number: last_batch.saturating_add(1),
+            synced_revision: Revision::default(),
+            staged: PendingBatch::default(),
             in_flight: None,
             released: Vec::new(),
-            again: Vec::new(),
+            unfinished_sweeps: Vec::new(),
             waiting: BTreeMap::new(),
-            scratch: first,
-            trace: None,
-            rewriting: Compaction::default(),
+            effects: recovery_effects,
+            current_trace: None,
+            compaction: Compaction::default(),
             is_shared: false,
         };
-        pipeline.take_effects()?;
+        pipeline.route_effects()?;
         Ok(pipeline)
     }
 
-    /// The pipeline of a store that tells this of itself and held so many bytes of keys and values when it was loaded.
+    /// Makes the pipeline follow the store's status, to compact its log and to notice low space. `live_bytes` is the
+    /// size of the keys and values that were loaded.
     #[must_use]
     pub fn with_store_status(self, status: Arc<StoreStatus>, live_bytes: u64) -> Self {
-        Self { rewriting: Compaction::new(status, live_bytes), ..self }
+        Self { compaction: Compaction::new(status, live_bytes), ..self }
     }
 
-    /// The pipeline of a store that others can take at any time, if it is one: whatever does not stay true is told only after
-    /// a proof that the store was ours after the step.
+    /// Sets whether another coordinator can take over the store unnoticed. If so, a response that can still change is
+    /// held back until a write or an ownership check that starts after its request succeeds.
     #[must_use]
     pub fn shared(self, is_shared: bool) -> Self {
         Self { is_shared, ..self }
     }
 
-    /// What the batch being gathered still takes; nothing once a bound of the configuration or of the store is reached.
+    /// Returns how much more the staged batch may take. Both fields are 0 once any limit of the configuration or of the
+    /// store is reached.
     pub fn remaining_capacity(&self) -> BatchCapacity {
         let changes = self.machine.dirty_key_count().saturating_add(self.staged.batch.changes.len());
-        let written = self.staged.bytes.saturating_add(changes.saturating_mul(RECORD_BYTES));
-        let requests = self.room.requests.saturating_sub(self.staged.steps);
-        let bytes = self.room.bytes.saturating_sub(self.staged.bytes).min(self.limits.bytes.saturating_sub(written));
-        if requests == 0 || bytes == 0 || changes >= self.limits.changes {
+        let estimated_bytes = self.staged.request_bytes.saturating_add(changes.saturating_mul(ESTIMATED_RECORD_BYTES));
+        let requests = self.capacity.requests.saturating_sub(self.staged.steps);
+        let configured_bytes_left = self.capacity.bytes.saturating_sub(self.staged.request_bytes);
+        let store_bytes_left = self.store_limits.bytes.saturating_sub(estimated_bytes);
+        let bytes = configured_bytes_left.min(store_bytes_left);
+        if requests == 0 || bytes == 0 || changes >= self.store_limits.changes {
             BatchCapacity { requests: 0, bytes: 0 }
         } else {
             BatchCapacity { requests, bytes }
         }
     }
 
-    /// As [`Pipeline::step`], for a request of this trace.
+    /// Like [`Pipeline::step`], and attaches `trace` to the state changes that the input causes.
     ///
     /// # Errors
-    /// A record cannot be written down; a defect, the caller must stop.
+    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub fn step_with_trace(
         &mut self,
         trace: Option<TraceId>,
@@ -163,204 +188,224 @@ impl Pipeline {
         input: Input,
         bytes: usize,
     ) -> Result<(), StoreError> {
-        self.trace = trace;
-        let stepped = self.step(now, input, bytes);
-        self.trace = None;
-        stepped
+        self.current_trace = trace;
+        let result = self.step(now, input, bytes);
+        self.current_trace = None;
+        result
     }
 
-    /// Carries out one input; `bytes` is the size of its body. The caller must ask [`Pipeline::remaining_capacity`] before. A
-    /// request that no batch of the store can hold is refused.
+    /// Applies one input, whose request body has `bytes` bytes. The caller must first check
+    /// [`Pipeline::remaining_capacity`]. A request that alone exceeds the store's batch limits is rejected.
     ///
     /// # Errors
-    /// A record cannot be written down; a defect, the caller must stop.
+    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub fn step(&mut self, now: Now, input: Input, bytes: usize) -> Result<(), StoreError> {
         if let Input::Request { ticket, request } = &input
-            && let Some(problem) = self.exceeds(request, bytes)
+            && let Some(problem) = self.too_large_problem(request, bytes)
         {
             self.released.push(Release::Reply(*ticket, Answer::Problem(Box::new(problem))));
             return Ok(());
         }
-        let asked = match &input {
-            Input::Request { ticket, request } => Some((*ticket, decides(request))),
+        let request_info = match &input {
+            Input::Request { ticket, request } => Some((*ticket, is_decision(request))),
             Input::Sweep(_) => None,
         };
-        let before = (self.machine.revision(), self.staged.held.len());
-        self.machine.set_low_on_space(self.rewriting.is_low_on_space());
-        self.machine.step(now, input, &mut self.scratch);
-        if let Some((ticket, decides)) = asked {
-            self.waiting.insert(ticket, Waiting { decides, stepped: self.machine.revision() });
+        let revision_before = self.machine.revision();
+        let held_before = self.staged.held.len();
+        self.machine.set_low_on_space(self.compaction.is_low_on_space());
+        self.machine.step(now, input, &mut self.effects);
+        if let Some((ticket, is_decision)) = request_info {
+            self.waiting.insert(ticket, WaitingRequest { is_decision, revision: self.machine.revision() });
         }
-        self.take_effects()?;
-        // A step that reads synced state only joins no batch, and so takes no room in one.
-        if before != (self.machine.revision(), self.staged.held.len()) {
+        self.route_effects()?;
+        // A step that only reads synced state joins no batch, so it uses no capacity.
+        let joined_batch = self.machine.revision() != revision_before || self.staged.held.len() != held_before;
+        if joined_batch {
             self.staged.steps += 1;
-            self.staged.bytes = self.staged.bytes.saturating_add(bytes);
+            self.staged.request_bytes = self.staged.request_bytes.saturating_add(bytes);
         }
         Ok(())
     }
 
-    /// Closes the batch and gives it out to be written and synced, if there is anything to write and nothing is in
-    /// flight. The caller must call [`Pipeline::synced`] once it is durable, or [`Pipeline::fail`].
+    /// Closes the staged batch and returns it. Returns `None` if there is nothing to write or a batch is in flight. The
+    /// caller must write and sync the batch, and then call [`Pipeline::synced`] or [`Pipeline::fail`].
     ///
     /// # Errors
-    /// A record cannot be written down; a defect, the caller must stop.
+    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub fn seal(&mut self) -> Result<Option<Batch>, StoreError> {
         self.seal_with(&[])
     }
 
-    /// As [`Pipeline::seal`], with meta records of the caller's, which win; these alone are reason enough to write.
+    /// Like [`Pipeline::seal`], and adds the records `meta`. They override the pipeline's own meta records, and are
+    /// written even if nothing else has changed.
     ///
     /// # Errors
-    /// A record cannot be written down; a defect, the caller must stop.
+    /// A record cannot be encoded. That is a bug, and the caller must stop.
     pub fn seal_with(&mut self, meta: &[Meta]) -> Result<Option<Batch>, StoreError> {
         if self.in_flight.is_some() {
             return Ok(None);
         }
-        self.scratch.reserve(self.machine.dirty_key_count());
+        self.effects.reserve(self.machine.dirty_key_count());
         self.staged.batch.changes.reserve(self.machine.dirty_key_count());
-        self.machine.seal(&mut self.scratch);
-        self.take_effects()?;
-        if self.staged.batch.changes.is_empty() && meta.is_empty() && (self.is_shared || self.staged.held.is_empty()) {
+        self.machine.seal(&mut self.effects);
+        self.route_effects()?;
+        let has_changes = !self.staged.batch.changes.is_empty() || !meta.is_empty();
+        // Held effects need a sync to release them. On a shared store, an ownership check does that without a write.
+        let held_need_sync = !self.is_shared && !self.staged.held.is_empty();
+        if !has_changes && !held_need_sync {
             return Ok(None);
         }
-        self.rewriting.remember_meta(meta);
-        self.rewrite()?;
-        let mut stage = std::mem::take(&mut self.staged);
-        // The next batch is often as large.
-        self.staged.held.reserve(stage.held.len().min(USUAL_EFFECTS));
-        stage.revision = self.machine.revision();
-        let mut batch = std::mem::take(&mut stage.batch);
-        batch.number = self.next_batch;
-        self.next_batch = self.next_batch.saturating_add(1);
-        let own = [Meta::Batch(batch.number), Meta::Uptime(self.machine.uptime())];
-        for meta in own.iter().chain(meta) {
+        self.compaction.remember_meta(meta);
+        self.copy_live_records()?;
+        let mut sealed = std::mem::take(&mut self.staged);
+        // The next batch is often about as large.
+        self.staged.held.reserve(sealed.held.len().min(RETAINED_EFFECTS));
+        sealed.revision = self.machine.revision();
+        let mut batch = std::mem::take(&mut sealed.batch);
+        batch.number = self.next_batch_number;
+        self.next_batch_number = self.next_batch_number.saturating_add(1);
+        let batch_meta = [Meta::Batch(batch.number), Meta::Uptime(self.machine.uptime())];
+        for meta in batch_meta.iter().chain(meta) {
             batch.changes.push(codec::encode_meta(meta)?);
         }
         batch.keep_last_of_each_key();
-        self.in_flight = Some(stage);
+        self.in_flight = Some(sealed);
         Ok(Some(batch))
     }
 
-    /// Whether there is nothing to write, but something that may only be told after a proof of ownership: it is in flight then.
-    /// The caller must call [`Store::confirm`](crate::store::Store::confirm), then [`Pipeline::synced`],
-    /// [`Pipeline::fail_ownership_check`] or [`Pipeline::fail`].
+    /// Begins an ownership check if responses wait for one and there is nothing to write. Returns whether it began.
+    ///
+    /// The check is then in flight like a batch. The caller must call [`Store::confirm`](crate::store::Store::confirm),
+    /// and then [`Pipeline::synced`], [`Pipeline::fail_ownership_check`] or [`Pipeline::fail`].
     pub fn begin_ownership_check(&mut self) -> bool {
         !self.staged.held.is_empty() && self.begin_idle_ownership_check()
     }
 
-    /// Like [`Pipeline::begin_ownership_check`], even if nothing waits for it.
+    /// Like [`Pipeline::begin_ownership_check`], even if no response waits for it.
     pub(super) fn begin_idle_ownership_check(&mut self) -> bool {
-        let begins = self.is_shared && self.in_flight.is_none() && self.staged.batch.changes.is_empty();
-        if begins {
-            self.in_flight = Some(Stage { revision: self.synced, ..std::mem::take(&mut self.staged) });
+        let can_begin = self.is_shared && self.in_flight.is_none() && self.staged.batch.changes.is_empty();
+        if can_begin {
+            // The check writes nothing, so the durable revision stays the same.
+            self.in_flight = Some(PendingBatch { revision: self.synced_revision, ..std::mem::take(&mut self.staged) });
         }
-        begins
+        can_begin
     }
 
-    /// There was no proof, nor is it known that the store has another owner: those who waited for it are told nothing, and
-    /// have to ask again. Nothing is lost, since nothing was written.
+    /// Ends an ownership check that showed neither ownership nor a takeover. Returns the requests that waited for it,
+    /// each with its error, so that their callers retry. Nothing is lost, because the check wrote nothing.
     pub fn fail_ownership_check(&mut self) -> Vec<(Ticket, Code)> {
-        let held = self.in_flight.take().map(|stage| stage.held).unwrap_or_default();
-        let mut refused = Vec::new();
-        for held in held {
+        let held_effects = self.in_flight.take().map(|check| check.held).unwrap_or_default();
+        let mut rejected = Vec::new();
+        for held in held_effects {
             match reply_ticket(&held) {
                 Some(ticket) => {
                     self.waiting.remove(&ticket);
-                    refused.push((ticket, Code::StorageUnavailable));
+                    rejected.push((ticket, Code::StorageUnavailable));
                 }
                 None => self.release(held),
             }
         }
-        refused
+        rejected
     }
 
-    /// Puts what is there again, as much as the store's log needs of a batch of this length.
-    fn rewrite(&mut self) -> Result<(), StoreError> {
-        let Some(share) = self.rewriting.bytes_to_copy(self.staged.batch.bytes() as u64) else { return Ok(()) };
-        for meta in self.rewriting.begin_round(self.next_batch) {
+    /// Adds the staged batch's share of the log compaction, if one is due: pages of live records (`compaction.rs`).
+    fn copy_live_records(&mut self) -> Result<(), StoreError> {
+        let Some(bytes_to_copy) = self.compaction.bytes_to_copy(self.staged.batch.bytes() as u64) else {
+            return Ok(());
+        };
+        for meta in self.compaction.begin_round(self.next_batch_number) {
             self.staged.batch.changes.push(codec::encode_meta(meta)?);
         }
-        let mut put = 0;
+        let mut copied_bytes = 0;
         loop {
-            let before = self.staged.batch.changes.len();
+            let changes_before = self.staged.batch.changes.len();
             let now = Now { uptime: self.machine.uptime(), ..Now::default() };
-            self.machine.step(now, Input::Sweep(Sweep::Rewrite), &mut self.scratch);
-            let goes_on = self.scratch.contains(&Effect::SweepAgain(Sweep::Rewrite));
-            self.scratch.clear();
-            self.machine.seal(&mut self.scratch);
-            self.take_effects()?;
-            let changes = self.staged.batch.changes.iter().skip(before);
-            let bytes: usize = changes.map(Change::bytes).sum();
-            self.rewriting.record_copied(bytes as u64);
-            put += bytes as u64;
-            if !goes_on {
-                self.staged.batch.rewritten_since = self.rewriting.end_round();
+            // This sweep marks the next page of live records as changed, so that `seal` writes them again.
+            self.machine.step(now, Input::Sweep(Sweep::Rewrite), &mut self.effects);
+            let has_more_pages = self.effects.contains(&Effect::SweepAgain(Sweep::Rewrite));
+            // Batches drive the compaction, so its `SweepAgain` must not reach the timetable of the other sweeps.
+            self.effects.clear();
+            self.machine.seal(&mut self.effects);
+            self.route_effects()?;
+            let page = self.staged.batch.changes.iter().skip(changes_before);
+            let page_bytes: usize = page.map(Change::bytes).sum();
+            self.compaction.record_copied(page_bytes as u64);
+            copied_bytes += page_bytes as u64;
+            if !has_more_pages {
+                self.staged.batch.rewritten_since = self.compaction.end_round();
                 return Ok(());
             }
-            if put >= share {
+            if copied_bytes >= bytes_to_copy {
                 return Ok(());
             }
         }
     }
 
-    /// The batch in flight is durable: what it held back may be told, in order.
+    /// Records that the batch or ownership check in flight has succeeded, and releases its held effects in order.
     pub fn synced(&mut self) {
-        if let Some(stage) = self.in_flight.take() {
-            self.synced = stage.revision;
-            self.released.reserve(stage.held.len());
-            stage.held.into_iter().for_each(|held| self.release(held));
+        if let Some(synced) = self.in_flight.take() {
+            self.synced_revision = synced.revision;
+            self.released.reserve(synced.held.len());
+            for held in synced.held {
+                self.release(held);
+            }
         }
     }
 
-    /// What may be carried out now, in order.
+    /// Takes the responses and log events that have been released, in order.
     pub fn take_released(&mut self) -> Vec<Release> {
         std::mem::take(&mut self.released)
     }
 
-    /// The sweeps that stopped at their bound and have to be run again, in a later step.
+    /// Takes the sweeps that reached their limit for one step. The caller must run them again.
     pub fn take_unfinished_sweeps(&mut self) -> Vec<Sweep> {
-        std::mem::take(&mut self.again)
+        std::mem::take(&mut self.unfinished_sweeps)
     }
 
-    /// The store failed: everybody who still waits, and what they are to be told. Nothing may be stepped afterwards.
+    /// Records that the store has failed, and returns every waiting request with its error. The caller must not apply
+    /// any more inputs.
     ///
-    /// A call that decides and whose step is durable is still open only because participants have to acknowledge; its
-    /// decision stands (PIP-255 `TransactionPreserverClosed`). Of all others nothing is known.
+    /// A commit or abort that is already durable waits only for its participants to acknowledge. Its decision stands,
+    /// so it gets `TransactionPreserverClosed`, as in PIP-255. The result of every other request is unknown.
     pub fn fail(&mut self) -> Vec<(Ticket, Code)> {
-        let held = |stage: &Stage| stage.held.iter().filter_map(reply_ticket).collect::<Vec<_>>();
-        let unsynced: BTreeSet<Ticket> = self.in_flight.iter().chain([&self.staged]).flat_map(held).collect();
-        let synced = self.synced;
-        let code = |(ticket, waiting): (Ticket, Waiting)| {
-            let stands = waiting.decides && waiting.stepped <= synced && !unsynced.contains(&ticket);
-            (ticket, if stands { Code::TransactionPreserverClosed } else { Code::StorageUnavailable })
-        };
-        std::mem::take(&mut self.waiting).into_iter().map(code).collect()
+        let pending_batches = self.in_flight.iter().chain([&self.staged]);
+        let held_replies: BTreeSet<Ticket> =
+            pending_batches.flat_map(|pending| &pending.held).filter_map(reply_ticket).collect();
+        let mut errors = Vec::with_capacity(self.waiting.len());
+        for (ticket, request) in std::mem::take(&mut self.waiting) {
+            let is_durable = request.revision <= self.synced_revision && !held_replies.contains(&ticket);
+            let decision_stands = request.is_decision && is_durable;
+            let code = if decision_stands { Code::TransactionPreserverClosed } else { Code::StorageUnavailable };
+            errors.push((ticket, code));
+        }
+        errors
     }
 
-    /// Nothing more will be stepped: everybody who is parked, once nothing is staged or in flight.
+    /// Takes the requests that are still parked in the state machine, such as long polls. Call it at shutdown, once
+    /// nothing is staged or in flight.
     pub fn take_waiting(&mut self) -> Vec<Ticket> {
         std::mem::take(&mut self.waiting).into_keys().collect()
     }
 
-    /// Whether a batch is being synced.
+    /// Returns whether a batch or an ownership check is in flight.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }
 
-    /// How many steps have joined the batch being gathered.
+    /// Returns how many requests and sweeps have joined the staged batch.
     pub fn staged_steps(&self) -> usize {
         self.staged.steps
     }
 
-    /// The state machine, to look at.
+    /// Returns the state machine, which may be ahead of the store.
     pub fn machine(&self) -> &StateMachine {
         &self.machine
     }
 
-    // A batch call is the only request that changes more with every item; what else grows with data is paged by the state machine.
-    fn exceeds(&self, request: &Request, bytes: usize) -> Option<Problem> {
-        let BatchLimits { changes: max_changes, bytes: max_bytes } = self.limits;
+    /// Returns the rejection of a request that alone exceeds the store's batch limits; `None` if it fits.
+    fn too_large_problem(&self, request: &Request, bytes: usize) -> Option<Problem> {
+        let BatchLimits { changes: max_changes, bytes: max_bytes } = self.store_limits;
+        // Only a batch request makes more changes with each item. The state machine pages all other large work.
         let operations = if let Request::Batch { items, .. } = request { items.len() } else { 0 };
         let detail = if bytes > max_bytes {
             format!("body: {bytes} bytes exceed the store's limit of {max_bytes}; send a smaller request")
@@ -372,57 +417,65 @@ impl Pipeline {
         Some(Problem::new(Code::TooLarge, detail))
     }
 
-    fn take_effects(&mut self) -> Result<(), StoreError> {
-        let (trace, mut effects) = (self.trace, std::mem::take(&mut self.scratch));
+    /// Empties `self.effects`. Writes join the staged batch. Each response or log event is released, or held for the
+    /// batch that it depends on.
+    fn route_effects(&mut self) -> Result<(), StoreError> {
+        let trace = self.current_trace;
+        let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
                 Effect::Persist(write) => self.staged.batch.changes.push(codec::encode_write(&write)?),
-                Effect::SweepAgain(sweep) => self.again.push(sweep),
-                // What is in flight may have been carried out before this step, and proves nothing for it.
+                Effect::SweepAgain(sweep) => self.unfinished_sweeps.push(sweep),
+                // The write in flight may have reached the store before this step, so only the next one proves that
+                // this coordinator still owned the store when it computed the response.
                 Effect::Reply { ref answer, .. } if self.is_shared && !answer.is_final() => {
-                    self.staged.held.push(Held { effect, trace });
+                    self.staged.held.push(HeldEffect { effect, trace });
                 }
-                Effect::Reply { after, .. } | Effect::Ownership { after, .. } if after <= self.synced => {
-                    self.release(Held { effect, trace });
+                // `after` is the newest revision that the effect depends on.
+                Effect::Reply { after, .. } | Effect::Ownership { after, .. } if after <= self.synced_revision => {
+                    self.release(HeldEffect { effect, trace });
                 }
                 Effect::Reply { after, .. } | Effect::Ownership { after, .. } => match &mut self.in_flight {
-                    Some(stage) if after <= stage.revision => stage.held.push(Held { effect, trace }),
-                    _ => self.staged.held.push(Held { effect, trace }),
+                    Some(in_flight) if after <= in_flight.revision => in_flight.held.push(HeldEffect { effect, trace }),
+                    _ => self.staged.held.push(HeldEffect { effect, trace }),
                 },
                 Effect::Transition(_) | Effect::Checked(_) | Effect::Audit(..) => {
-                    self.staged.held.push(Held { effect, trace });
+                    self.staged.held.push(HeldEffect { effect, trace });
                 }
             }
         }
-        // Used again, without what a load or a large batch has made of it.
-        effects.shrink_to(USUAL_EFFECTS);
-        self.scratch = effects;
+        // Reuse the buffer, but free the excess that a load or a large batch allocated.
+        effects.shrink_to(RETAINED_EFFECTS);
+        self.effects = effects;
         Ok(())
     }
 
-    fn release(&mut self, Held { effect, trace }: Held) {
+    fn release(&mut self, HeldEffect { effect, trace }: HeldEffect) {
         match effect {
             Effect::Reply { ticket, answer, .. } => {
                 self.waiting.remove(&ticket);
                 self.released.push(Release::Reply(ticket, answer));
             }
             Effect::Transition(transition) => self.released.push(Release::Transition(transition, trace)),
-            Effect::Checked(checked) => self.released.push(Release::Checked(checked)),
+            Effect::Checked(check_back) => self.released.push(Release::Checked(check_back)),
             Effect::Ownership { ownership, .. } => self.released.push(Release::Ownership(ownership)),
-            Effect::Audit(number, act) => self.released.push(Release::Audit(number, act)),
+            Effect::Audit(number, record) => self.released.push(Release::Audit(number, record)),
+            // `route_effects` never holds these back.
             Effect::Persist(_) | Effect::SweepAgain(_) => {}
         }
     }
 }
 
-fn reply_ticket(held: &Held) -> Option<Ticket> {
+/// Returns the request's ticket if the effect is a response.
+fn reply_ticket(held: &HeldEffect) -> Option<Ticket> {
     match &held.effect {
         Effect::Reply { ticket, .. } => Some(*ticket),
         _ => None,
     }
 }
 
-fn decides(request: &Request) -> bool {
+/// Returns whether the request commits or aborts one transaction, either for a client or for an operator.
+fn is_decision(request: &Request) -> bool {
     match request {
         Request::Txn { call, .. } => matches!(call, TxnCall::Commit(_) | TxnCall::Abort(_)),
         Request::Operate(operate) => matches!(operate.act, OperatorAction::Resolve { .. }) && !operate.is_dry_run,

@@ -1,11 +1,12 @@
-//! What waits in all queues of a process: its memory is bounded, however many partitions it serves.
+//! Counts the queued requests of the whole process. All inboxes check their limits against these totals, so memory is
+//! bounded however many partitions the process serves.
 
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
 };
 
-/// Requests and bytes of their bodies. Several queues may share one.
+/// The number and size of the requests in all inboxes that share this value.
 #[derive(Debug, Default)]
 pub struct QueueUsage {
     requests: AtomicUsize,
@@ -13,18 +14,18 @@ pub struct QueueUsage {
 }
 
 impl QueueUsage {
-    /// How many requests wait.
+    /// Returns the number of queued requests.
     pub fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// How many bytes their bodies have.
+    /// Returns the total size of their bodies.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 }
 
-/// What one queue has of it; given back when the queue is gone.
+/// One inbox's part of the totals. Dropping it subtracts that part.
 #[derive(Debug, Default)]
 pub(super) struct InboxUsage {
     pub(super) total: Arc<QueueUsage>,
@@ -33,9 +34,9 @@ pub(super) struct InboxUsage {
 }
 
 impl InboxUsage {
-    /// Nothing, beside what other queues have.
-    pub(super) fn within(all: Arc<QueueUsage>) -> Self {
-        Self { total: all, requests: 0, bytes: 0 }
+    /// Creates the usage of an empty inbox that counts towards `total`.
+    pub(super) fn within(total: Arc<QueueUsage>) -> Self {
+        Self { total, requests: 0, bytes: 0 }
     }
 
     pub(super) fn add(&mut self, bytes: usize) {

@@ -1,4 +1,5 @@
-//! When which sweep runs.
+//! Schedules the *sweeps*: the state machine's periodic scans for timeouts, expired outcomes and idle clients. The
+//! writer runs the due sweeps at the start of each turn, before the requests that it took from the inbox.
 
 use std::collections::BTreeSet;
 
@@ -6,57 +7,63 @@ use ratified_core::{Sweep, Uptime};
 
 use crate::config::Periods;
 
-/// The timetable of the sweeps. A sweep that stopped at its bound goes on in the next turn, after the requests that
-/// came meanwhile.
+/// The timetable of the sweeps. A sweep does bounded work per step. If it has more to do, it continues in the writer's
+/// next turn, so that requests run in between.
 #[derive(Debug)]
 pub struct Sweeps {
     periods: Periods,
-    next: [(Sweep, Uptime); Sweep::ALL.len()],
-    continue_next_turn: BTreeSet<Sweep>,
+    /// When each sweep is next due.
+    due_at: [(Sweep, Uptime); Sweep::ALL.len()],
+    /// The sweeps that continue in the next turn.
+    unfinished: BTreeSet<Sweep>,
 }
 
 impl Sweeps {
-    /// A timetable that begins now: every sweep runs first after one period.
+    /// Creates a timetable in which each sweep first runs one period after `now`.
     pub fn new(periods: Periods, now: Uptime) -> Self {
-        let next = Sweep::ALL.map(|sweep| (sweep, now.plus_millis(period_ms(&periods, sweep))));
-        Self { periods, next, continue_next_turn: BTreeSet::new() }
+        let due_at = Sweep::ALL.map(|sweep| (sweep, now.plus_millis(period_ms(&periods, sweep))));
+        Self { periods, due_at, unfinished: BTreeSet::new() }
     }
 
-    /// The sweeps to run in this turn, and puts them off by their period. `now` is the arrival of the oldest request
-    /// in the queue: a request that came before a deadline is not overtaken by the sweep that waited with it.
+    /// Returns the sweeps to run in this turn, and schedules their next run. The timeout sweep is also due at
+    /// `next_deadline`, the state machine's earliest deadline.
+    ///
+    /// Pass the arrival time of the oldest queued request as `now`. A request that arrived before its transaction's
+    /// deadline is then applied before the sweep that would abort the transaction.
     pub fn take_due(&mut self, now: Uptime, next_deadline: Option<Uptime>) -> BTreeSet<Sweep> {
-        let mut due = std::mem::take(&mut self.continue_next_turn);
-        for (sweep, at) in &mut self.next {
-            let deadline_passed = *sweep == Sweep::Timeouts && next_deadline.is_some_and(|d| d <= now);
-            if *at <= now || deadline_passed {
-                *at = now.plus_millis(period_ms(&self.periods, *sweep));
+        let mut due = std::mem::take(&mut self.unfinished);
+        for (sweep, due_at) in &mut self.due_at {
+            let deadline_passed = *sweep == Sweep::Timeouts && next_deadline.is_some_and(|deadline| deadline <= now);
+            if *due_at <= now || deadline_passed {
+                *due_at = now.plus_millis(period_ms(&self.periods, *sweep));
                 due.insert(*sweep);
             }
         }
         due
     }
 
-    /// This sweep has to go on in the next turn.
+    /// Makes a sweep that has more to do due in the next turn.
     pub fn continue_next_turn(&mut self, sweep: Sweep) {
-        self.continue_next_turn.insert(sweep);
+        self.unfinished.insert(sweep);
     }
 
-    /// When the next turn is due even if nobody asks.
+    /// Returns when the next sweep is due, so that an idle writer wakes for it. Uptime 0 means at once.
     pub fn wake_at(&self, next_deadline: Option<Uptime>) -> Uptime {
-        if !self.continue_next_turn.is_empty() {
+        if !self.unfinished.is_empty() {
             return Uptime::default();
         }
-        let at = self.next.iter().map(|(_, at)| *at).chain(next_deadline).min();
-        at.unwrap_or_default()
+        let earliest = self.due_at.iter().map(|(_, due_at)| *due_at).chain(next_deadline).min();
+        earliest.unwrap_or_default()
     }
 }
 
 fn period_ms(periods: &Periods, sweep: Sweep) -> u64 {
     match sweep {
-        // Those that were not done when the coordinator ended; the others ask to go on.
+        // `Calls` continues requests that take several steps. It needs a period only for those that a restart
+        // interrupted. The others schedule their own next step.
         Sweep::Timeouts | Sweep::Calls => periods.timeouts_ms,
         Sweep::Expiry => periods.expiry_ms,
-        // Rewriting follows what is written, and is not in the timetable.
+        // `Rewrite` is never in the timetable, because writes drive the compaction.
         Sweep::Gc | Sweep::IdleClients | Sweep::Rewrite => periods.gc_ms,
     }
 }
@@ -84,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_that_stopped_at_its_bound_goes_on_in_the_next_turn() {
+    fn unfinished_sweep_continues_in_the_next_turn() {
         let mut sweeps = Sweeps::new(PERIODS, at(0));
         sweeps.continue_next_turn(Sweep::Gc);
         assert_eq!(sweeps.wake_at(None), at(0));

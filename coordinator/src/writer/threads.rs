@@ -1,6 +1,8 @@
-//! The two threads of the writer, which take turns: one takes what comes and steps it until it has a batch, which it writes
-//! and syncs itself; the other has the turns meanwhile. No batch is handed from one to the other, and a lone caller waits
-//! for neither.
+//! The writer's two threads, which take turns at the [`Writer`]'s lock.
+//!
+//! One thread applies requests until it has a batch, and then writes and syncs that batch itself, without the lock.
+//! Meanwhile the other thread applies new requests. A batch never passes between threads, so a lone request does not
+//! wait for a thread switch.
 
 use std::{
     any::Any,
@@ -18,84 +20,94 @@ use super::{
 };
 use crate::store::StoreError;
 
-const THREADS: [&str; 2] = ["ratified-turn-0", "ratified-turn-1"];
+const THREAD_NAMES: [&str; 2] = ["ratified-turn-0", "ratified-turn-1"];
 
-/// What a thread says when it ends as the first.
-type Said = Result<WriterExit, Box<dyn Any + Send>>;
+/// Why the writer ended, or the payload of a thread's panic.
+type ThreadExit = Result<WriterExit, Box<dyn Any + Send>>;
 
+/// The state of both threads. The inbox is also here, so that a thread can sleep on it without the writer's lock.
 struct Shared {
     writer: Mutex<Writer>,
     inbox: Arc<Inbox>,
 }
 
-/// A writer that serves.
-pub(crate) struct WriterThreads(mpsc::Receiver<Said>);
+/// A handle to the running threads, for waiting until the writer ends.
+pub(crate) struct WriterThreads(mpsc::Receiver<ThreadExit>);
 
 impl WriterThreads {
-    /// Starts the threads.
+    /// Starts both threads.
     ///
     /// # Errors
-    /// One cannot be started.
+    /// A thread cannot be spawned. The inbox is then closed.
     pub(crate) fn start(writer: Writer) -> io::Result<Self> {
         let shared = Arc::new(Shared { inbox: writer.inbox(), writer: Mutex::new(writer) });
-        let (say, said) = mpsc::channel();
-        for name in THREADS {
-            let (works, say) = (shared.clone(), say.clone());
-            let started = thread::Builder::new().name(name.to_owned()).spawn(move || works.run(&say));
-            // One alone would not notice a sync that does not end.
-            started.inspect_err(|_| shared.inbox.close(Code::StorageUnavailable))?;
+        let (exit_sender, exit_receiver) = mpsc::channel();
+        for name in THREAD_NAMES {
+            let thread_shared = shared.clone();
+            let exit_sender = exit_sender.clone();
+            let spawned = thread::Builder::new().name(name.to_owned()).spawn(move || thread_shared.run(&exit_sender));
+            if let Err(error) = spawned {
+                // Stop the first thread too: alone, it could not notice that its own sync hangs.
+                shared.inbox.close(Code::StorageUnavailable);
+                return Err(error);
+            }
         }
-        Ok(Self(said))
+        Ok(Self(exit_receiver))
     }
 
-    /// Waits until it was told to stop or the store has failed. Everybody is answered by then, and the store is free, but
-    /// for a sync that did not end: that is not waited for.
+    /// Blocks until the inbox is closed or the store fails. By then every request has its response, and the store is
+    /// released. The exception is a sync that hangs: it keeps the store, and this does not wait for it.
     pub(crate) fn wait(self) -> WriterExit {
         match self.0.recv() {
-            Ok(Ok(ended)) => ended,
-            Ok(Err(panicked)) => resume_unwind(panicked),
+            Ok(Ok(exit)) => exit,
+            Ok(Err(panic)) => resume_unwind(panic),
             Err(_) => WriterExit::Failed(StoreError::indeterminate("write", "the writer threads have exited")),
         }
     }
 }
 
 impl Shared {
-    fn run(&self, say: &mpsc::Sender<Said>) {
-        match catch_unwind(AssertUnwindSafe(|| self.work())) {
-            Ok(Some(ended)) => drop(say.send(Ok(ended))),
+    /// Runs one thread, and reports its panic or the reason for which it ended the writer.
+    fn run(&self, exit_sender: &mpsc::Sender<ThreadExit>) {
+        match catch_unwind(AssertUnwindSafe(|| self.run_turns())) {
+            Ok(Some(exit)) => drop(exit_sender.send(Ok(exit))),
             Ok(None) => {}
-            Err(panicked) => drop(say.send(Err(panicked))),
+            Err(panic) => drop(exit_sender.send(Err(panic))),
         }
-        // The other one may sleep.
+        // The other thread may be asleep, and must exit too.
         self.inbox.wake_writer();
     }
 
-    fn work(&self) -> Option<WriterExit> {
-        let mut next = self.with(Writer::run_turn)?;
+    /// Runs turns until the writer ends. Returns `None` if the other thread ended it or panicked.
+    fn run_turns(&self) -> Option<WriterExit> {
+        let mut next = self.with_writer(Writer::run_turn)?;
         loop {
             next = match next {
-                NextAction::Sleep(room, patience) => {
-                    self.inbox.sleep(room, patience);
-                    self.with(Writer::run_turn)?
+                NextAction::Sleep(capacity, timeout) => {
+                    self.inbox.sleep(capacity, timeout);
+                    self.with_writer(Writer::run_turn)?
                 }
-                NextAction::Sync(job) => self.sync(job)?,
+                NextAction::Sync(job) => self.run_job(job)?,
                 NextAction::WakeOtherAndSync(job) => {
                     self.inbox.wake_writer();
-                    self.sync(job)?
+                    self.run_job(job)?
                 }
-                NextAction::Exit(ended) => return ended,
+                NextAction::Exit(exit) => return exit,
             };
         }
     }
 
-    fn sync(&self, job: StoreJob) -> Option<NextAction> {
+    /// Leaves the inbox to the other thread, and runs the job without the writer's lock.
+    fn run_job(&self, job: StoreJob) -> Option<NextAction> {
         self.inbox.hand_off();
-        let synced = job.run();
-        self.with(|writer| writer.on_job_done(synced))
+        let store_and_result = job.run();
+        self.with_writer(|writer| writer.on_job_done(store_and_result))
     }
 
-    /// Nothing if the other thread panicked, which says so.
-    fn with(&self, act: impl FnOnce(&mut Writer) -> NextAction) -> Option<NextAction> {
-        self.writer.lock().ok().map(|mut writer| act(&mut writer))
+    /// Runs `turn` under the writer's lock. Returns `None` if the other thread poisoned the lock. That thread reports
+    /// its own panic.
+    fn with_writer(&self, turn: impl FnOnce(&mut Writer) -> NextAction) -> Option<NextAction> {
+        let mut writer = self.writer.lock().ok()?;
+        Some(turn(&mut writer))
     }
 }
