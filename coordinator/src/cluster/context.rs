@@ -1,4 +1,4 @@
-//! What all partitions that a node takes have in common.
+//! The identity, configuration and etcd client that a node's polling loop, maintenance tasks and partitions share.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,16 +11,19 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 
-/// Who this node is, and what it works with.
+/// The shared state of one cluster node. It is created once at startup.
 #[derive(Debug)]
 pub(super) struct NodeContext {
-    /// As each partition is to keep to it.
+    /// The configuration, with its limits scaled down to one partition.
     pub(super) config: Config,
+    /// The etcd client.
     pub(super) gateway: Arc<Gateway>,
     pub(super) health: Arc<EtcdHealth>,
+    /// The store's keys in etcd.
     pub(super) keys: Keys,
+    /// This node's ID, which is random for each process.
     pub(super) node: NodeId,
-    /// Where this node is reached.
+    /// The URL at which other nodes reach this one.
     pub(super) url: String,
     pub(super) partition_table: Arc<PartitionTable>,
     pub(super) metrics: Arc<Metrics>,
@@ -31,12 +34,12 @@ impl NodeContext {
         Duration::from_secs(self.config.etcd.lease_ttl_seconds)
     }
 
-    /// How long a look at the cluster, or a word to it, is tried before something else is looked after: two members of etcd are
-    /// asked.
+    /// Returns the timeout for one exchange of the polling loop with etcd. It is long enough to try two etcd members.
     pub(super) fn poll_timeout(&self) -> Duration {
         Duration::from_millis(self.config.etcd.request_timeout_ms) * 2
     }
 
+    /// Returns the options for a partition's store.
     pub(super) fn store_options(&self) -> EtcdOptions {
         EtcdOptions {
             patience: Duration::from_millis(self.config.storage_timeout_ms),

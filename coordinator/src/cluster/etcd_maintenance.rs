@@ -1,4 +1,8 @@
-//! etcd maintenance: history compaction and the quota guard. It runs beside the lease loop, which a slow member must not delay.
+//! Two background tasks that keep etcd within its storage quota, at which it would stop all writes.
+//!
+//! One compacts etcd's revision history. The other is the *quota guard*: it reads each member's database size, so
+//! that new transactions are rejected shortly before the quota. Both report problems as conditions of the node's etcd
+//! health. They run apart from the polling loop, so that a slow etcd member cannot delay a lease renewal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,70 +22,78 @@ use crate::{
 /// The longest time between two checks of the members' status.
 const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Compacts periodically while this coordinator serves the first partition.
-pub(super) async fn compact_history(site: Arc<NodeContext>) {
-    let interval = Duration::from_secs(site.config.etcd.compact_interval_seconds);
+/// Compacts etcd's history periodically. Only the node that serves the first partition does it, as one is enough.
+pub(super) async fn compact_history(context: Arc<NodeContext>) {
+    let interval = Duration::from_secs(context.config.etcd.compact_interval_seconds);
     if interval.is_zero() {
         return;
     }
     loop {
-        // One interval of history stays, for loads that read at a recent revision.
-        let before = site.gateway.highest_revision();
+        // Keep one interval of history, because a partition that is loading reads at a recent revision.
+        let revision = context.gateway.highest_revision();
         sleep(interval).await;
-        let is_responsible = matches!(site.partition_table.route(Partition::FIRST), PartitionRoute::Serving(_));
-        let fault = if is_responsible { site.gateway.compact(before).await.err() } else { None };
-        site.health.set_condition(Condition::Compaction, fault.as_ref().and_then(compaction_problem));
+        let is_responsible = matches!(context.partition_table.route(Partition::FIRST), PartitionRoute::Serving(_));
+        let error = if is_responsible { context.gateway.compact(revision).await.err() } else { None };
+        context.health.set_condition(Condition::Compaction, error.as_ref().and_then(compaction_problem));
     }
 }
 
-fn compaction_problem(fault: &EtcdError) -> Option<String> {
-    let remedy = if fault.is_denied() {
+/// Describes a failed compaction and its remedy. Returns `None` if the history was already compacted.
+fn compaction_problem(error: &EtcdError) -> Option<String> {
+    let remedy = if error.is_denied() {
         "enable etcd's auto-compaction and set etcd_compact_interval_seconds = 0, or grant etcd_user the root role"
     } else {
         "it is retried after etcd_compact_interval_seconds"
     };
-    let is_done = fault.classify() == ErrorClass::Compacted;
-    (!is_done).then(|| format!("etcd compaction failed, so its history keeps growing: {fault}; {remedy}"))
+    let was_already_compacted = error.classify() == ErrorClass::Compacted;
+    (!was_already_compacted).then(|| format!("etcd compaction failed, so its history keeps growing: {error}; {remedy}"))
 }
 
 /// Checks every member's database size, alarms and identity periodically.
-pub(super) async fn monitor_members(site: Arc<NodeContext>) {
-    let (health, quota) = (&site.health, site.config.etcd.quota_bytes);
+pub(super) async fn monitor_members(context: Arc<NodeContext>) {
+    let health = &context.health;
+    let quota = context.config.etcd.quota_bytes;
     loop {
-        let statuses = Statuses(site.gateway.member_statuses().await);
-        health.set_condition(Condition::Endpoint, statuses.unusable());
-        // During an outage the last findings stand.
-        if statuses.largest().is_some() || statuses.denied().is_some() {
-            health.set_condition(Condition::SizeUnknown, statuses.denied());
-            health.set_condition(Condition::Quota, statuses.nearly_full(quota));
-            health.set_condition(Condition::Alarm, statuses.alarm());
+        let statuses = MemberStatuses(context.gateway.member_statuses().await);
+        health.set_condition(Condition::Endpoint, statuses.endpoint_problem());
+        // If no member responds, keep the conditions of the last check.
+        let any_responded = statuses.largest().is_some() || statuses.permission_problem().is_some();
+        if any_responded {
+            health.set_condition(Condition::SizeUnknown, statuses.permission_problem());
+            health.set_condition(Condition::Quota, statuses.quota_problem(quota));
+            health.set_condition(Condition::Alarm, statuses.alarm_problem());
             let size = statuses.largest().map(|(_, size)| size).unwrap_or_default();
-            site.metrics.cluster().iter().for_each(|metrics| metrics.set_etcd_size(&size, quota));
+            if let Some(cluster_metrics) = context.metrics.cluster() {
+                cluster_metrics.set_etcd_size(&size, quota);
+            }
         }
-        if let Ok(members) = site.gateway.member_count().await {
-            health.set_condition(Condition::UnlistedMembers, statuses.unlisted(members));
+        if let Ok(members) = context.gateway.member_count().await {
+            health.set_condition(Condition::UnlistedMembers, statuses.unlisted_members_problem(members));
         }
-        sleep(MAX_STATUS_INTERVAL.min(site.lease_ttl() * 2)).await;
+        sleep(MAX_STATUS_INTERVAL.min(context.lease_ttl() * 2)).await;
     }
 }
 
-struct Statuses(Vec<(Endpoint, Result<MemberStatus, EtcdError>)>);
+/// The result of a status request to each configured etcd endpoint. Each `*_problem` method returns a message for the
+/// operator, or `None` if that problem is absent.
+struct MemberStatuses(Vec<(Endpoint, Result<MemberStatus, EtcdError>)>);
 
-impl Statuses {
-    fn known(&self) -> impl Iterator<Item = (&Endpoint, &MemberStatus)> {
+impl MemberStatuses {
+    fn responses(&self) -> impl Iterator<Item = (&Endpoint, &MemberStatus)> {
         self.0.iter().filter_map(|(endpoint, status)| Some((endpoint, status.as_ref().ok()?)))
     }
 
-    fn faults(&self) -> impl Iterator<Item = (&Endpoint, &EtcdError)> {
+    fn errors(&self) -> impl Iterator<Item = (&Endpoint, &EtcdError)> {
         self.0.iter().filter_map(|(endpoint, status)| Some((endpoint, status.as_ref().err()?)))
     }
 
-    /// etcd stops all writes when the file of any one member reaches the quota, however little of it is in use.
+    /// Returns the member with the largest database file. etcd stops all writes when any one file reaches the quota,
+    /// however little of it is in use.
     fn largest(&self) -> Option<(&Endpoint, DbSize)> {
-        self.known().map(|(endpoint, status)| (endpoint, status.size())).max_by_key(|(_, size)| size.total)
+        self.responses().map(|(endpoint, status)| (endpoint, status.size())).max_by_key(|(_, size)| size.total)
     }
 
-    fn nearly_full(&self, quota: u64) -> Option<String> {
+    fn quota_problem(&self, quota: u64) -> Option<String> {
         let (endpoint, _) = self.largest().filter(|(_, size)| size.total / 9 >= quota / 10)?;
         Some(format!(
             "the database file of etcd member {endpoint} has reached 90% of etcd_quota_bytes ({quota}), so new \
@@ -89,31 +101,31 @@ impl Statuses {
         ))
     }
 
-    fn alarm(&self) -> Option<String> {
-        let alarm = self.known().find_map(|(_, status)| status.alarm())?;
+    fn alarm_problem(&self) -> Option<String> {
+        let alarm = self.responses().find_map(|(_, status)| status.alarm())?;
         Some(format!(
             "etcd has raised the alarm {alarm} and rejects writes; fix the cause, then run `etcdctl alarm disarm`"
         ))
     }
 
-    fn denied(&self) -> Option<String> {
-        let (endpoint, fault) = self.faults().find(|(_, fault)| fault.is_denied())?;
+    fn permission_problem(&self) -> Option<String> {
+        let (endpoint, error) = self.errors().find(|(_, error)| error.is_denied())?;
         Some(format!(
-            "the quota guard cannot read the database size of etcd member {endpoint}: {fault}; grant etcd_user the root \
+            "the quota guard cannot read the database size of etcd member {endpoint}: {error}; grant etcd_user the root \
              role, or alert on etcd's own etcd_mvcc_db_total_size_in_bytes"
         ))
     }
 
-    fn unusable(&self) -> Option<String> {
-        let describe = |(endpoint, fault): (_, &EtcdError)| match fault {
+    fn endpoint_problem(&self) -> Option<String> {
+        let describe = |(endpoint, error): (_, &EtcdError)| match error {
             EtcdError::Unanswered(problem) => problem.clone(),
-            EtcdError::Error { .. } => format!("{endpoint}: {fault}"),
+            EtcdError::Error { .. } => format!("{endpoint}: {error}"),
         };
-        let problems: Vec<_> = self.faults().filter(|(_, fault)| !fault.is_denied()).map(describe).collect();
+        let problems: Vec<_> = self.errors().filter(|(_, error)| !error.is_denied()).map(describe).collect();
         (!problems.is_empty()).then(|| format!("unusable etcd endpoint: {}", problems.join(" | ")))
     }
 
-    fn unlisted(&self, members: usize) -> Option<String> {
+    fn unlisted_members_problem(&self, members: usize) -> Option<String> {
         let listed = self.0.len();
         (listed < members).then(|| {
             format!("etcd has {members} members but etcd_endpoints lists {listed}; list all so that the quota guard covers them")
@@ -125,24 +137,29 @@ impl Statuses {
 mod tests {
     use super::*;
 
-    fn with_files(bytes: [u64; 3]) -> Statuses {
+    fn with_file_sizes(bytes: [u64; 3]) -> MemberStatuses {
         let member = |(port, bytes)| {
             let status = serde_json::from_str(&format!(r#"{{"dbSize":"{bytes}","dbSizeInUse":"1"}}"#)).unwrap();
             (format!("http://127.0.0.1:{port}").parse().unwrap(), Ok(status))
         };
-        Statuses((1..).zip(bytes).map(member).collect())
+        MemberStatuses((1..).zip(bytes).map(member).collect())
     }
 
     #[test]
     fn one_file_at_nine_tenths_of_the_quota_trips_the_guard() {
-        assert_eq!(with_files([899; 3]).nearly_full(1000), None);
-        assert!(with_files([10, 900, 10]).nearly_full(1000).unwrap().contains("http://127.0.0.1:2 "));
+        assert_eq!(with_file_sizes([899; 3]).quota_problem(1000), None);
+        assert!(with_file_sizes([10, 900, 10]).quota_problem(1000).unwrap().contains("http://127.0.0.1:2 "));
     }
 
     #[test]
     fn members_that_are_not_measured_are_reported() {
-        assert_eq!(with_files([1; 3]).unlisted(3), None);
-        assert!(with_files([1; 3]).unlisted(5).unwrap().starts_with("etcd has 5 members but etcd_endpoints lists 3"));
+        assert_eq!(with_file_sizes([1; 3]).unlisted_members_problem(3), None);
+        assert!(
+            with_file_sizes([1; 3])
+                .unlisted_members_problem(5)
+                .unwrap()
+                .starts_with("etcd has 5 members but etcd_endpoints lists 3")
+        );
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! That a node lives, as the others see it: a key that a lease takes away.
+//! Keeps this node's member key in etcd. The key is attached to a lease, so it disappears when the node stops renewing.
+//!
+//! The lease only signals when other nodes may take over, and safety does not depend on it. A node whose lease has
+//! expired may still own partitions. It learns of a takeover at its next write or ownership check.
 
 use std::time::{Duration, Instant};
 
@@ -20,31 +23,32 @@ pub(super) enum PollError {
     Txn(#[from] MachineError),
 }
 
-/// The lease of this node, and what it has said of itself. No rule rests on either: who has lost its lease may still own
-/// partitions, and finds out by the next write or proof.
+/// This node's lease and member key.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
+    /// The lease, and when its last confirmed grant or renewal was sent.
     lease: Option<(LeaseId, Instant)>,
-    said: Option<Member>,
+    /// The value of the member key under that lease.
+    registered: Option<Member>,
 }
 
 impl Membership {
-    /// Renews the lease when it is time, takes a new one if it is gone, and says what has not been said.
+    /// Renews the lease when due, or gets a new one if it has expired. Writes `member` to etcd if it has changed.
     ///
     /// # Errors
-    /// etcd did not answer, or refuses. The next call goes on.
-    pub(super) async fn renew(&mut self, site: &NodeContext, member: Member) -> Result<(), PollError> {
-        // Where only the answers are lost, asking would keep the lease alive, and the others from taking over.
-        if self.lease.is_some_and(|(_, renewed)| renewed.elapsed() >= site.lease_ttl()) {
+    /// etcd did not respond, or rejected a request. The next call retries.
+    pub(super) async fn renew(&mut self, context: &NodeContext, member: Member) -> Result<(), PollError> {
+        // If only etcd's responses are lost, further renewals would keep the lease alive and prevent a takeover.
+        if self.lease.is_some_and(|(_, renewed_at)| renewed_at.elapsed() >= context.lease_ttl()) {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
             self.forget_lease();
         }
-        if let Some((lease, renewed)) = self.lease
-            && renewed.elapsed() >= site.lease_ttl() / 4
+        if let Some((lease, renewed_at)) = self.lease
+            && renewed_at.elapsed() >= context.lease_ttl() / 4
         {
-            let began = Instant::now();
-            if site.gateway.renew_lease(lease).await? {
-                self.lease = Some((lease, began));
+            let sent_at = Instant::now();
+            if context.gateway.renew_lease(lease).await? {
+                self.lease = Some((lease, sent_at));
             } else {
                 tracing::warn!("the etcd lease expired; rejoining the cluster");
                 self.forget_lease();
@@ -53,45 +57,46 @@ impl Membership {
         let lease = match self.lease {
             Some((lease, _)) => lease,
             None => {
-                let began = Instant::now();
-                let lease = site.gateway.grant_lease(site.lease_ttl()).await?;
-                self.lease = Some((lease, began));
+                let sent_at = Instant::now();
+                let lease = context.gateway.grant_lease(context.lease_ttl()).await?;
+                self.lease = Some((lease, sent_at));
                 lease
             }
         };
-        if self.said.as_ref() != Some(&member) {
-            let announcing = RegisterMember::new(&site.keys, site.node, &member, lease);
-            let announced = site.gateway.drive(announcing, site.poll_timeout()).await;
-            // It is refused if the lease has run out meanwhile.
-            announced.inspect_err(|_| self.forget_lease())?;
-            self.said = Some(member);
+        if self.registered.as_ref() != Some(&member) {
+            let register = RegisterMember::new(&context.keys, context.node, &member, lease);
+            if let Err(error) = context.gateway.drive(register, context.poll_timeout()).await {
+                // etcd rejects the write if the lease has expired meanwhile, so the next call gets a new lease.
+                self.forget_lease();
+                return Err(error.into());
+            }
+            self.registered = Some(member);
         }
         Ok(())
     }
 
-    /// The lease is gone, as far as is known.
+    /// Treats the lease as expired, so that the next [`Self::renew`] gets a new one and registers again.
     pub(super) fn forget_lease(&mut self) {
-        (self.lease, self.said) = (None, None);
+        self.lease = None;
+        self.registered = None;
     }
 
-    /// This node lives no more.
-    pub(super) async fn leave(self, site: &NodeContext) {
+    /// Revokes the lease, which removes the member key at once.
+    pub(super) async fn leave(self, context: &NodeContext) {
         if let Some((lease, _)) = self.lease
-            && let Err(error) = site.gateway.revoke_lease(lease).await
+            && let Err(error) = context.gateway.revoke_lease(lease).await
         {
             tracing::debug!(%error, "cannot revoke the lease; it will expire");
         }
     }
 }
 
-/// Shortest time between two looks at the cluster.
-const SHORTEST_POLL: Duration = Duration::from_millis(200);
-/// The longest.
-const LONGEST_POLL: Duration = Duration::from_secs(1);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a node looks, given how long its lease lives.
+/// Returns the time between two polls of the cluster: a tenth of the lease's TTL, within bounds.
 pub(super) fn poll_interval(lease_ttl: Duration) -> Duration {
-    (lease_ttl / 10).clamp(SHORTEST_POLL, LONGEST_POLL)
+    (lease_ttl / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
 
 #[cfg(test)]
@@ -99,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_looks_ten_times_in_the_life_of_its_lease_within_bounds() {
-        let every = |seconds| poll_interval(Duration::from_secs(seconds)).as_millis();
-        assert_eq!([every(1), every(5), every(60)], [200, 500, 1000]);
+    fn poll_interval_is_a_tenth_of_the_lease_ttl_within_bounds() {
+        let interval_ms = |seconds| poll_interval(Duration::from_secs(seconds)).as_millis();
+        assert_eq!([interval_ms(1), interval_ms(5), interval_ms(60)], [200, 500, 1000]);
     }
 }

@@ -1,12 +1,13 @@
 //! Membership in a cluster of coordinators that share a store in etcd. A single coordinator does not use this module.
 //!
-//! The protocol's rules are in the crate `ratified-cluster`. This module runs them against a real etcd:
+//! Clients are hashed to partitions. A partition's *claim* is a value in etcd that names its owner, and that every
+//! write compares. The protocol's rules are in the crate `ratified-cluster`. This module runs them against etcd:
 //!
 //! 1. Join. The node finds or bootstraps the store in etcd (`node.rs`).
 //! 2. Announce. It publishes a member key under a lease, and renews the lease (`membership.rs`).
 //! 3. Poll. It reads the members and claims, and computes which partitions to claim or release (`node.rs`).
 //! 4. Own. Each claimed partition gets a thread, which runs it as a single coordinator would (`owned_partition.rs`,
-//!    then `partitions/run.rs`). The claim fences earlier owners. The lease only tells other nodes when to take over.
+//!    then `partitions/run.rs`). The claim fences earlier owners. The lease only signals when others may take over.
 //! 5. Forward. A request for another node's partition goes to that node (`http/forwarding/`, `peer_client.rs`).
 //! 6. Release. A node that stops or rebalances releases its claims, so that others need not wait for its lease.
 //!

@@ -1,4 +1,14 @@
-//! This process as a member of a cluster: it says that it lives, looks who else does, and takes and gives up partitions.
+//! This process as a cluster member: it joins the cluster, and then claims and releases partitions in a polling loop.
+//!
+//! Each poll takes these steps:
+//!
+//! 1. Renew this node's lease and member key (`membership.rs`).
+//! 2. Read a [`View`] from etcd: the members, and each partition's *claim*, which names its owner and fences earlier
+//!    owners.
+//! 3. Publish the view in the partition table, so that requests are forwarded to the current owners.
+//! 4. Stop the partitions that another node has claimed since. Claim and release partitions as [`assign`] decides.
+//!
+//! If etcd turns out to have lost acknowledged writes, the node marks the cluster as halted and exits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,40 +44,47 @@ use crate::{
     telemetry::metrics::{Metrics, PartitionFailure},
 };
 
-/// How long this node does not take a partition again that it has failed to write to, or to load.
-const REFUSES_AFTER_FAILURE: Duration = Duration::from_secs(10);
-const REFUSES_AFTER_LOAD: Duration = Duration::from_secs(60);
-/// How many lifes of a lease a new process waits for the one before it at the same URL.
-const URL_PATIENCE: u32 = 3;
+/// How long this node declines a partition after a failure that may be transient, such as a failed write.
+const BACKOFF_AFTER_FAILURE: Duration = Duration::from_secs(10);
+/// How long it declines a partition whose load failed for a reason other than I/O, such as damaged data.
+const BACKOFF_AFTER_REJECTED_LOAD: Duration = Duration::from_secs(60);
+/// How many lease TTLs a new process waits for an earlier member with the same URL to expire.
+const URL_WAIT_LEASES: u32 = 3;
 
-/// See the module.
+/// The state of this node's polling loop.
 #[derive(Debug)]
 pub(crate) struct Node {
-    site: Arc<NodeContext>,
-    stopped: watch::Receiver<bool>,
+    context: Arc<NodeContext>,
+    /// Becomes true when the coordinator shuts down.
+    stop: watch::Receiver<bool>,
+    /// Whether this node is releasing its partitions in order to exit.
     is_leaving: bool,
     membership: Membership,
-    tenants: BTreeMap<Partition, OwnedPartition>,
-    /// Until when this node does not take them.
-    refused: BTreeMap<Partition, Instant>,
-    /// Who was there, and since when.
-    calm: (BTreeSet<NodeId>, Instant),
+    owned: BTreeMap<Partition, OwnedPartition>,
+    /// The partitions that failed here, and until when this node declines them. Other nodes may claim them meanwhile.
+    backoff_until: BTreeMap<Partition, Instant>,
+    /// The members in the last view.
+    members: BTreeSet<NodeId>,
+    /// When `members` last changed. Rebalancing waits until the membership is stable.
+    members_changed_at: Instant,
     /// The ID of the store that this node joined.
-    store: Uuid,
-    left: (mpsc::UnboundedSender<PartitionExit>, mpsc::UnboundedReceiver<PartitionExit>),
+    cluster_id: Uuid,
+    /// Each partition's thread reports its exit on this channel.
+    exit_sender: mpsc::UnboundedSender<PartitionExit>,
+    exit_receiver: mpsc::UnboundedReceiver<PartitionExit>,
 }
 
 impl Node {
-    /// A node that is reached at this URL and keeps up these doors. Nothing is asked yet.
+    /// Creates a node that advertises `url` and keeps `partition_table` up to date. It does not contact etcd yet.
     ///
     /// # Errors
     /// [`ClusterError::Gateway`].
     pub(crate) fn new(
         config: &Config,
         url: String,
-        doors: Arc<PartitionTable>,
+        partition_table: Arc<PartitionTable>,
         metrics: Arc<Metrics>,
-        stopped: watch::Receiver<bool>,
+        stop: watch::Receiver<bool>,
     ) -> Result<Self, ClusterError> {
         if let Some(warning) = config.etcd.ignored_tls_warning() {
             tracing::warn!("{warning}");
@@ -75,234 +92,258 @@ impl Node {
         let gateway = Arc::new(Gateway::new(GatewayOptions::from_config(&config.etcd))?);
         let lease_ttl = Duration::from_secs(config.etcd.lease_ttl_seconds);
         let health = Arc::new(EtcdHealth::new(gateway.clone(), url.clone(), lease_ttl));
-        doors.set_etcd_health(health.clone());
-        metrics.cluster().iter().for_each(|metrics| metrics.set_etcd_health(health.clone()));
-        let site = NodeContext {
+        partition_table.set_etcd_health(health.clone());
+        if let Some(cluster_metrics) = metrics.cluster() {
+            cluster_metrics.set_etcd_health(health.clone());
+        }
+        let context = NodeContext {
             config: config.for_partition(),
             gateway,
             health,
             keys: config.etcd.prefix.clone(),
             node: NodeId::new(Uuid::new_v4()),
             url,
-            partition_table: doors,
+            partition_table,
             metrics,
         };
+        let (exit_sender, exit_receiver) = mpsc::unbounded_channel();
         Ok(Self {
-            site: Arc::new(site),
-            stopped,
+            context: Arc::new(context),
+            stop,
             is_leaving: false,
             membership: Membership::default(),
-            tenants: BTreeMap::new(),
-            refused: BTreeMap::new(),
-            calm: (BTreeSet::new(), Instant::now()),
-            store: Uuid::nil(),
-            left: mpsc::unbounded_channel(),
+            owned: BTreeMap::new(),
+            backoff_until: BTreeMap::new(),
+            members: BTreeSet::new(),
+            members_changed_at: Instant::now(),
+            cluster_id: Uuid::nil(),
+            exit_sender,
+            exit_receiver,
         })
     }
 
-    /// The etcd client, for reloading its certificates.
+    /// Returns the etcd client, for reloading its certificates.
     pub(crate) fn gateway(&self) -> Arc<Gateway> {
-        self.site.gateway.clone()
+        self.context.gateway.clone()
     }
 
-    /// Is a member until it is told to stop; `joined` is called when it has become one. All partitions are released, and
-    /// everybody who waited is answered, when it returns without error.
+    /// Joins the cluster and polls until shutdown. Calls `on_joined` after the first successful poll. When this returns
+    /// `Ok`, all partitions are released and all their requests have a response.
     ///
     /// # Errors
-    /// See [`ClusterError`]; nothing more may be served.
-    pub(crate) async fn run(mut self, joined: impl FnOnce()) -> Result<(), ClusterError> {
-        let mut stopped = self.stopped.clone();
-        self.store = tokio::select! {
-            entered = self.enter() => entered?,
-            () = is_told_to_stop(&mut stopped) => return Ok(()),
+    /// See [`ClusterError`]. The caller must stop serving requests.
+    pub(crate) async fn run(mut self, on_joined: impl FnOnce()) -> Result<(), ClusterError> {
+        let mut stop = self.stop.clone();
+        self.cluster_id = tokio::select! {
+            cluster_id = self.join() => cluster_id?,
+            () = wait_for_stop(&mut stop) => return Ok(()),
         };
         // Dropping the set ends the tasks.
         let mut maintenance = JoinSet::new();
-        maintenance.spawn(etcd_maintenance::compact_history(self.site.clone()));
-        maintenance.spawn(etcd_maintenance::monitor_members(self.site.clone()));
-        let poll = poll_interval(self.site.lease_ttl());
-        let mut joined = Some(joined);
+        maintenance.spawn(etcd_maintenance::compact_history(self.context.clone()));
+        maintenance.spawn(etcd_maintenance::monitor_members(self.context.clone()));
+        let interval = poll_interval(self.context.lease_ttl());
+        let mut on_joined = Some(on_joined);
         loop {
-            if self.round().await?
-                && let Some(joined) = joined.take()
-            {
-                joined();
+            let poll_succeeded = self.poll().await?;
+            if poll_succeeded && let Some(on_joined) = on_joined.take() {
+                on_joined();
             }
-            if self.is_leaving && self.tenants.is_empty() {
+            if self.is_leaving && self.owned.is_empty() {
                 break;
             }
             tokio::select! {
-                Some(left) = self.left.1.recv() => self.has_left(left).await?,
-                () = tokio::time::sleep(poll) => {}
-                () = is_told_to_stop(&mut stopped), if !self.is_leaving => self.is_leaving = true,
+                Some(exit) = self.exit_receiver.recv() => self.on_partition_exit(exit).await?,
+                () = tokio::time::sleep(interval) => {}
+                () = wait_for_stop(&mut stop), if !self.is_leaving => self.is_leaving = true,
             }
         }
-        self.membership.leave(&self.site).await;
+        self.membership.leave(&self.context).await;
         Ok(())
     }
 
-    /// Finds the cluster, or makes it. An etcd that does not answer is waited for.
-    async fn enter(&self) -> Result<Uuid, ClusterError> {
-        let NodeContext { gateway, keys, config, .. } = self.site.as_ref();
+    /// Finds the store in etcd, or creates it, and returns its ID. Waits for as long as etcd is unavailable.
+    async fn join(&self) -> Result<Uuid, ClusterError> {
+        let NodeContext { gateway, keys, config, .. } = self.context.as_ref();
         loop {
-            match gateway.discover(keys, self.site.poll_timeout()).await {
+            match gateway.discover(keys, self.context.poll_timeout()).await {
                 Err(ClusterError::Etcd(error)) => self.report_waiting(&error),
                 discovered => break discovered?,
             }
         }
-        self.ask(|| ProbeCompares(keys.clone())).await?;
+        // Fencing depends on etcd's compares, which a proxy may ignore.
+        self.retry_on_timeout(|| ProbeCompares(keys.clone())).await?;
         let configured = config.etcd.partitions;
-        let wanted = Meta { cluster_id: Uuid::new_v4(), partitions: configured, state: ClusterState::Ready };
+        let meta_if_new = Meta { cluster_id: Uuid::new_v4(), partitions: configured, state: ClusterState::Ready };
         let Meta { partitions: found, state, cluster_id } =
-            self.ask(|| BootstrapCluster::new(keys.clone(), wanted)).await?.record;
+            self.retry_on_timeout(|| BootstrapCluster::new(keys.clone(), meta_if_new)).await?.record;
         if found != configured {
             return Err(ClusterError::Partitions { keys: keys.clone(), found, configured });
         }
         check_cluster_state(state)?;
-        self.wait_for_url().await?;
+        self.wait_until_url_is_free().await?;
         Ok(cluster_id)
     }
 
     fn report_waiting(&self, error: &MachineError) {
-        self.site.health.record_failure(error);
+        self.context.health.record_failure(error);
         tracing::warn!(%error, "waiting for etcd");
     }
 
-    /// Who had this URL before may still be taken for alive, and would be sent what is meant for this one.
-    async fn wait_for_url(&self) -> Result<(), ClusterError> {
-        let began = Instant::now();
+    /// Waits until no member advertises this node's URL. A crashed predecessor stays a member until its lease expires,
+    /// and requests for the two would reach the same address.
+    async fn wait_until_url_is_free(&self) -> Result<(), ClusterError> {
+        let started = Instant::now();
         loop {
-            let view = self.ask(|| ReadView::new(self.site.keys.clone())).await?;
-            if !view.members.values().any(|member| member.url == self.site.url) {
+            let view = self.retry_on_timeout(|| ReadView::new(self.context.keys.clone())).await?;
+            if !view.members.values().any(|member| member.url == self.context.url) {
                 return Ok(());
             }
-            if began.elapsed() >= self.site.lease_ttl() * URL_PATIENCE {
-                return Err(ClusterError::UrlTaken(self.site.url.clone()));
+            if started.elapsed() >= self.context.lease_ttl() * URL_WAIT_LEASES {
+                return Err(ClusterError::UrlTaken(self.context.url.clone()));
             }
-            tokio::time::sleep(poll_interval(self.site.lease_ttl())).await;
+            tokio::time::sleep(poll_interval(self.context.lease_ttl())).await;
         }
     }
 
-    async fn ask<M: Machine>(&self, machine: impl Fn() -> M) -> Result<M::Done, MachineError> {
+    /// Runs an exchange with etcd, and starts it over whenever it times out.
+    async fn retry_on_timeout<M: Machine>(&self, new_exchange: impl Fn() -> M) -> Result<M::Done, MachineError> {
         loop {
-            match self.site.gateway.drive(machine(), self.site.poll_timeout()).await {
+            match self.context.gateway.drive(new_exchange(), self.context.poll_timeout()).await {
                 Err(error @ MachineError::TimedOut { .. }) => self.report_waiting(&error),
-                ended => return ended,
+                result => return result,
             }
         }
     }
 
-    /// One look at the cluster, and what follows from it; whether etcd has answered. Nothing is given up for want of an
-    /// answer: who owns a partition is decided by its claim.
-    async fn round(&mut self) -> Result<bool, ClusterError> {
-        let view = match self.look().await {
+    /// Runs one poll, and returns whether etcd responded. The node keeps its partitions while etcd is unavailable. That
+    /// is safe, because claims decide ownership and etcd checks them on every write.
+    async fn poll(&mut self) -> Result<bool, ClusterError> {
+        let view = match self.renew_and_read_view().await {
             Ok(view) => Arc::new(view),
             Err(PollError::Txn(MachineError::Restored(problem))) => return Err(self.halt(problem).await),
             Err(error) => {
-                if self.site.health.record_failure(&error) {
+                let is_first_failure = self.context.health.record_failure(&error);
+                if is_first_failure {
                     tracing::warn!(%error, "etcd is unavailable; keeping the current partitions and retrying");
                 }
-                self.site.gateway.follow_replacement_cluster();
+                // The cause may be that etcd was restored under a new etcd cluster ID.
+                self.context.gateway.follow_replacement_cluster();
                 return Ok(false);
             }
         };
-        self.check_store(&view)?;
-        self.site.health.record_success();
+        self.check_same_store(&view)?;
+        self.context.health.record_success();
         check_cluster_state(view.meta.record.state)?;
-        if !view.members.contains_key(&self.site.node) {
+        if !view.members.contains_key(&self.context.node) {
+            // The lease has expired and removed the member key. The next poll registers again.
             self.membership.forget_lease();
         }
-        self.site.partition_table.record_observation(self.site.node, view.clone(), self.site.lease_ttl());
-        self.act(&view).await;
-        let is_short = self.site.health.has_condition(Condition::Quota);
-        for tenant in self.tenants.values() {
-            tenant.status.set_low_on_space(is_short);
+        self.context.partition_table.record_observation(self.context.node, view.clone(), self.context.lease_ttl());
+        self.update_ownership(&view).await;
+        let is_low_on_space = self.context.health.has_condition(Condition::Quota);
+        for owned in self.owned.values() {
+            owned.status.set_low_on_space(is_low_on_space);
         }
         Ok(true)
     }
 
-    fn check_store(&self, view: &View) -> Result<(), ClusterError> {
+    /// Fails if etcd holds a different store than the one that this node joined.
+    fn check_same_store(&self, view: &View) -> Result<(), ClusterError> {
         let found = view.meta.record.cluster_id;
-        if found == self.store { Ok(()) } else { Err(ClusterError::Replaced { expected: self.store, found }) }
+        if found == self.cluster_id { Ok(()) } else { Err(ClusterError::Replaced { expected: self.cluster_id, found }) }
     }
 
-    async fn look(&mut self) -> Result<View, PollError> {
-        // What this node serves ends by itself when it is told to stop, and must not be taken again.
-        self.is_leaving |= *self.stopped.borrow();
+    async fn renew_and_read_view(&mut self) -> Result<View, PollError> {
+        // A shutdown ends the local partitions directly, possibly before `run` has seen the signal. Check it here, so
+        // that this poll does not claim them again.
+        if *self.stop.borrow() {
+            self.is_leaving = true;
+        }
         let now = Instant::now();
-        self.refused.retain(|_, until| *until > now);
+        self.backoff_until.retain(|_, until| *until > now);
         let member = Member {
-            url: self.site.url.clone(),
+            url: self.context.url.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             is_leaving: self.is_leaving,
-            refuses: self.refused.keys().copied().collect(),
+            refuses: self.backoff_until.keys().copied().collect(),
         };
-        self.membership.renew(&self.site, member).await?;
-        Ok(self.site.gateway.drive(ReadView::new(self.site.keys.clone()), self.site.poll_timeout()).await?)
+        self.membership.renew(&self.context, member).await?;
+        Ok(self.context.gateway.drive(ReadView::new(self.context.keys.clone()), self.context.poll_timeout()).await?)
     }
 
-    async fn act(&mut self, view: &Arc<View>) {
-        let lost = self.tenants.iter().filter(|(partition, tenant)| tenant.is_superseded(**partition, view));
-        lost.for_each(|(partition, _)| stop_serving(&self.site, *partition));
-        let members: BTreeSet<_> = view.members.keys().copied().collect();
-        if self.calm.0 != members {
-            self.calm = (members, Instant::now());
+    /// Stops the partitions that another node has taken over, and makes the changes that [`assign`] decides.
+    async fn update_ownership(&mut self, view: &Arc<View>) {
+        for (partition, owned) in &self.owned {
+            if owned.is_superseded(*partition, view) {
+                stop_serving(&self.context, *partition);
+            }
         }
-        let own = LocalNode {
-            node: self.site.node,
-            busy: &self.tenants.keys().copied().collect(),
-            loading: self.tenants.values().filter(|tenant| !tenant.is_serving()).count(),
-            is_calm: self.calm.1.elapsed() >= Duration::from_secs(self.site.config.etcd.rebalance_delay_seconds),
+        let members: BTreeSet<_> = view.members.keys().copied().collect();
+        if self.members != members {
+            self.members = members;
+            self.members_changed_at = Instant::now();
+        }
+        let rebalance_delay = Duration::from_secs(self.context.config.etcd.rebalance_delay_seconds);
+        let local = LocalNode {
+            node: self.context.node,
+            busy: &self.owned.keys().copied().collect(),
+            loading: self.owned.values().filter(|owned| !owned.is_serving()).count(),
+            is_calm: self.members_changed_at.elapsed() >= rebalance_delay,
         };
-        for act in assign(view, &own) {
-            match act {
-                OwnershipChange::Claim(partition) => self.take(partition, view),
-                OwnershipChange::Release(partition) if self.tenants.contains_key(&partition) => {
-                    stop_serving(&self.site, partition)
+        for change in assign(view, &local) {
+            match change {
+                OwnershipChange::Claim(partition) => self.start_partition(partition, view),
+                // The partition's thread releases the claim when it ends.
+                OwnershipChange::Release(partition) if self.owned.contains_key(&partition) => {
+                    stop_serving(&self.context, partition)
                 }
-                OwnershipChange::Release(partition) => self.free(partition, view).await,
+                OwnershipChange::Release(partition) => self.release_stray_claim(partition, view).await,
             }
         }
     }
 
-    fn take(&mut self, partition: Partition, view: &Arc<View>) {
-        match OwnedPartition::start(&self.site, partition, view, self.left.0.clone()) {
-            Ok(tenant) => drop(self.tenants.insert(partition, tenant)),
+    fn start_partition(&mut self, partition: Partition, view: &Arc<View>) {
+        match OwnedPartition::start(&self.context, partition, view, self.exit_sender.clone()) {
+            Ok(owned) => {
+                self.owned.insert(partition, owned);
+            }
             Err(error) => {
                 tracing::error!(%partition, %error, "cannot start a thread for the partition");
-                self.refused.insert(partition, Instant::now() + REFUSES_AFTER_FAILURE);
+                self.backoff_until.insert(partition, Instant::now() + BACKOFF_AFTER_FAILURE);
             }
         }
     }
 
-    /// Frees what is claimed for this node without its knowing: the answer to the claim was lost, or to its release.
-    async fn free(&self, partition: Partition, view: &View) {
+    /// Releases a claim that names this node, although it does not run the partition. That happens when the response to
+    /// a claim is lost, or a release does not reach etcd.
+    async fn release_stray_claim(&self, partition: Partition, view: &View) {
         let Some(claim) = view.claims.get(&partition).cloned() else { return };
         let nonce = LoadNonce::new(Uuid::new_v4());
-        let releasing = ReleasePartition::from_view(self.site.keys.clone(), partition, claim, nonce);
-        // The next look tells what came of it.
-        let _ = self.site.gateway.drive(releasing, self.site.poll_timeout()).await;
+        let release = ReleasePartition::from_view(self.context.keys.clone(), partition, claim, nonce);
+        // If this fails, the next poll sees the claim again and retries.
+        let _ = self.context.gateway.drive(release, self.context.poll_timeout()).await;
     }
 
-    async fn has_left(&mut self, left: PartitionExit) -> Result<(), ClusterError> {
-        let PartitionExit { partition, was_claimed: was_ours, result } = left;
-        self.tenants.remove(&partition);
+    /// Handles the end of a partition's thread. After a failure of its own, this node declines the partition for a
+    /// while.
+    async fn on_partition_exit(&mut self, exit: PartitionExit) -> Result<(), ClusterError> {
+        let PartitionExit { partition, was_claimed, result } = exit;
+        self.owned.remove(&partition);
         if let Err(failure) = &result
-            && was_ours
+            && was_claimed
+            && let Some(cluster_metrics) = self.context.metrics.cluster()
         {
-            self.site
-                .metrics
-                .cluster()
-                .iter()
-                .for_each(|metrics| metrics.record_partition_failure(failure_kind(failure)));
+            cluster_metrics.record_partition_failure(failure_kind(failure));
         }
-        let refuses = match result {
+        let backoff = match result {
             Ok(()) => {
                 tracing::info!(%partition, "released");
                 return Ok(());
             }
             Err(failure) if failure.is_lost_writes() => return Err(self.halt(&failure.to_string()).await),
-            Err(failure) if !was_ours => {
+            // Usually another node claimed the partition first.
+            Err(failure) if !was_claimed => {
                 tracing::debug!(%partition, %failure, "not claimed");
                 return Ok(());
             }
@@ -312,25 +353,29 @@ impl Node {
             }
             Err(failure) => {
                 tracing::error!(%partition, %failure, "released the partition after a failure");
-                let is_refused = matches!(failure, Failure::Load(_)) && !failure.is_io_error();
-                if is_refused { REFUSES_AFTER_LOAD } else { REFUSES_AFTER_FAILURE }
+                let was_load_rejected = matches!(failure, Failure::Load(_)) && !failure.is_io_error();
+                if was_load_rejected { BACKOFF_AFTER_REJECTED_LOAD } else { BACKOFF_AFTER_FAILURE }
             }
         };
-        self.refused.insert(partition, Instant::now() + refuses);
+        self.backoff_until.insert(partition, Instant::now() + backoff);
         Ok(())
     }
 
-    /// etcd has forgotten what it had acknowledged: nobody may serve that.
+    /// Marks the cluster as halted after etcd has lost acknowledged writes, so that no node serves the stale data.
+    /// Returns the error with which this node exits.
     async fn halt(&self, problem: &str) -> ClusterError {
         tracing::error!(problem, "etcd has lost acknowledged writes; halting the cluster");
-        let (gateway, keys, patience) = (self.site.gateway.quarantine(), &self.site.keys, self.site.poll_timeout());
-        let halted = async {
-            let view = gateway.drive(ReadView::new(keys.clone()), patience).await?;
-            // Another store has lost nothing and must keep running.
-            self.check_store(&view)?;
-            Ok(gateway.drive(SetState::new(keys.clone(), view.meta, ClusterState::Halted), patience).await?)
+        // This blocks the partitions' etcd client, and returns a separate one for writing the halt.
+        let gateway = self.context.gateway.quarantine();
+        let keys = &self.context.keys;
+        let timeout = self.context.poll_timeout();
+        let record_halt = async {
+            let view = gateway.drive(ReadView::new(keys.clone()), timeout).await?;
+            // If etcd holds a different store, that one has lost nothing and must keep running.
+            self.check_same_store(&view)?;
+            Ok(gateway.drive(SetState::new(keys.clone(), view.meta, ClusterState::Halted), timeout).await?)
         };
-        match halted.await {
+        match record_halt.await {
             Ok(_) => {}
             Err(replaced @ ClusterError::Replaced { .. }) => return replaced,
             Err(error) => tracing::error!(%error, "cannot record the halt in etcd; stop the other coordinators"),
@@ -339,7 +384,7 @@ impl Node {
     }
 }
 
-/// The category under which the metrics count a failure.
+/// Returns the category under which the metrics count a failure.
 fn failure_kind(failure: &Failure) -> PartitionFailure {
     match failure {
         Failure::LostOwnership(_) => PartitionFailure::LostOwnership,
@@ -348,7 +393,7 @@ fn failure_kind(failure: &Failure) -> PartitionFailure {
     }
 }
 
-/// Returns when this process is to stop; a sender that is gone could not say so later.
-async fn is_told_to_stop(stopped: &mut watch::Receiver<bool>) {
-    let _ = stopped.wait_for(|stopped| *stopped).await;
+/// Waits for the shutdown signal. A dropped sender counts as one, because it could never signal later.
+async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
 }

@@ -1,4 +1,12 @@
-//! One partition that a node takes, from its claim to its release.
+//! One partition on this node, from its claim to its release.
+//!
+//! A *claim* is a value in etcd that names the partition's owner. Its load number rises with each new owner, and every
+//! write compares it, which fences earlier owners. Each partition runs on its own thread:
+//!
+//! 1. Register in the partition table.
+//! 2. Claim, load and serve the partition until it is stopped or fails (`partitions/run.rs`).
+//! 3. Release the claim, unless another node has taken over.
+//! 4. Report the result to the polling loop (`node.rs`).
 
 use std::{
     io,
@@ -27,84 +35,94 @@ use crate::{
     },
 };
 
-/// A partition that this node claims, loads, serves or gives up. It belongs to one claim: the next one has a thread, a queue
-/// and a store of its own (KAFKA-16352).
+/// A partition that this node is claiming, loading, serving or releasing. It lasts for one claim. The next claim gets a
+/// new thread, queue and store, so that no state carries over (KAFKA-16352).
 #[derive(Debug)]
 pub(super) struct OwnedPartition {
-    hold: Arc<OnceLock<FencingToken>>,
+    /// Set by the store once the claim has succeeded.
+    fencing_token: Arc<OnceLock<FencingToken>>,
     is_serving: Arc<AtomicBool>,
-    /// What its store tells.
+    /// The store's status, in which the node sets the low-space flag when etcd nears its quota.
     pub(super) status: Arc<StoreStatus>,
 }
 
-/// How it went. The partition is released by then, as far as etcd could be asked.
+/// The last message of a partition's thread. The thread has already tried to release the claim.
 #[derive(Debug)]
 pub(super) struct PartitionExit {
     pub(super) partition: Partition,
-    /// Whether the claim was made at all.
+    /// Whether the claim had succeeded.
     pub(super) was_claimed: bool,
     pub(super) result: Result<(), Failure>,
 }
 
 impl OwnedPartition {
-    /// Takes a partition that was free in this view.
+    /// Starts a thread that claims and serves a partition that has no owner in `view`.
     ///
     /// # Errors
-    /// No thread can be started.
+    /// The thread cannot be spawned.
     pub(super) fn start(
-        site: &Arc<NodeContext>,
+        context: &Arc<NodeContext>,
         partition: Partition,
         view: &Arc<View>,
-        left: UnboundedSender<PartitionExit>,
+        exit_sender: UnboundedSender<PartitionExit>,
     ) -> io::Result<Self> {
-        let (keys, url) = (site.keys.clone(), site.url.clone());
-        let seat = ClaimRequest { keys, view: view.clone(), partition, node: site.node, url };
-        let store = EtcdStore::new(site.gateway.clone(), Handle::current(), site.store_options(), seat);
-        let tenant = Self { hold: store.hold(), is_serving: Arc::default(), status: store.status() };
-        let (hold, is_serving) = (tenant.hold.clone(), tenant.is_serving.clone());
-        let (site, runtime) = (site.clone(), Handle::current());
+        let claim_request = ClaimRequest {
+            keys: context.keys.clone(),
+            view: view.clone(),
+            partition,
+            node: context.node,
+            url: context.url.clone(),
+        };
+        let store = EtcdStore::new(context.gateway.clone(), Handle::current(), context.store_options(), claim_request);
+        let owned = Self { fencing_token: store.hold(), is_serving: Arc::default(), status: store.status() };
+        let fencing_token = owned.fencing_token.clone();
+        let is_serving = owned.is_serving.clone();
+        let context = context.clone();
+        let runtime = Handle::current();
         let thread = thread::Builder::new().name(format!("ratified-{partition}"));
         thread.spawn(move || {
-            let tenancy = site.partition_table.register(partition);
-            let serving = || is_serving.store(true, Ordering::Relaxed);
-            let result = run_partition(&site.config, Box::new(store), &tenancy, &site.metrics, serving);
-            drop(tenancy);
-            if let Some(hold) = hold.get()
+            let registration = context.partition_table.register(partition);
+            let on_serving = || is_serving.store(true, Ordering::Relaxed);
+            let result = run_partition(&context.config, Box::new(store), &registration, &context.metrics, on_serving);
+            // Stop routing requests here before another node can claim the partition.
+            drop(registration);
+            if let Some(token) = fencing_token.get()
                 && !matches!(result, Err(Failure::LostOwnership(_)))
             {
-                runtime.block_on(release(&site, hold.clone()));
+                runtime.block_on(release(&context, token.clone()));
             }
-            // Nobody listens any more if the node has ended.
-            let _ = left.send(PartitionExit { partition, was_claimed: hold.get().is_some(), result });
+            // Sending fails if the polling loop has already ended.
+            let _ = exit_sender.send(PartitionExit { partition, was_claimed: fencing_token.get().is_some(), result });
         })?;
-        Ok(tenant)
+        Ok(owned)
     }
 
-    /// Whether it has been loaded.
+    /// Returns whether the partition has finished loading.
     pub(super) fn is_serving(&self) -> bool {
         self.is_serving.load(Ordering::Relaxed)
     }
 
-    /// Whether another claim than this one's was seen to own the partition.
+    /// Returns whether `view` shows a newer claim on the partition than this one.
     pub(super) fn is_superseded(&self, partition: Partition, view: &View) -> bool {
-        // A view may be older than the claim.
-        let seen = view.claims.get(&partition).map_or(0, |claim| claim.record.loads);
-        self.hold.get().is_some_and(|hold| hold.claim().loads < seen)
+        // The view may be older than this claim, so a different claim is not enough. Its load number must be higher.
+        let observed_load = view.claims.get(&partition).map_or(0, |claim| claim.record.loads);
+        self.fencing_token.get().is_some_and(|token| token.claim().loads < observed_load)
     }
 }
 
-/// Makes whoever serves the partition finish its batch and end; one that is still loading is asked again later.
-pub(super) fn stop_serving(site: &NodeContext, partition: Partition) {
-    if let Some(open) = site.partition_table.route(partition).partition() {
-        open.inbox.close(Code::ShuttingDown);
+/// Makes the partition's writer finish its batch and exit. This does nothing while the partition is loading, so a later
+/// poll calls it again.
+pub(super) fn stop_serving(context: &NodeContext, partition: Partition) {
+    if let Some(serving) = context.partition_table.route(partition).partition() {
+        serving.inbox.close(Code::ShuttingDown);
     }
 }
 
-/// Lets others take the partition at once. Without it they would have to wait for the end of the lease.
-async fn release(site: &NodeContext, hold: FencingToken) {
-    let partition = hold.partition();
-    let releasing = ReleasePartition::new(hold, LoadNonce::new(Uuid::new_v4()));
-    if let Err(error) = site.gateway.drive(releasing, site.poll_timeout()).await {
+/// Releases the claim, so that another node can take the partition without waiting for this node's lease to expire.
+async fn release(context: &NodeContext, token: FencingToken) {
+    let partition = token.partition();
+    let release = ReleasePartition::new(token, LoadNonce::new(Uuid::new_v4()));
+    if let Err(error) = context.gateway.drive(release, context.poll_timeout()).await {
         tracing::warn!(%partition, %error, "the partition could not be released");
     }
 }

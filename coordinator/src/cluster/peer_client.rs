@@ -1,4 +1,8 @@
-//! Requests that are sent on to another coordinator.
+//! The HTTP client that forwards a request to the coordinator that owns its partition. `http/forwarding/` chooses the
+//! peer and decides on retries.
+//!
+//! A slow response is no reason to retry, because retries would add to an overload. While a caller waits, this client
+//! therefore polls the peer's `/healthz` to distinguish a slow peer from a dead one.
 
 use std::{
     collections::BTreeMap,
@@ -18,27 +22,25 @@ use crate::{
     tls::{ReloadWatch, ServerTls, TlsFailure, TlsFiles, client_config, error_chain},
 };
 
-/// How long it may take to connect another coordinator: it is near, or gone.
+/// The timeout for connecting. Peers are close by, so one that takes longer is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// After how long without an answer another coordinator is asked whether it lives.
-const DOUBTS_AFTER: Duration = Duration::from_millis(500);
-/// How long it may take to say so.
-const LIVES_WITHIN: Duration = Duration::from_secs(1);
-/// How long that is remembered: longer than anybody who waits for the same word.
-const REMEMBERED: Duration = Duration::from_secs(60);
+/// How long a forwarded request waits before each health check of its peer. A result is reused for as long.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long health results and errors are kept. This exceeds the time that any request waits for the same result.
+const RETENTION: Duration = Duration::from_secs(60);
 
-/// A request as it is sent on.
+/// A request to forward to a peer.
 #[derive(Debug, Clone)]
 pub(crate) struct ForwardedRequest {
     pub(crate) method: Method,
-    /// Path and query.
     pub(crate) path_and_query: String,
-    /// What of the head concerns who carries it out.
+    /// The headers that the peer needs to handle the request.
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-/// What came back.
+/// A peer's complete response.
 #[derive(Debug)]
 pub(crate) struct PeerResponse {
     pub(crate) status: u16,
@@ -46,35 +48,52 @@ pub(crate) struct PeerResponse {
     pub(crate) body: Bytes,
 }
 
-/// The way to other coordinators. Connections are kept.
+/// Sends requests to the other coordinators, over pooled connections.
 #[derive(Debug)]
 pub(crate) struct PeerClient {
-    tls: TlsFiles,
-    speaks_tls: bool,
-    /// With what the files of TLS say, and by which it learns that they say something else.
-    client: Mutex<(reqwest::Client, Option<ReloadWatch>)>,
-    /// Whether those that were doubted live, and when that was known, by their URLs.
-    doubted: tokio::sync::Mutex<BTreeMap<String, (Instant, bool)>>,
-    /// The last error of each peer that has not responded since, and its time, by URL.
+    tls_files: TlsFiles,
+    uses_https: bool,
+    http: Mutex<ReloadingClient>,
+    /// The time and result of each peer's last health check, by URL. `true` means that the peer responded.
+    health_checks: tokio::sync::Mutex<BTreeMap<String, (Instant, bool)>>,
+    /// The time and text of the last error of each peer that has not responded since, by URL.
     failures: Mutex<BTreeMap<String, (Instant, String)>>,
 }
 
+/// An HTTP client that is rebuilt when the TLS files change.
+#[derive(Debug)]
+struct ReloadingClient {
+    client: reqwest::Client,
+    /// `None` if this coordinator serves without TLS.
+    tls_reloads: Option<ReloadWatch>,
+}
+
 impl PeerClient {
-    /// A way to all of them; whether any is reached by `https` has to be said. Where coordinators know each other by their
-    /// certificates, ours is shown, and theirs must be signed by whom callers' are.
+    /// Creates a client for all peers. `uses_https` must be set if any peer's URL is `https`.
+    ///
+    /// If `peers` is configured, coordinators authenticate each other by certificate. This client then presents the
+    /// server's certificate, and trusts the CAs in `tls_client_ca`.
     ///
     /// # Errors
-    /// Whom the system trusts, or a file of TLS, cannot be read.
-    pub(crate) fn new(config: &Config, tls: Option<&ServerTls>, speaks_tls: bool) -> Result<Self, GatewayError> {
-        let identity = config.tls_certificate.clone().zip(config.tls_key.clone());
-        let files = TlsFiles { ca: config.tls_client_ca.clone(), identity };
-        let files = if config.etcd.peers.is_empty() { TlsFiles::default() } else { files };
-        let client = connect(&files, speaks_tls)?;
-        let client = Mutex::new((client, tls.map(ServerTls::watch_reloads)));
-        Ok(Self { tls: files, speaks_tls, client, doubted: tokio::sync::Mutex::default(), failures: Mutex::default() })
+    /// The system's CAs or a TLS file cannot be read.
+    pub(crate) fn new(config: &Config, tls: Option<&ServerTls>, uses_https: bool) -> Result<Self, GatewayError> {
+        let tls_files = if config.etcd.peers.is_empty() {
+            TlsFiles::default()
+        } else {
+            let identity = config.tls_certificate.clone().zip(config.tls_key.clone());
+            TlsFiles { ca: config.tls_client_ca.clone(), identity }
+        };
+        let client = build_client(&tls_files, uses_https)?;
+        Ok(Self {
+            tls_files,
+            uses_https,
+            http: Mutex::new(ReloadingClient { client, tls_reloads: tls.map(ServerTls::watch_reloads) }),
+            health_checks: tokio::sync::Mutex::default(),
+            failures: Mutex::default(),
+        })
     }
 
-    /// The cause and remedy, if the last request to this peer failed.
+    /// Returns the cause and remedy if the last request to this peer failed.
     pub(crate) fn last_failure(&self, url: &str) -> Option<String> {
         self.failures().get(url).map(|(_, failure)| failure.clone())
     }
@@ -84,10 +103,10 @@ impl PeerClient {
     }
 
     /// Records the error, and logs it unless it repeats the last one.
-    fn failed(&self, url: &str, error: reqwest::Error) {
+    fn record_failure(&self, url: &str, error: reqwest::Error) {
         let cause = error_chain(&error.without_url());
         let remedy = match TlsFailure::classify(&cause) {
-            Some(TlsFailure::Untrusted) if self.tls.ca.is_none() => {
+            Some(TlsFailure::Untrusted) if self.tls_files.ca.is_none() => {
                 "without peers, only the system's CAs are trusted; for a private CA set peers, tls_client_ca and tls_client_auth"
             }
             Some(TlsFailure::Untrusted) => {
@@ -101,86 +120,99 @@ impl PeerClient {
         };
         let error = format!("cannot reach the coordinator at {url}: {cause}; {remedy}");
         let mut failures = self.failures();
-        failures.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
-        if failures.insert(url.to_owned(), (Instant::now(), error.clone())).is_none_or(|(_, last)| last != error) {
+        failures.retain(|_, (failed_at, _)| failed_at.elapsed() < RETENTION);
+        let previous = failures.insert(url.to_owned(), (Instant::now(), error.clone()));
+        if previous.is_none_or(|(_, previous_error)| previous_error != error) {
             tracing::warn!(error, url, "cannot forward a request");
         }
     }
 
+    /// Returns the HTTP client, after rebuilding it if the TLS files have changed.
     fn client(&self) -> reqwest::Client {
-        let mut made = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if made.1.as_mut().is_some_and(ReloadWatch::take_changed) {
-            match connect(&self.tls, self.speaks_tls) {
-                Ok(client) => made.0 = client,
+        let mut http = self.http.lock().unwrap_or_else(PoisonError::into_inner);
+        if http.tls_reloads.as_mut().is_some_and(ReloadWatch::take_changed) {
+            match build_client(&self.tls_files, self.uses_https) {
+                Ok(client) => http.client = client,
                 Err(error) => {
                     tracing::error!(%error, "cannot reload the certificate for peers; keeping the previous one")
                 }
             }
         }
-        made.0.clone()
+        http.client.clone()
     }
 
-    /// Sends a request on to the owner of the partition that is named, and waits for the answer.
+    /// Forwards a request to `owner`, and waits for the whole response. `store_id` names the request's partition.
     ///
     /// # Errors
     /// See [`ForwardFailure`].
     pub(crate) async fn send(
         &self,
-        errand: &ForwardedRequest,
+        forwarded: &ForwardedRequest,
         owner: &Owner,
-        named: &StoreId,
+        store_id: &StoreId,
     ) -> Result<PeerResponse, ForwardFailure> {
-        let url = format!("{}{}", owner.url.trim_end_matches('/'), errand.path_and_query);
-        let request = self.client().request(errand.method.clone(), url).headers(errand.headers.clone());
-        let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, named.to_string());
-        let response = request.body(errand.body.clone()).send().await.map_err(|error| {
-            let heard =
-                if error.is_connect() || error.is_builder() { ForwardFailure::Unreached } else { ForwardFailure::Cut };
-            self.failed(&owner.url, error);
-            heard
+        let url = format!("{}{}", owner.url.trim_end_matches('/'), forwarded.path_and_query);
+        let request = self.client().request(forwarded.method.clone(), url).headers(forwarded.headers.clone());
+        // The hops header stops the peer from forwarding the request again.
+        let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, store_id.to_string());
+        let response = request.body(forwarded.body.clone()).send().await.map_err(|error| {
+            // After any other error, the peer may have applied the request.
+            let was_never_sent = error.is_connect() || error.is_builder();
+            self.record_failure(&owner.url, error);
+            if was_never_sent { ForwardFailure::Unreached } else { ForwardFailure::Cut }
         })?;
         self.failures().remove(&owner.url);
         if response.headers().contains_key(NOT_OWNER_HEADER) {
             return Err(ForwardFailure::NotOwner);
         }
-        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let status = response.status().as_u16();
+        let headers = response.headers().clone();
         let body = response.bytes().await.map_err(|_| ForwardFailure::Cut)?;
         Ok(PeerResponse { status, headers, body })
     }
 
-    /// Returns when the coordinator at this URL does not even say that it lives. An answer may take long, and whoever waits for it is
-    /// not to ask again for that alone: where there is too much to do, it would be more.
+    /// Returns once the peer at `url` fails a health check. The caller races this against [`Self::send`].
     pub(crate) async fn wait_until_unresponsive(&self, url: &str) {
         loop {
-            sleep(DOUBTS_AFTER).await;
-            if !self.lives(url).await {
+            sleep(HEALTH_CHECK_INTERVAL).await;
+            if !self.is_responsive(url).await {
                 return;
             }
         }
     }
 
-    /// Asked once for all who wait, and not all the time because somebody always does.
-    async fn lives(&self, url: &str) -> bool {
-        let since = Instant::now();
-        let mut doubted = self.doubted.lock().await;
-        if let Some((_, lives)) = doubted.get(url).filter(|(at, _)| since.duration_since(*at) <= DOUBTS_AFTER) {
-            return *lives;
+    /// Returns whether the peer responds to a health check. All waiting requests share one recent result, so the rate
+    /// of checks does not grow with their number.
+    async fn is_responsive(&self, url: &str) -> bool {
+        let called_at = Instant::now();
+        // The lock is held during the check, so that concurrent callers wait for its result.
+        let mut health_checks = self.health_checks.lock().await;
+        if let Some((checked_at, is_responsive)) = health_checks.get(url)
+            && called_at.duration_since(*checked_at) <= HEALTH_CHECK_INTERVAL
+        {
+            return *is_responsive;
         }
-        // It goes the way of what is sent on.
+        // With the hops header, the check takes the same path through the peer as a forwarded request.
         let request = self.client().get(format!("{}/healthz", url.trim_end_matches('/'))).header(HOPS_HEADER, "1");
-        let lives = request.timeout(LIVES_WITHIN).send().await.map_err(|error| self.failed(url, error)).is_ok();
-        doubted.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
-        doubted.insert(url.to_owned(), (Instant::now(), lives));
-        lives
+        let is_responsive = match request.timeout(HEALTH_CHECK_TIMEOUT).send().await {
+            Ok(_) => true,
+            Err(error) => {
+                self.record_failure(url, error);
+                false
+            }
+        };
+        health_checks.retain(|_, (checked_at, _)| checked_at.elapsed() < RETENTION);
+        health_checks.insert(url.to_owned(), (Instant::now(), is_responsive));
+        is_responsive
     }
 }
 
-fn connect(files: &TlsFiles, speaks_tls: bool) -> Result<reqwest::Client, GatewayError> {
-    let client = reqwest::Client::builder()
-        .tls_backend_preconfigured(client_config(files, speaks_tls)?)
+fn build_client(tls_files: &TlsFiles, uses_https: bool) -> Result<reqwest::Client, GatewayError> {
+    let builder = reqwest::Client::builder()
+        .tls_backend_preconfigured(client_config(tls_files, uses_https)?)
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
-        // What a proxy answers is nobody's word about a partition.
+        // A proxy's own error response could be mistaken for the response of the partition's owner.
         .no_proxy();
-    client.build().map_err(GatewayError::Client)
+    builder.build().map_err(GatewayError::Client)
 }

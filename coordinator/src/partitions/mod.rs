@@ -7,7 +7,8 @@
 //! 1. The partition's thread registers in the partition table, which marks the partition as loading (`table.rs`).
 //! 2. It loads the store, starts the writer, and publishes the writer's inbox in the table (`run.rs`).
 //! 3. The HTTP layer looks up each request's partition in the table and submits the request to that inbox.
-//! 4. Each response carries headers that identify the store and its current load (`store_headers.rs`).
+//! 4. Each response carries headers that identify the store and its current *load*, which is one start on that store
+//!    (`store_headers.rs`).
 
 mod run;
 mod store_headers;

@@ -1,4 +1,5 @@
-//! One partition, from the load of its store to its end.
+//! Runs one partition on the calling thread: loads its store, starts its writer, publishes the writer's inbox in the
+//! partition table, and waits until the writer ends.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -17,50 +18,55 @@ use crate::{
     writer::{BatchCapacity, Inbox, RandomIds, Writer, WriterExit, WriterThreads},
 };
 
-/// Loads a partition from its store and serves it until it is told to stop; `loaded` is called when requests are carried
-/// out. Blocks for as long.
+/// Loads a partition and serves it. Blocks until its inbox is closed or its store fails. Calls `on_serving` once
+/// requests are accepted.
 ///
 /// # Errors
-/// The load was refused, or the partition had to be given up. Everybody who waited has been answered.
+/// The load failed, the store failed or was taken over, or the code panicked. No request is left waiting.
 pub(crate) fn run_partition(
     config: &Config,
     store: Box<dyn Store>,
-    tenancy: &RouteRegistration,
+    registration: &RouteRegistration,
     metrics: &Arc<Metrics>,
-    loaded: impl FnOnce(),
+    on_serving: impl FnOnce(),
 ) -> Result<(), Failure> {
-    let served = catch_unwind(AssertUnwindSafe(|| load_and_serve(config, store, tenancy, metrics, loaded)));
-    served.unwrap_or_else(|_| Err(Failure::Defect("it panicked".to_owned())))
+    let caught = catch_unwind(AssertUnwindSafe(|| load_and_serve(config, store, registration, metrics, on_serving)));
+    caught.unwrap_or_else(|_| Err(Failure::Defect("it panicked".to_owned())))
 }
 
 fn load_and_serve(
     config: &Config,
     mut store: Box<dyn Store>,
-    tenancy: &RouteRegistration,
+    registration: &RouteRegistration,
     metrics: &Arc<Metrics>,
-    serving: impl FnOnce(),
+    on_serving: impl FnOnce(),
 ) -> Result<(), Failure> {
-    let began = Instant::now();
+    let started = Instant::now();
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let room = BatchCapacity { requests: config.max_batch_requests, bytes: config.max_batch_bytes };
-    let loaded = writer::load(store.as_mut(), config.limits, room, clock.as_ref(), RandomIds::generate());
+    let capacity = BatchCapacity { requests: config.max_batch_requests, bytes: config.max_batch_bytes };
+    let loaded = writer::load(store.as_mut(), config.limits, capacity, clock.as_ref(), RandomIds::generate());
     let loaded = loaded.map_err(Failure::Load)?;
-    metrics.record_load(began.elapsed());
+    metrics.record_load(started.elapsed());
     metrics.track_store(&store.status());
-    if let Some(shared) = metrics.cluster() {
-        shared.record_load(tenancy.partition(), began.elapsed(), &store.status());
+    if let Some(cluster_metrics) = metrics.cluster() {
+        cluster_metrics.record_load(registration.partition(), started.elapsed(), &store.status());
     }
-    let (history, records, is_shared) = (loaded.history.clone(), loaded.records, store.is_shared());
-    let inbox =
-        Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes).with_shared_usage(tenancy.queue_usage());
+
+    let history = loaded.history.clone();
+    let records = loaded.records;
+    let is_shared = store.is_shared();
+    let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes)
+        .with_shared_usage(registration.queue_usage());
     let inbox = Arc::new(inbox);
-    let writer = WriterThreads::start(Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config))
-        .map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;
-    let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let writer = Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config);
+    let threads =
+        WriterThreads::start(writer).map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;
+    let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     tracing::info!(store = %history.store_id(), records, took_ms, "loaded");
-    tenancy.start_serving(ServingPartition::new(inbox, history).with_shared_store(is_shared));
-    serving();
-    match writer.wait() {
+    registration.start_serving(ServingPartition::new(inbox, history).with_shared_store(is_shared));
+    on_serving();
+
+    match threads.wait() {
         WriterExit::Stopped => Ok(()),
         WriterExit::Failed(error) if error.kind() == ErrorKind::LostOwnership => Err(Failure::LostOwnership(error)),
         WriterExit::Failed(error) => Err(Failure::Storage(error)),

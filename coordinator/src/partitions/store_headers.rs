@@ -1,14 +1,15 @@
-//! The response headers that identify a store and its load.
+//! The response headers that identify a store and its current *load*, which is one start of a coordinator on it.
+//! Clients use them to notice that a store was replaced or restored from an older copy.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use ratified_core::LoadHistory;
 use ratified_protocol::{LOAD_HEADER, STORE_HEADER};
 
-// Names that are looked for in each call, or put on each answer, are not parsed for it.
+// Static, so that the names are not parsed again for each response.
 static STORE: HeaderName = HeaderName::from_static(STORE_HEADER);
 static LOAD: HeaderName = HeaderName::from_static(LOAD_HEADER);
 
-/// What every answer of a loaded store says about it, as headers.
+/// The header values, which are formatted once per load.
 #[derive(Debug)]
 pub(crate) struct StoreHeaders {
     store: HeaderValue,
@@ -16,6 +17,7 @@ pub(crate) struct StoreHeaders {
 }
 
 impl StoreHeaders {
+    /// Returns `None` if an id is not a valid header value.
     pub(crate) fn new(history: &LoadHistory) -> Option<Self> {
         let value = |text: String| HeaderValue::try_from(text).ok();
         Some(Self { store: value(history.store_id().to_string())?, load: value(history.nonce().to_string())? })

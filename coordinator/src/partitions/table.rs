@@ -1,4 +1,9 @@
-//! Where the requests of each partition go: the table that the HTTP side asks, and that whoever serves a partition keeps up.
+//! The partition table: for each partition, whether this process serves it, and through which inbox.
+//!
+//! The HTTP layer reads the table for every request. A partition's thread updates its entry through a
+//! [`RouteRegistration`]: from `NotLocal` to `Loading`, to `Serving`, and back. When the coordinator stops or fails,
+//! every entry becomes `Closed` for good. In a cluster, the table also holds the node's latest view of the members and
+//! owners, for forwarding requests.
 
 use std::{
     future::pending,
@@ -23,229 +28,240 @@ use crate::{
     writer::{Inbox, QueueUsage},
 };
 
-/// How long a call is left to what is known without etcd, where that is not heard.
-const MOMENT: Duration = Duration::from_millis(250);
+/// How long a request may run although contact with etcd is lost. It is enough for those that do not need etcd.
+const LOST_CONTACT_GRACE: Duration = Duration::from_millis(250);
 
-/// A partition that is served by this process.
+/// A partition that this process has loaded.
 #[derive(Debug)]
 pub(crate) struct ServingPartition {
-    /// Where its requests go.
+    /// The queue of the partition's writer.
     pub(crate) inbox: Arc<Inbox>,
-    /// Which store it is, and which load of it.
+    /// The store's id and its loads: this start on the store, and the earlier ones.
     pub(crate) history: LoadHistory,
-    /// The same, as answers say it.
+    /// The store's id and current load, as response headers.
     pub(crate) store_headers: Option<StoreHeaders>,
-    /// Whether another process can take the store unnoticed.
+    /// Whether another process can take over the store unnoticed.
     pub(crate) is_shared: bool,
 }
 
-/// What becomes of a request for a partition.
+/// How this process handles a request for a partition.
 #[derive(Debug, Clone)]
 pub(crate) enum PartitionRoute {
-    /// Nobody serves it in this process.
+    /// This process does not serve the partition.
     NotLocal,
-    /// What is stored is being read back.
+    /// This process is loading the partition from its store.
     Loading,
-    /// It is carried out.
+    /// The request goes to this partition's inbox.
     Serving(Arc<ServingPartition>),
-    /// It is refused with this code for as long as the process lives; who had served it, if anybody had.
+    /// The coordinator has stopped or failed, and rejects the request with this code. The second field is the partition
+    /// that it had loaded, if any.
     Closed(Code, Option<Arc<ServingPartition>>),
 }
 
+/// One partition's entry in the table.
 #[derive(Debug)]
 struct Slot {
-    door: PartitionRoute,
-    /// Who keeps the door.
-    tenancy: u64,
+    route: PartitionRoute,
+    /// The id of the only [`RouteRegistration`] that may change the route; 0 before the first.
+    registration_id: u64,
 }
 
-/// The cluster as this node has seen it last: a hint where else a partition may be served, never a proof.
+/// This node's latest view of the cluster. It may be stale, so it only suggests where to forward a request.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterObservation {
-    /// This node.
+    /// This node's ID.
     pub(crate) node: NodeId,
-    /// What it has seen.
+    /// The members and the partitions' owners.
     pub(crate) view: Arc<View>,
-    /// How often it has looked.
+    /// The number of successful polls of etcd so far.
     pub(crate) poll_count: u64,
-    /// Until when it keeps its lease if it hears nothing more.
-    until: Instant,
+    /// One lease TTL after the poll. Without a newer poll by then, other nodes may have taken over.
+    expires_at: Instant,
 }
 
-/// The doors of all partitions.
+/// The routes of all partitions, and the health of their store.
 #[derive(Debug)]
 pub(crate) struct PartitionTable {
     partitions: Partitions,
-    /// Changes with each look, and with each door.
+    /// Notifies its subscribers after each poll of the cluster, and also after each change of a route.
     observation: watch::Sender<Option<ClusterObservation>>,
+    /// The entries, by partition number.
     slots: Vec<watch::Sender<Slot>>,
-    tenancies: AtomicU64,
-    /// What waits for all partitions that are served here.
-    queued: Arc<QueueUsage>,
+    next_registration_id: AtomicU64,
+    /// The total of queued requests, which the inboxes of all local partitions share.
+    queue_usage: Arc<QueueUsage>,
     /// Set if the store is in etcd.
-    health: OnceLock<Arc<EtcdHealth>>,
+    etcd_health: OnceLock<Arc<EtcdHealth>>,
     /// Set if the store is not in etcd.
-    status: OnceLock<Arc<StoreStatus>>,
+    store_status: OnceLock<Arc<StoreStatus>>,
 }
 
-/// The right to say what becomes of the requests of a partition. It ends with the next one: what an earlier tenant of the
-/// same partition says late concerns nobody (KAFKA-18137).
+/// The permission to set one partition's route. A newer registration for the partition revokes it, so that a late
+/// update from an earlier run cannot affect the current one (KAFKA-18137). Dropping it sets the route to `NotLocal`.
 #[derive(Debug)]
 pub(crate) struct RouteRegistration {
-    doors: Arc<PartitionTable>,
+    table: Arc<PartitionTable>,
     partition: Partition,
-    number: u64,
+    id: u64,
 }
 
 impl ServingPartition {
-    /// Requests go to this inbox.
     pub(crate) fn new(inbox: Arc<Inbox>, history: LoadHistory) -> Self {
         Self { store_headers: StoreHeaders::new(&history), inbox, history, is_shared: false }
     }
 
-    /// Whether another process can take the store unnoticed.
+    /// Sets whether another process can take over the store unnoticed.
     pub(crate) fn with_shared_store(self, is_shared: bool) -> Self {
         Self { is_shared, ..self }
     }
 }
 
 impl PartitionRoute {
-    /// Who serves the partition, or had served it to its end.
+    /// Returns the loaded partition, even if the route has been closed since.
     pub(crate) fn partition(&self) -> Option<&Arc<ServingPartition>> {
         match self {
-            Self::Serving(open) | Self::Closed(_, Some(open)) => Some(open),
+            Self::Serving(serving) | Self::Closed(_, Some(serving)) => Some(serving),
             Self::NotLocal | Self::Loading | Self::Closed(_, None) => None,
         }
     }
 }
 
 impl PartitionTable {
-    /// So many, none of them served.
+    /// Creates a table in which no partition is local.
     pub(crate) fn new(partitions: Partitions) -> Arc<Self> {
-        let away = |_| watch::Sender::new(Slot { door: PartitionRoute::NotLocal, tenancy: 0 });
-        let (slots, tenancies) = (partitions.all().map(away).collect(), AtomicU64::new(1));
-        let (seen, queued) = (watch::Sender::new(None), Arc::default());
+        let empty_slot = |_| watch::Sender::new(Slot { route: PartitionRoute::NotLocal, registration_id: 0 });
         Arc::new(Self {
             partitions,
-            observation: seen,
-            slots,
-            tenancies,
-            queued,
-            health: OnceLock::new(),
-            status: OnceLock::new(),
+            observation: watch::Sender::new(None),
+            slots: partitions.all().map(empty_slot).collect(),
+            next_registration_id: AtomicU64::new(1),
+            queue_usage: Arc::default(),
+            etcd_health: OnceLock::new(),
+            store_status: OnceLock::new(),
         })
     }
 
     pub(crate) fn set_etcd_health(&self, health: Arc<EtcdHealth>) {
-        self.health.get_or_init(|| health);
+        self.etcd_health.get_or_init(|| health);
     }
 
     pub(crate) fn set_store_status(&self, status: Arc<StoreStatus>) {
-        self.status.get_or_init(|| status);
+        self.store_status.get_or_init(|| status);
     }
 
-    /// The reason the store keeps this coordinator from serving, if it does.
+    /// Returns why the store is unavailable; `None` if it is available.
     pub(crate) fn outage(&self) -> Option<String> {
-        self.health.get().map_or_else(|| self.status.get()?.outage(), |health| health.outage())
+        match self.etcd_health.get() {
+            Some(health) => health.outage(),
+            None => self.store_status.get()?.outage(),
+        }
     }
 
-    /// Current problems of the store, each with its remedy.
+    /// Returns the store's current problems, each with its remedy.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.health.get().map_or_else(|| self.outage().into_iter().collect(), |health| health.warnings())
+        match self.etcd_health.get() {
+            Some(health) => health.warnings(),
+            None => self.outage().into_iter().collect(),
+        }
     }
 
-    /// The error detail for a request that [`Self::wait_for_lost_contact`] has ended.
+    /// Returns the error detail for a request that [`Self::wait_for_lost_contact`] has ended.
     pub(crate) fn outage_detail(&self) -> String {
         let cause = self.outage().unwrap_or_else(|| "etcd is unavailable".to_owned());
         format!("{cause}. The request may have been applied; retry it, on another coordinator if possible")
     }
 
-    /// Notes what this node has seen of its cluster, whose leases live for so long.
+    /// Records the view from a successful poll of etcd, and notifies the subscribers.
     pub(crate) fn record_observation(&self, node: NodeId, view: Arc<View>, lease_ttl: Duration) {
-        let until = Instant::now() + lease_ttl;
-        self.observation.send_modify(|seen| {
-            let looks = seen.as_ref().map_or(0, |seen| seen.poll_count) + 1;
-            *seen = Some(ClusterObservation { node, view, poll_count: looks, until });
+        let expires_at = Instant::now() + lease_ttl;
+        self.observation.send_modify(|observation| {
+            let poll_count = observation.as_ref().map_or(0, |previous| previous.poll_count) + 1;
+            *observation = Some(ClusterObservation { node, view, poll_count, expires_at });
         });
     }
 
-    /// The cluster as this node has seen it last; nothing for a store that is no cluster's, or before the first look.
+    /// Returns the latest view of the cluster; `None` without a cluster, or before the first poll.
     pub(crate) fn observation(&self) -> Option<ClusterObservation> {
         self.observation.borrow().clone()
     }
 
-    /// What [`Self::observation`] gives, for whoever waits until it, or a door, is another.
+    /// Returns a receiver of [`Self::observation`]. It is also notified when a route changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<ClusterObservation>> {
         self.observation.subscribe()
     }
 
-    /// Returns when a call that begins now is not to be waited for any more, because this node has heard nothing of its cluster
-    /// for as long as its lease lives: others may have what it serves. What needs no etcd is answered by then.
+    /// Returns once no poll of etcd has succeeded for a lease TTL, so that other nodes may own this node's partitions.
+    /// A request races this to fail early. It first gets a short grace period, in case it does not need etcd.
     pub(crate) async fn wait_for_lost_contact(&self) {
-        let mut until = Instant::now() + MOMENT;
+        let mut next_check = Instant::now() + LOST_CONTACT_GRACE;
         loop {
-            sleep_until(until).await;
+            sleep_until(next_check).await;
             match self.observation() {
-                Some(seen) if seen.until <= Instant::now() => return,
-                Some(seen) => until = seen.until,
-                // There is no cluster.
+                Some(observation) if observation.expires_at <= Instant::now() => return,
+                Some(observation) => next_check = observation.expires_at,
+                // There is no cluster to lose contact with.
                 None => pending().await,
             }
         }
     }
 
-    /// Where another node is reached that has the partition, as far as this one has seen.
+    /// Returns the URL of the partition's owner in the latest view; `None` if it has no owner or this node owns it.
     pub(crate) fn owner_url(&self, partition: Partition) -> Option<String> {
         let ClusterObservation { node, view, .. } = self.observation()?;
-        let owner = owner_of(&view, partition).filter(|holder| *holder != node)?;
+        let owner = owner_of(&view, partition).filter(|owner| *owner != node)?;
         view.members.get(&owner).map(|member| member.url.clone())
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions.
     pub(crate) fn partitions(&self) -> Partitions {
         self.partitions
     }
 
-    /// What becomes of a request for this partition now.
+    /// Returns the partition's current route.
     pub(crate) fn route(&self, partition: Partition) -> PartitionRoute {
-        self.slot(partition).map_or(PartitionRoute::NotLocal, |slot| slot.borrow().door.clone())
+        self.slot(partition).map_or(PartitionRoute::NotLocal, |slot| slot.borrow().route.clone())
     }
 
-    /// All of them, in order.
+    /// Returns each partition with its route, in the order of their numbers.
     pub(crate) fn routes(&self) -> impl Iterator<Item = (Partition, PartitionRoute)> + '_ {
         self.partitions.all().map(|partition| (partition, self.route(partition)))
     }
 
-    /// Takes a door for a tenant that begins to load; whoever had it has lost it.
+    /// Marks the partition as loading, unless the table is closed, and revokes its previous registration.
     pub(crate) fn register(self: &Arc<Self>, partition: Partition) -> RouteRegistration {
-        let number = self.tenancies.fetch_add(1, Ordering::Relaxed);
+        let id = self.next_registration_id.fetch_add(1, Ordering::Relaxed);
         if let Some(slot) = self.slot(partition) {
             slot.send_modify(|slot| {
-                slot.tenancy = number;
-                if !matches!(slot.door, PartitionRoute::Closed(..)) {
-                    slot.door = PartitionRoute::Loading;
+                slot.registration_id = id;
+                if !matches!(slot.route, PartitionRoute::Closed(..)) {
+                    slot.route = PartitionRoute::Loading;
                 }
             });
-            self.observation.send_modify(|_| {});
+            self.notify_subscribers();
         }
-        RouteRegistration { doors: self.clone(), partition, number }
+        RouteRegistration { table: self.clone(), partition, id }
     }
 
-    /// Ends all of them, for as long as the process lives. Only the first call counts.
+    /// Closes every route and inbox for good, which stops the writers. A later call does not change the code.
     pub(crate) fn close(&self, code: Code) {
         for slot in &self.slots {
             slot.send_if_modified(|slot| {
-                if matches!(slot.door, PartitionRoute::Closed(..)) {
+                if matches!(slot.route, PartitionRoute::Closed(..)) {
                     return false;
                 }
-                let open = slot.door.partition().cloned();
-                if let Some(open) = &open {
-                    open.inbox.close(code);
+                let serving = slot.route.partition().cloned();
+                if let Some(serving) = &serving {
+                    serving.inbox.close(code);
                 }
-                slot.door = PartitionRoute::Closed(code, open);
+                slot.route = PartitionRoute::Closed(code, serving);
                 true
             });
         }
+        self.notify_subscribers();
+    }
+
+    /// Wakes the requests that wait for a route to change.
+    fn notify_subscribers(&self) {
         self.observation.send_modify(|_| {});
     }
 
@@ -255,47 +271,46 @@ impl PartitionTable {
 }
 
 impl RouteRegistration {
-    /// What waits for all partitions of the process.
+    /// Returns the process-wide total of queued requests, for the partition's inbox to share.
     pub(crate) fn queue_usage(&self) -> Arc<QueueUsage> {
-        self.doors.queued.clone()
+        self.table.queue_usage.clone()
     }
 
-    /// Of which partition it is.
     pub(crate) fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// The load is done: requests go to this inbox from now on. It is closed at once if all doors are.
-    pub(crate) fn start_serving(&self, open: ServingPartition) {
-        let open = Arc::new(open);
-        self.change(|door| match door {
-            PartitionRoute::Closed(code, was) => {
-                open.inbox.close(*code);
-                was.get_or_insert_with(|| open.clone());
+    /// Routes requests to the loaded partition. If the table was closed during the load, closes its inbox instead.
+    pub(crate) fn start_serving(&self, serving: ServingPartition) {
+        let serving = Arc::new(serving);
+        self.update_route(|route| match route {
+            PartitionRoute::Closed(code, last_served) => {
+                serving.inbox.close(*code);
+                last_served.get_or_insert_with(|| serving.clone());
             }
-            door => *door = PartitionRoute::Serving(open.clone()),
+            route => *route = PartitionRoute::Serving(serving.clone()),
         });
     }
 
-    fn change(&self, change: impl FnOnce(&mut PartitionRoute)) {
-        let Some(slot) = self.doors.slot(self.partition) else { return };
+    /// Applies `update` to the route, unless a newer registration has revoked this one.
+    fn update_route(&self, update: impl FnOnce(&mut PartitionRoute)) {
+        let Some(slot) = self.table.slot(self.partition) else { return };
         slot.send_if_modified(|slot| {
-            let is_ours = slot.tenancy == self.number;
-            if is_ours {
-                change(&mut slot.door);
+            let is_current = slot.registration_id == self.id;
+            if is_current {
+                update(&mut slot.route);
             }
-            is_ours
+            is_current
         });
-        self.doors.observation.send_modify(|_| {});
+        self.table.notify_subscribers();
     }
 }
 
-/// Nobody serves the partition here any more.
 impl Drop for RouteRegistration {
     fn drop(&mut self) {
-        self.change(|door| {
-            if !matches!(door, PartitionRoute::Closed(..)) {
-                *door = PartitionRoute::NotLocal;
+        self.update_route(|route| {
+            if !matches!(route, PartitionRoute::Closed(..)) {
+                *route = PartitionRoute::NotLocal;
             }
         });
     }
@@ -310,25 +325,25 @@ mod tests {
     use super::*;
     use crate::{clock::SystemClock, writer::SubmitError};
 
-    fn open() -> ServingPartition {
+    fn loaded_partition() -> ServingPartition {
         let inbox = Arc::new(Inbox::new(Arc::new(SystemClock::new()), 10, 1000));
         ServingPartition::new(inbox, LoadHistory::new(Uuid::nil(), 1, LoadNonce::new(Uuid::nil())))
     }
 
-    /// What becomes of a request.
-    fn ask(doors: &PartitionTable) -> &'static str {
-        match doors.route(Partition::FIRST) {
+    /// Routes a request to the first partition, and describes the result.
+    fn send_request(table: &PartitionTable) -> &'static str {
+        match table.route(Partition::FIRST) {
             PartitionRoute::NotLocal => "away",
             PartitionRoute::Loading => "loading",
             PartitionRoute::Closed(Code::ShuttingDown, _) => "ended",
             PartitionRoute::Closed(..) => "ended otherwise",
-            PartitionRoute::Serving(open) => {
+            PartitionRoute::Serving(serving) => {
                 let request = Request::Txns {
                     filter: TxnFilter::default(),
                     visible: ratified_protocol::NameSet::all(),
                     page: Default::default(),
                 };
-                match open.inbox.submit(request, 0) {
+                match serving.inbox.submit(request, 0) {
                     Ok(_) => "taken",
                     Err(SubmitError::Closed(_)) => "closed",
                     Err(_) => "full",
@@ -338,38 +353,38 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_tenant_says_late_concerns_nobody() {
-        let doors = PartitionTable::new(Partitions::ONE);
-        assert_eq!(ask(&doors), "away");
-        let first = doors.register(Partition::FIRST);
-        assert_eq!(ask(&doors), "loading");
-        first.start_serving(open());
-        assert_eq!(ask(&doors), "taken");
-        let second = doors.register(Partition::FIRST);
-        assert_eq!(ask(&doors), "loading");
-        first.start_serving(open());
+    fn revoked_registration_cannot_change_the_route() {
+        let table = PartitionTable::new(Partitions::ONE);
+        assert_eq!(send_request(&table), "away");
+        let first = table.register(Partition::FIRST);
+        assert_eq!(send_request(&table), "loading");
+        first.start_serving(loaded_partition());
+        assert_eq!(send_request(&table), "taken");
+        let second = table.register(Partition::FIRST);
+        assert_eq!(send_request(&table), "loading");
+        first.start_serving(loaded_partition());
         drop(first);
-        assert_eq!(ask(&doors), "loading");
-        second.start_serving(open());
-        assert_eq!(ask(&doors), "taken");
+        assert_eq!(send_request(&table), "loading");
+        second.start_serving(loaded_partition());
+        assert_eq!(send_request(&table), "taken");
         drop(second);
-        assert_eq!(ask(&doors), "away");
+        assert_eq!(send_request(&table), "away");
     }
 
     #[test]
-    fn doors_that_are_closed_stay_closed_and_so_does_what_opens_later() {
-        let doors = PartitionTable::new(Partitions::ONE);
-        let tenancy = doors.register(Partition::FIRST);
-        doors.close(Code::ShuttingDown);
-        doors.close(Code::StorageUnavailable);
-        assert_eq!(ask(&doors), "ended");
-        let late = open();
+    fn closed_table_stays_closed_and_stops_a_partition_that_loads_later() {
+        let table = PartitionTable::new(Partitions::ONE);
+        let registration = table.register(Partition::FIRST);
+        table.close(Code::ShuttingDown);
+        table.close(Code::StorageUnavailable);
+        assert_eq!(send_request(&table), "ended");
+        let late = loaded_partition();
         let inbox = late.inbox.clone();
-        tenancy.start_serving(late);
-        assert!(inbox.take(crate::writer::BatchCapacity { requests: 1, bytes: 1 }).stop, "its writer ends");
-        drop(tenancy);
-        assert_eq!(ask(&doors), "ended");
-        let _next = doors.register(Partition::FIRST);
-        assert_eq!(ask(&doors), "ended");
+        registration.start_serving(late);
+        assert!(inbox.take(crate::writer::BatchCapacity { requests: 1, bytes: 1 }).stop, "the late writer must stop");
+        drop(registration);
+        assert_eq!(send_request(&table), "ended");
+        let _next = table.register(Partition::FIRST);
+        assert_eq!(send_request(&table), "ended");
     }
 }
