@@ -1,4 +1,7 @@
-//! The two clocks: one that everything is decided by, one that is only shown.
+//! The coordinator's two kinds of time.
+//!
+//! *Uptime* is the total time for which coordinators have served the store. All deadlines and retention periods use it.
+//! Wall time is only displayed, so a jump of the system clock cannot time out a transaction.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -8,25 +11,26 @@ use std::{
 use ratified_core::{Now, Uptime};
 use ratified_protocol::WallTime;
 
-/// Tells the time. A simulation has its own.
+/// A source of time. A simulation supplies its own.
 pub trait Clock: Send + Sync {
-    /// The time now. Its uptime must never go back.
+    /// Returns the current time. The uptime must never decrease.
     fn now(&self) -> Now;
 
-    /// Sets the uptime to go on from: the greatest on disk. Called once, at the end of the load.
+    /// Resumes the uptime from the greatest stored value. It is called once, after the store has been read.
     fn resume(&self, from: Uptime);
 }
 
-/// Uptime = the greatest uptime on disk + what the monotonic clock has counted since the load. Jumps of the wall clock,
-/// downtime and suspended machines change nothing.
+/// The real clock. Its uptime is the greatest stored uptime plus the monotonic time since the clock was created. Jumps
+/// of the wall clock, downtime and a suspended machine do not affect it.
 #[derive(Debug)]
 pub struct SystemClock {
     started: Instant,
+    /// The stored uptime from which this clock resumed.
     offset_ms: AtomicU64,
 }
 
 impl SystemClock {
-    /// A clock at uptime 0.
+    /// Creates a clock at uptime 0.
     pub fn new() -> Self {
         Self { started: Instant::now(), offset_ms: AtomicU64::new(0) }
     }
@@ -44,8 +48,8 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Now {
-        let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let wall = WallTime::from_unix_millis(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX));
+        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let wall = WallTime::from_unix_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX));
         let uptime = Uptime::from_millis(self.elapsed_ms()).plus_millis(self.offset_ms.load(Ordering::Acquire));
         Now { uptime, wall }
     }
@@ -60,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uptime_goes_on_from_the_greatest_on_disk() {
+    fn uptime_resumes_from_the_stored_value() {
         let clock = SystemClock::new();
         clock.resume(Uptime::from_millis(1_000_000));
         let first = clock.now().uptime;

@@ -1,4 +1,10 @@
-//! A coordinator in this process: listener, load, writer, shutdown.
+//! Starts and stops a coordinator in this process.
+//!
+//! 1. Listen. `Components::listen` binds the addresses, and starts the HTTP server and the background tasks. Requests
+//!    get `COORDINATOR_LOADING` for now.
+//! 2. Load and serve. A store in a data directory or in PostgreSQL is one partition, which runs on its own thread
+//!    (`partitions/run.rs`). With etcd, a cluster node claims and runs partitions instead (`cluster/node.rs`).
+//! 3. Stop. [`Handle::shutdown`] rejects new requests, and waits for the writers and then for open connections.
 
 use std::{io, net::SocketAddr, pin::Pin, sync::Arc, thread, time::Duration};
 
@@ -23,11 +29,11 @@ use crate::{
     tls::ServerTls,
 };
 
-/// A century.
+/// A timeout that never expires in practice: a century.
 #[cfg(feature = "postgres")]
 const NO_STORAGE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// An `async fn` is compiled in every crate that awaits it. Returning this keeps its code in this crate.
+/// A boxed startup future. An `async fn` is compiled in every crate that awaits it, and boxing keeps its code here.
 type Starting<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;
 
 /// Starts coordinators. Several may run in one process, each with its own store. A failure is reported through the
@@ -36,6 +42,7 @@ type Starting<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send
 #[non_exhaustive]
 pub struct Coordinator;
 
+/// The coordinator's lifecycle, which the [`Handle`] watches.
 #[derive(Debug, Clone)]
 enum Phase {
     Loading,
@@ -44,7 +51,7 @@ enum Phase {
     Failed(Arc<Failure>),
 }
 
-/// A coordinator that was started. Dropping it stops the coordinator without waiting.
+/// A running coordinator. Dropping it stops the coordinator without waiting.
 #[derive(Debug)]
 pub struct Handle {
     local_addr: SocketAddr,
@@ -53,6 +60,7 @@ pub struct Handle {
     phase: watch::Receiver<Phase>,
     stop: watch::Sender<bool>,
     reloader: Reloader,
+    /// The HTTP server's task, until `shutdown` takes it.
     server: Option<JoinHandle<()>>,
     shutdown_timeout: Duration,
 }
@@ -108,8 +116,8 @@ impl Coordinator {
     /// # Errors
     /// See [`StartError`].
     pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
-        let (handle, parts) = Parts::start(&config, Partitions::ONE, None).await?;
-        parts.run(config, store)?;
+        let (handle, components) = Components::start(&config, Partitions::ONE, None).await?;
+        components.spawn_partition(config, store)?;
         Ok(handle)
     }
 
@@ -118,194 +126,214 @@ impl Coordinator {
         use crate::store::postgres::{PostgresOptions, PostgresStore};
 
         let mut store = PostgresStore::new(PostgresOptions::new(&config)?)?;
-        let (handle, parts) = Parts::start(&config, Partitions::ONE, None).await?;
+        let (handle, components) = Components::start(&config, Partitions::ONE, None).await?;
         tracing::info!("connecting to {}", store.location());
         store.retry_until_stopped(handle.stop.subscribe(), handle.shutdown_timeout);
-        // The store decides when to give up, so the writer must not.
+        // The store retries through an outage and decides when to give up, so the writer's own timeout is disabled.
         config.storage_timeout_ms = NO_STORAGE_TIMEOUT_MS;
-        tokio::spawn(crate::http::ownership_check::run(parts.frontend.clone()));
-        parts.run(config, Box::new(store))?;
+        tokio::spawn(crate::http::ownership_check::run(components.frontend.clone()));
+        components.spawn_partition(config, Box::new(store))?;
         Ok(handle)
     }
 
-    /// In a release build, `inline` leaves this to the programs that call it. A debug build compiles it here, once for all
-    /// test binaries.
+    /// Starts a cluster node. In a release build, `inline` makes only the programs that call this compile it. A debug
+    /// build compiles it here, once for all test binaries.
     #[cfg_attr(not(debug_assertions), inline)]
     fn join_cluster(config: &Config) -> Starting<'_, Handle> {
         Box::pin(Self::listen_in_cluster(config))
     }
 
     async fn listen_in_cluster(config: &Config) -> Result<Handle, StartError> {
-        let (handle, parts) = Parts::start(config, config.etcd.partitions, Some(Forwarder::TO_OWNERS)).await?;
+        let (handle, components) =
+            Components::start(config, config.etcd.partitions, Some(Forwarder::TO_OWNERS)).await?;
         let url = match config.etcd.advertise_url.as_str() {
             "" => handle.base_url(),
             url => url.to_owned(),
         };
-        let Parts { doors, frontend, metrics, kept, phase } = parts;
-        let refuse = |error: ClusterError| StartError::Failed(Arc::new(error.into()));
+        let Components { partition_table, frontend, metrics, credentials, phase } = components;
+        let start_error = |error: ClusterError| StartError::Failed(Arc::new(error.into()));
         metrics.enable_cluster_metrics();
-        let relay = PeerClient::new(config, frontend.tls(), url.starts_with("https:"));
-        frontend.enable_forwarding(relay.map_err(|e| refuse(e.into()))?, config.etcd.peers.clone());
-        let node = Node::new(config, url, doors, metrics, handle.stop.subscribe()).map_err(refuse)?;
-        kept.etcd.get_or_init(|| node.gateway());
+        let peer_client = PeerClient::new(config, frontend.tls(), url.starts_with("https:"));
+        let peer_client = peer_client.map_err(|e| start_error(e.into()))?;
+        frontend.enable_forwarding(peer_client, config.etcd.peers.clone());
+        let node = Node::new(config, url, partition_table, metrics, handle.stop.subscribe()).map_err(start_error)?;
+        credentials.etcd.get_or_init(|| node.gateway());
         tokio::spawn(async move {
-            let joined = || drop(phase.send_replace(Phase::Serving));
-            let ended = node.run(joined).await;
-            end(ended.map_err(Failure::Cluster), &frontend, &phase);
+            let on_joined = || drop(phase.send_replace(Phase::Serving));
+            let result = node.run(on_joined).await;
+            publish_exit(result.map_err(Failure::Cluster), &frontend, &phase);
         });
         Ok(handle)
     }
 }
 
-fn system(action: String) -> impl FnOnce(io::Error) -> StartError {
+/// Returns a function for `map_err` that names the action that failed.
+fn system_error(action: String) -> impl FnOnce(io::Error) -> StartError {
     move |source| StartError::System { action, source }
 }
 
-/// What whoever serves keeps up, for those who ask and for the handle.
-struct Parts {
-    doors: Arc<PartitionTable>,
+/// The parts of a listening coordinator that its partition's thread, or its cluster node, needs.
+struct Components {
+    partition_table: Arc<PartitionTable>,
+    /// The state that the HTTP handlers share.
     frontend: Frontend,
     metrics: Arc<Metrics>,
-    kept: Credentials,
+    credentials: Credentials,
     phase: watch::Sender<Phase>,
 }
 
-impl Parts {
+impl Components {
     /// Loads and serves an unpartitioned store on a new thread.
-    fn run(self, config: Config, store: Box<dyn Store>) -> Result<(), StartError> {
-        self.doors.set_store_status(store.status());
-        let tenancy = self.doors.register(Partition::FIRST);
-        let run = Run { config, store, tenancy, parts: self };
+    fn spawn_partition(self, config: Config, store: Box<dyn Store>) -> Result<(), StartError> {
+        self.partition_table.set_store_status(store.status());
+        let registration = self.partition_table.register(Partition::FIRST);
+        let partition = SinglePartition { config, store, registration, components: self };
         let thread = thread::Builder::new().name("ratified-writer".to_owned());
-        thread.spawn(move || run.run()).map(drop).map_err(system("cannot start the writer thread".to_owned()))
+        thread.spawn(move || partition.run()).map_err(system_error("cannot start the writer thread".to_owned()))?;
+        Ok(())
     }
 
+    /// Boxes [`Self::listen`]. See [`Starting`].
     fn start(config: &Config, partitions: Partitions, forwarder: Option<Forwarder>) -> Starting<'_, (Handle, Self)> {
         Box::pin(Self::listen(config, partitions, forwarder))
     }
 
-    /// Listens; nothing is served yet.
+    /// Starts the HTTP server and the background tasks. No partition is served yet. Only a cluster has a `forwarder`.
     async fn listen(
         config: &Config,
         partitions: Partitions,
         forwarder: Option<Forwarder>,
     ) -> Result<(Handle, Self), StartError> {
         config.check()?;
-        let kept = Credentials {
+        let credentials = Credentials {
             authenticator: Arc::new(Authenticator::load(config)?),
             tls: ServerTls::load(config)?.map(Arc::new),
             etcd: Arc::default(),
         };
         let (listener, local_addr) = bind(config.listen).await?;
-        let for_operators = match config.operator_listen {
-            Some(address) => Some(bind(address).await?),
-            None => None,
+        let (operator_listener, operator_addr) = match config.operator_listen {
+            Some(address) => {
+                let (listener, bound) = bind(address).await?;
+                (Some(listener), Some(bound))
+            }
+            None => (None, None),
         };
-        let operator_addr = for_operators.as_ref().map(|(_, address)| *address);
-        let (doors, metrics) = (PartitionTable::new(partitions), Arc::new(Metrics::with_routes(route_labels())));
+        let partition_table = PartitionTable::new(partitions);
+        let metrics = Arc::new(Metrics::with_routes(route_labels()));
         metrics.record_reload(true);
-        for warning in config.warnings() {
-            tracing::warn!("{warning}");
-        }
-        metrics.set_insecure_listener(config.is_exposed());
-        if config.is_exposed() {
-            tracing::warn!(address = %local_addr, "listening on a non-loopback address with TLS or authentication disabled; set tls_certificate, \
-                 tls_key and token_file");
-        }
-        let frontend = Frontend::with_partitions(config, doors.clone(), kept.clone(), metrics.clone());
+        report_config_warnings(config, local_addr, &metrics);
+        let frontend = Frontend::with_partitions(config, partition_table.clone(), credentials.clone(), metrics.clone());
         if let Some(url) = &config.otlp_endpoint {
             frontend.enable_spans(SpanExporter::new(url)?);
         }
-        let (stop, stopped) = watch::channel(false);
+
+        let (stop, stop_receiver) = watch::channel(false);
         let reloader = Reloader::default();
-        tokio::spawn(reloader.clone().run(kept.clone(), metrics.clone(), stopped.clone()));
+        tokio::spawn(reloader.clone().run(credentials.clone(), metrics.clone(), stop_receiver.clone()));
         if config.uses_data_dir() {
-            tokio::spawn(sample_disk_space(config.data_dir.clone(), metrics.clone(), stopped.clone()));
+            tokio::spawn(sample_disk_space(config.data_dir.clone(), metrics.clone(), stop_receiver.clone()));
         }
-        let for_operators = for_operators.map(|(listener, _)| listener);
-        let server = tokio::spawn(serve(
-            listener,
-            for_operators,
-            frontend.clone(),
-            forwarder,
-            ConnectionLimits::new(config),
-            stopped,
-        ));
+        let limits = ConnectionLimits::new(config);
+        let server =
+            tokio::spawn(serve_http(listener, operator_listener, frontend.clone(), forwarder, limits, stop_receiver));
         let clock = SystemClock::new();
         tokio::spawn(sample_overview(frontend.clone(), move || clock.now().wall));
-        let shutdown_timeout = Duration::from_millis(config.shutdown_timeout_ms);
-        let (sender, phase) = watch::channel(Phase::Loading);
-        let server = Some(server);
-        let of_handle = frontend.clone();
-        let handle =
-            Handle { local_addr, operator_addr, frontend: of_handle, phase, stop, reloader, server, shutdown_timeout };
-        Ok((handle, Self { doors, frontend, metrics, kept, phase: sender }))
+
+        let (phase, phase_receiver) = watch::channel(Phase::Loading);
+        let handle = Handle {
+            local_addr,
+            operator_addr,
+            frontend: frontend.clone(),
+            phase: phase_receiver,
+            stop,
+            reloader,
+            server: Some(server),
+            shutdown_timeout: Duration::from_millis(config.shutdown_timeout_ms),
+        };
+        Ok((handle, Self { partition_table, frontend, metrics, credentials, phase }))
     }
 }
 
-/// Serves until told to stop and every running request is answered, and tells a collector, if there is one.
-async fn serve(
+/// Logs the settings that are valid but risky. An insecure listener is also reported as a metric.
+fn report_config_warnings(config: &Config, local_addr: SocketAddr, metrics: &Metrics) {
+    for warning in config.warnings() {
+        tracing::warn!("{warning}");
+    }
+    metrics.set_insecure_listener(config.is_exposed());
+    if config.is_exposed() {
+        tracing::warn!(
+            address = %local_addr,
+            "listening on a non-loopback address with TLS or authentication disabled; set tls_certificate, \
+             tls_key and token_file"
+        );
+    }
+}
+
+/// Serves HTTP until `stop` is set and every running request has its response. Then exports the remaining spans.
+async fn serve_http(
     listener: TcpListener,
-    for_operators: Option<TcpListener>,
+    operator_listener: Option<TcpListener>,
     frontend: Frontend,
     forwarder: Option<Forwarder>,
-    bounds: ConnectionLimits,
-    stopped: watch::Receiver<bool>,
+    limits: ConnectionLimits,
+    stop: watch::Receiver<bool>,
 ) {
-    let operators = async {
-        if let Some(listener) = for_operators {
-            serve_connections(listener, frontend.clone(), forwarder, bounds.for_operators(), stopped.clone()).await;
+    let serve_operators = async {
+        if let Some(listener) = operator_listener {
+            serve_connections(listener, frontend.clone(), forwarder, limits.for_operators(), stop.clone()).await;
         }
     };
-    let spans = async {
+    let export_spans = async {
         if let Some(spans) = frontend.spans() {
-            spans.export_periodically(stopped.clone()).await;
+            spans.export_periodically(stop.clone()).await;
         }
     };
-    tokio::join!(serve_connections(listener, frontend.clone(), forwarder, bounds, stopped.clone()), operators, spans);
+    let serve_clients = serve_connections(listener, frontend.clone(), forwarder, limits, stop.clone());
+    tokio::join!(serve_clients, serve_operators, export_spans);
     if let Some(spans) = frontend.spans() {
         spans.flush().await;
     }
 }
 
-/// Listens; where, if a free port was asked for.
+/// Returns a listener and its bound address, which differs from `address` if that has port 0.
 async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
-    let listener = TcpListener::bind(address).await.map_err(system(format!("cannot listen on {address}")))?;
-    let bound = listener.local_addr().map_err(system("cannot read the bound address".to_owned()))?;
+    let listener = TcpListener::bind(address).await.map_err(system_error(format!("cannot listen on {address}")))?;
+    let bound = listener.local_addr().map_err(system_error("cannot read the bound address".to_owned()))?;
     Ok((listener, bound))
 }
 
 impl Handle {
-    /// The bound address.
+    /// Returns the bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// The bound address of `operator_listen`, if set.
+    /// Returns the bound address of `operator_listen`, if set.
     pub fn operator_addr(&self) -> Option<SocketAddr> {
         self.operator_addr
     }
 
-    /// The address for clients, without a slash at the end.
+    /// Returns the URL for clients, without a trailing slash.
     pub fn base_url(&self) -> String {
-        format!("{}://{}", if self.frontend.tls().is_some() { "https" } else { "http" }, self.local_addr)
+        let scheme = if self.frontend.tls().is_some() { "https" } else { "http" };
+        format!("{}://{}", scheme, self.local_addr)
     }
 
-    /// The store's id; `None` until it is loaded.
+    /// Returns the store's id; `None` until it is loaded.
     pub fn store_id(&self) -> Option<StoreId> {
         self.frontend.store_id()
     }
 
-    /// Waits until the load is done.
+    /// Waits until the store is loaded or, with etcd, until this coordinator has joined its cluster.
     ///
     /// # Errors
     /// [`StartError::Failed`]: the stored data is invalid, or the store failed.
     pub async fn loaded(&mut self) -> Result<(), StartError> {
-        let loaded = self.phase.wait_for(|phase| !matches!(phase, Phase::Loading)).await;
-        match loaded.as_deref() {
+        let phase = self.phase.wait_for(|phase| !matches!(phase, Phase::Loading)).await;
+        match phase.as_deref() {
             Ok(Phase::Failed(failure)) => Err(StartError::Failed(failure.clone())),
             Ok(_) => Ok(()),
-            Err(_) => Err(StartError::Failed(Arc::new(ended_silently()))),
+            Err(_) => Err(StartError::Failed(Arc::new(unexpected_exit()))),
         }
     }
 
@@ -315,15 +343,15 @@ impl Handle {
     /// The coordinator failed. All waiting requests have received a response.
     pub async fn wait(&self) -> Result<(), Arc<Failure>> {
         let mut phase = self.phase.clone();
-        let ended = phase.wait_for(|phase| matches!(phase, Phase::Stopped | Phase::Failed(_))).await;
-        match ended.as_deref() {
+        let final_phase = phase.wait_for(|phase| matches!(phase, Phase::Stopped | Phase::Failed(_))).await;
+        match final_phase.as_deref() {
             Ok(Phase::Failed(failure)) => Err(failure.clone()),
             Ok(_) => Ok(()),
-            Err(_) => Err(Arc::new(ended_silently())),
+            Err(_) => Err(Arc::new(unexpected_exit())),
         }
     }
 
-    /// Whether every writer responds within `writer_timeout_ms`.
+    /// Returns whether every writer responds within `writer_timeout_ms`.
     pub async fn is_responsive(&self) -> bool {
         self.frontend.is_responsive().await
     }
@@ -341,13 +369,13 @@ impl Handle {
     pub async fn shutdown(mut self) -> Result<(), Arc<Failure>> {
         let _ = self.stop.send(true);
         self.frontend.close(Code::ShuttingDown);
-        let ended = self.wait().await;
+        let result = self.wait().await;
         if let Some(mut server) = self.server.take()
             && tokio::time::timeout(self.shutdown_timeout, &mut server).await.is_err()
         {
             server.abort();
         }
-        ended
+        result
     }
 }
 
@@ -358,33 +386,36 @@ impl Drop for Handle {
     }
 }
 
-fn ended_silently() -> Failure {
+/// Returns the failure for a thread or task that exited without publishing a final phase.
+fn unexpected_exit() -> Failure {
     Failure::Defect("the thread exited unexpectedly".to_owned())
 }
 
-/// What the thread of the one partition is given.
-struct Run {
+/// The state that moves to the thread of an unpartitioned store.
+struct SinglePartition {
     config: Config,
     store: Box<dyn Store>,
-    tenancy: RouteRegistration,
-    parts: Parts,
+    registration: RouteRegistration,
+    components: Components,
 }
 
-impl Run {
+impl SinglePartition {
     fn run(self) {
-        let Self { config, store, tenancy, parts: Parts { frontend, metrics, phase, .. } } = self;
-        let loaded = || drop(phase.send_replace(Phase::Serving));
-        end(partitions::run_partition(&config, store, &tenancy, &metrics, loaded), &frontend, &phase);
+        let Self { config, store, registration, components: Components { frontend, metrics, phase, .. } } = self;
+        let on_serving = || drop(phase.send_replace(Phase::Serving));
+        let result = partitions::run_partition(&config, store, &registration, &metrics, on_serving);
+        publish_exit(result, &frontend, &phase);
     }
 }
 
-/// Says how it went, to those who ask and to the handle.
-fn end(ended: Result<(), Failure>, frontend: &Frontend, phase: &watch::Sender<Phase>) {
-    phase.send_replace(match ended {
+/// Publishes the final phase to the [`Handle`]. After a failure, first makes the HTTP layer reject all requests.
+fn publish_exit(result: Result<(), Failure>, frontend: &Frontend, phase: &watch::Sender<Phase>) {
+    let final_phase = match result {
         Ok(()) => Phase::Stopped,
         Err(failure) => {
             frontend.close(Code::StorageUnavailable);
             Phase::Failed(Arc::new(failure))
         }
-    });
+    };
+    phase.send_replace(final_phase);
 }

@@ -13,6 +13,9 @@
 //! # }
 //! ```
 
+// A *client* is a named writer, like Kafka's transactional id. A *partition* is a set of clients with its own store,
+// state machine and writer. Only a cluster has more than one.
+//
 // The path of one request, such as a commit:
 //
 // 1. Accept. The listener accepts the connection within its limits (`http/listener/`).

@@ -1,4 +1,4 @@
-//! `ratifyd`, the transaction coordinator.
+//! `ratifyd`, the transaction coordinator's binary. Its commands are in `cli/`, and the server is in the library.
 
 mod cli;
 
@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-// Many small answers are made by one thread and dropped by another, which this is better at than the system's.
+// The writer allocates many small responses that other threads free. mimalloc is faster at this than the system's
+// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

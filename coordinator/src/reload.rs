@@ -1,7 +1,7 @@
 //! Reloads the files that operators change while the coordinator runs.
 //!
-//! Token and TLS files, including the client certificate for etcd, are reread every five seconds and on SIGHUP. After a server
-//! certificate changes, each existing connection closes once its request completes.
+//! Token and TLS files, including the client certificate for etcd, are reread every five seconds and on SIGHUP. After a
+//! server certificate changes, each existing connection closes once its request completes.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -14,9 +14,9 @@ use crate::{
     access::Authenticator, secure_file::Reloaded, store::etcd::Gateway, telemetry::metrics::Metrics, tls::ServerTls,
 };
 
-/// How often the files are looked at.
-const EVERY: Duration = Duration::from_secs(5);
-/// What files say that may change.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The components whose tokens and certificates can be reloaded.
 #[derive(Debug, Clone)]
 pub(crate) struct Credentials {
     pub(crate) authenticator: Arc<Authenticator>,
@@ -26,12 +26,12 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Takes over what is new, of each file that can be taken.
+    /// Reloads every file, even if another one fails. Returns one of the errors, if there are any.
     fn reload(&self) -> Result<Reloaded, String> {
-        let tls = self.tls.as_ref().map_or(Ok(Reloaded::Unchanged), |tls| tls.reload());
-        let access = self.authenticator.reload();
-        let etcd = self.etcd.get().map_or(Ok(()), |gateway| gateway.reload_tls());
-        tls.and(etcd).and(access)
+        let tls_result = self.tls.as_ref().map_or(Ok(Reloaded::Unchanged), |tls| tls.reload());
+        let tokens_result = self.authenticator.reload();
+        let etcd_result = self.etcd.get().map_or(Ok(()), |gateway| gateway.reload_tls());
+        tls_result.and(etcd_result).and(tokens_result)
     }
 }
 
@@ -46,23 +46,25 @@ impl Reloader {
         self.0.notify_one();
     }
 
-    /// Looks at the files until told to stop. What cannot be taken is told once.
-    pub(crate) async fn run(self, kept: Credentials, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
-        let mut told = None;
+    /// Polls the files until `stop` is set. A persistent error is logged once, and again after each explicit reload.
+    pub(crate) async fn run(self, credentials: Credentials, metrics: Arc<Metrics>, mut stop: watch::Receiver<bool>) {
+        let mut last_problem = None;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(EVERY) => {}
-                () = self.0.notified() => told = None,
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = self.0.notified() => last_problem = None,
                 _ = stop.wait_for(|stop| *stop) => return,
             }
-            let kept = kept.clone();
-            let looked = tokio::task::spawn_blocking(move || kept.reload()).await;
-            let problem = looked.unwrap_or_else(|e| Err(e.to_string())).err();
+            let credentials = credentials.clone();
+            let joined = tokio::task::spawn_blocking(move || credentials.reload()).await;
+            let problem = joined.unwrap_or_else(|e| Err(e.to_string())).err();
             metrics.record_reload(problem.is_none());
-            if let Some(problem) = problem.as_ref().filter(|_| problem != told) {
+            if problem != last_problem
+                && let Some(problem) = &problem
+            {
                 tracing::error!(problem, "reload failed; the previous version of the file stays in effect");
             }
-            told = problem;
+            last_problem = problem;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Small files that operators keep: read whole, and only if nobody else could have written them or read what is in them.
+//! Reads token, key and certificate files. A file is rejected if its mode lets other users change it or, if it holds a
+//! secret, read it.
 
 use std::{
     fs::{File, OpenOptions},
@@ -10,43 +11,42 @@ use std::{
 
 use rustix::fs::OFlags;
 
-/// Longest file that is read.
 const MAX_BYTES: u64 = 1 << 20;
-const GROUP_READS: u32 = 0o040;
-const OTHERS_WRITE: u32 = 0o022;
-const OTHERS_TOUCH: u32 = 0o077;
+const GROUP_READ: u32 = 0o040;
+const GROUP_OR_OTHER_WRITE: u32 = 0o022;
+const GROUP_OR_OTHER_ACCESS: u32 = 0o077;
 
-/// How long a file may take to be written anew: half of one may look like a whole one.
+/// How long a reload waits before it reads a changed file again. A partly written file can parse as a complete one.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(100);
 
-/// What came of looking at a file.
+/// The result of a successful reload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reloaded {
-    /// It says what is in force.
+    /// The contents are the same as before.
     Unchanged,
-    /// It said something else, which is in force now.
+    /// The contents have changed, and the new ones are in effect.
     Changed,
 }
 
-/// Whom the file may be open to beside its owner.
+/// Which access to a file is allowed for users other than its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sensitivity {
-    /// Everybody may read it, and nobody else write it.
+    /// Others may read the file, but not write it.
     Public,
-    /// Nobody may do anything with it; its group may read it if root owns it, as files are that a cluster hands to a
-    /// container.
+    /// Others have no access. If root owns the file, its group may read it, because orchestrators such as Kubernetes
+    /// mount secrets into containers that way.
     Secret,
 }
 
-/// Reads a file whole.
+/// Reads a whole file.
 ///
 /// # Errors
-/// Also if not a regular file, longer than 1 MiB, or open to others: the operator must mend that.
-pub(crate) fn read(path: &Path, privacy: Sensitivity) -> io::Result<Vec<u8>> {
-    // A pipe would be waited for without an end.
+/// The file cannot be read, is not a regular file, exceeds 1 MiB, or has a mode that `sensitivity` does not allow.
+pub(crate) fn read(path: &Path, sensitivity: Sensitivity) -> io::Result<Vec<u8>> {
+    // Without this flag, opening a named pipe would block forever.
     let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).unwrap_or_default();
     let file = OpenOptions::new().read(true).custom_flags(nonblocking).open(path)?;
-    check(&file, privacy)?;
+    check_type_and_mode(&file, sensitivity)?;
     let mut bytes = Vec::new();
     file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > MAX_BYTES {
@@ -55,20 +55,24 @@ pub(crate) fn read(path: &Path, privacy: Sensitivity) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn check(file: &File, privacy: Sensitivity) -> io::Result<()> {
-    let found = file.metadata()?;
-    if !found.is_file() {
+fn check_type_and_mode(file: &File, sensitivity: Sensitivity) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    let (mode, is_roots) = (found.mode() & 0o777, found.uid() == 0);
-    let (forbidden, remedy) = match privacy {
-        Sensitivity::Public => (OTHERS_WRITE, "the file is writable by other users; run chmod go-w"),
-        Sensitivity::Secret if is_roots => {
-            (OTHERS_TOUCH & !GROUP_READS, "the file is accessible to other users; run chmod 600")
+    let mode = metadata.mode() & 0o777;
+    let is_owned_by_root = metadata.uid() == 0;
+    let (forbidden_bits, remedy) = match sensitivity {
+        Sensitivity::Public => (GROUP_OR_OTHER_WRITE, "the file is writable by other users; run chmod go-w"),
+        Sensitivity::Secret if is_owned_by_root => {
+            (GROUP_OR_OTHER_ACCESS & !GROUP_READ, "the file is accessible to other users; run chmod 600")
         }
-        Sensitivity::Secret => (OTHERS_TOUCH, "the file is accessible to other users; run chmod 600"),
+        Sensitivity::Secret => (GROUP_OR_OTHER_ACCESS, "the file is accessible to other users; run chmod 600"),
     };
-    if mode & forbidden == 0 { Ok(()) } else { Err(io::Error::other(format!("{remedy} (its mode is {mode:o})"))) }
+    if mode & forbidden_bits != 0 {
+        return Err(io::Error::other(format!("{remedy} (its mode is {mode:o})")));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -79,37 +83,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_open_to_others_is_refused() {
+    fn file_with_too_permissive_a_mode_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         fs::write(&path, "text").unwrap();
-        let is_roots = fs::metadata(&path).unwrap().uid() == 0;
-        for (mode, is_public, is_secret) in [
+        let is_owned_by_root = fs::metadata(&path).unwrap().uid() == 0;
+        for (mode, ok_as_public, ok_as_secret) in [
             (0o600, true, true),
             (0o400, true, true),
-            (0o640, true, is_roots),
+            (0o640, true, is_owned_by_root),
             (0o644, true, false),
             (0o660, false, false),
             (0o602, false, false),
             (0o601, true, false),
         ] {
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-            assert_eq!(read(&path, Sensitivity::Public).is_ok(), is_public, "{mode:o}");
-            assert_eq!(read(&path, Sensitivity::Secret).is_ok(), is_secret, "{mode:o}");
+            assert_eq!(read(&path, Sensitivity::Public).is_ok(), ok_as_public, "{mode:o}");
+            assert_eq!(read(&path, Sensitivity::Secret).is_ok(), ok_as_secret, "{mode:o}");
         }
     }
 
     #[test]
-    fn what_is_no_small_regular_file_is_refused_at_once() {
+    fn directory_pipe_and_oversized_file_are_rejected_without_blocking() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let why = |path: &Path| read(path, Sensitivity::Public).unwrap_err().to_string();
-        assert_eq!(why(directory.path()), "not a regular file");
+        let read_error = |path: &Path| read(path, Sensitivity::Public).unwrap_err().to_string();
+        assert_eq!(read_error(directory.path()), "not a regular file");
         rustix::fs::mkfifoat(rustix::fs::CWD, path("pipe"), 0o600.into()).unwrap();
-        assert_eq!(why(&path("pipe")), "not a regular file");
+        assert_eq!(read_error(&path("pipe")), "not a regular file");
         fs::write(path("long"), vec![b'x'; 1 << 20]).unwrap();
         assert!(read(&path("long"), Sensitivity::Public).is_ok());
         fs::write(path("long"), vec![b'x'; (1 << 20) + 1]).unwrap();
-        assert_eq!(why(&path("long")), "the file exceeds the limit of 1048576 bytes");
+        assert_eq!(read_error(&path("long")), "the file exceeds the limit of 1048576 bytes");
     }
 }

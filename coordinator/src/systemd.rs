@@ -1,4 +1,4 @@
-//! Notifies a supervisor (`sd_notify(3)`) that the service is ready, that its writer makes progress, and that it is stopping.
+//! Notifies a supervisor (`sd_notify(3)`) that the service is ready, that its writer is responsive, and that it stops.
 //!
 //! Any supervisor that sets `NOTIFY_SOCKET` receives these messages. The example unit's 30-second watchdog restarts a
 //! stalled writer. A slow disk is governed by `storage_timeout_ms` instead.
@@ -16,26 +16,26 @@ use std::{
     time::Duration,
 };
 
-/// How many signs of life are given in the time in which one is waited for.
-const SIGNS: u32 = 3;
+/// How many heartbeats are sent within one watchdog timeout.
+const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 
-/// Whoever has started this process and wants to be told how it is, as systemd does of a service with `Type=notify`.
+/// The service manager that started this process, such as systemd with `Type=notify`. Without one, nothing is sent.
 #[derive(Debug, Default)]
 pub struct Supervisor {
     address: Option<SocketAddr>,
-    /// How long it waits for a sign of life.
-    patience: Option<Duration>,
+    /// How long the supervisor waits for a heartbeat; `None` if it has no watchdog for this process.
+    watchdog_timeout: Option<Duration>,
 }
 
 impl Supervisor {
-    /// The one that the environment names, if there is one.
+    /// Reads `NOTIFY_SOCKET`, `WATCHDOG_USEC` and `WATCHDOG_PID` from the environment.
     pub fn from_env() -> Self {
-        Self::named_by(|variable| env::var_os(variable))
+        Self::from_variables(|variable| env::var_os(variable))
     }
 
-    fn named_by(variable: impl Fn(&str) -> Option<OsString>) -> Self {
+    fn from_variables(variable: impl Fn(&str) -> Option<OsString>) -> Self {
         let Some(name) = variable("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return Self::default() };
-        let address = match address(&name) {
+        let address = match parse_address(&name) {
             Ok(address) => address,
             Err(error) => {
                 tracing::warn!(?name, %error, "NOTIFY_SOCKET is not a usable socket; systemd notifications are disabled");
@@ -43,36 +43,37 @@ impl Supervisor {
             }
         };
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
-        // Of a process that passed its environment on, another one is watched.
+        // The variables may be inherited from a parent process, which is then the one that the watchdog monitors.
         let is_watched = variable("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(process::id().into());
-        let patience = number("WATCHDOG_USEC").filter(|micros| is_watched && *micros > 0);
-        Self { address: Some(address), patience: patience.map(Duration::from_micros) }
+        let timeout_micros = number("WATCHDOG_USEC").filter(|micros| is_watched && *micros > 0);
+        Self { address: Some(address), watchdog_timeout: timeout_micros.map(Duration::from_micros) }
     }
 
-    /// Requests are carried out from now on.
+    /// Reports that the service is serving requests.
     pub async fn ready(&self) {
-        self.tell("READY=1\nSTATUS=serving").await;
+        self.notify("READY=1\nSTATUS=serving").await;
     }
 
-    /// The process is about to end.
+    /// Reports that the service is shutting down.
     pub async fn stopping(&self) {
-        self.tell("STOPPING=1\nSTATUS=stopping").await;
+        self.notify("STOPPING=1\nSTATUS=stopping").await;
     }
 
-    /// Gives signs of life for ever, each time that this is true; for a supervisor that waits for none, it only waits.
+    /// Sends the watchdog a periodic heartbeat, which it skips while `is_alive` returns false. This never returns, even
+    /// if there is no watchdog.
     pub async fn watch(&self, is_alive: impl AsyncFn() -> bool) {
-        let Some(patience) = self.patience else { return pending().await };
+        let Some(timeout) = self.watchdog_timeout else { return pending().await };
         loop {
-            tokio::time::sleep(patience / SIGNS).await;
+            tokio::time::sleep(timeout / HEARTBEATS_PER_TIMEOUT).await;
             if is_alive().await {
-                self.tell("WATCHDOG=1").await;
+                self.notify("WATCHDOG=1").await;
             } else {
                 tracing::warn!("the writer is stalled; skipping the watchdog notification");
             }
         }
     }
 
-    async fn tell(&self, state: &str) {
+    async fn notify(&self, state: &str) {
         let Some(address) = &self.address else { return };
         if let Err(error) = send(address, state.as_bytes()).await {
             tracing::warn!(?state, %error, "cannot notify the supervisor");
@@ -80,8 +81,8 @@ impl Supervisor {
     }
 }
 
-/// A path, or behind `@` a name that no file has.
-fn address(name: &OsStr) -> io::Result<SocketAddr> {
+/// Parses an absolute path, or `@` followed by a name in Linux's abstract socket namespace.
+fn parse_address(name: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = name.as_bytes().strip_prefix(b"@") {
         use std::os::linux::net::SocketAddrExt as _;
@@ -109,15 +110,15 @@ mod tests {
 
     fn supervisor(variables: &[(&str, &str)]) -> Supervisor {
         let variables: HashMap<_, _> = variables.iter().copied().collect();
-        Supervisor::named_by(|name| variables.get(name).map(Into::into))
+        Supervisor::from_variables(|name| variables.get(name).map(Into::into))
     }
 
     #[test]
-    fn only_the_process_that_is_watched_gives_signs_of_life() {
-        let own = process::id().to_string();
-        for (pid, usec, patience) in [
+    fn watchdog_applies_only_to_the_process_that_it_names() {
+        let own_pid = process::id().to_string();
+        for (pid, usec, timeout_secs) in [
             (None, "30000000", Some(30)),
-            (Some(own.as_str()), "30000000", Some(30)),
+            (Some(own_pid.as_str()), "30000000", Some(30)),
             (Some("1"), "30000000", None),
             (Some("x"), "30000000", None),
             (None, "0", None),
@@ -125,41 +126,51 @@ mod tests {
         ] {
             let mut variables = vec![("NOTIFY_SOCKET", "/run/notify"), ("WATCHDOG_USEC", usec)];
             variables.extend(pid.map(|pid| ("WATCHDOG_PID", pid)));
-            assert_eq!(supervisor(&variables).patience, patience.map(Duration::from_secs), "{pid:?} {usec}");
+            assert_eq!(
+                supervisor(&variables).watchdog_timeout,
+                timeout_secs.map(Duration::from_secs),
+                "{pid:?} {usec}"
+            );
         }
-        assert_eq!(supervisor(&[("WATCHDOG_USEC", "30000000")]).patience, None, "nobody listens");
+        assert_eq!(supervisor(&[("WATCHDOG_USEC", "30000000")]).watchdog_timeout, None, "there is no NOTIFY_SOCKET");
     }
 
     #[test]
-    fn a_socket_is_a_path_or_an_abstract_name() {
-        let is_told = |name| supervisor(&[("NOTIFY_SOCKET", name)]).address.is_some();
-        assert_eq!(["/run/notify", "@notify"].map(is_told), [true; 2]);
-        assert_eq!(["", "notify", "vsock:2:1234"].map(is_told), [false; 3]);
-        assert!(!is_told(&format!("/{}", "long".repeat(50))));
+    fn notify_socket_must_be_a_path_or_an_abstract_name() {
+        let is_usable = |name| supervisor(&[("NOTIFY_SOCKET", name)]).address.is_some();
+        assert_eq!(["/run/notify", "@notify"].map(is_usable), [true; 2]);
+        assert_eq!(["", "notify", "vsock:2:1234"].map(is_usable), [false; 3]);
+        assert!(!is_usable(&format!("/{}", "long".repeat(50))));
     }
 
     #[tokio::test]
-    async fn a_writer_that_does_not_get_on_gives_no_sign_of_life() {
+    async fn stalled_writer_sends_no_heartbeat() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_nonblocking(true).unwrap();
         let supervisor = supervisor(&[("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "3000")]);
-        let (looks, done) = (Cell::new(0), tokio::sync::Notify::new());
+        let checks = Cell::new(0);
+        let done = tokio::sync::Notify::new();
+        // Only the second of five checks succeeds.
         let is_alive = async || {
-            looks.set(looks.get() + 1);
-            if looks.get() == 5 {
+            checks.set(checks.get() + 1);
+            if checks.get() == 5 {
                 done.notify_one();
             }
-            looks.get() == 2
+            checks.get() == 2
         };
         tokio::select! {
             () = supervisor.watch(is_alive) => {}
             () = done.notified() => {}
         }
-        let mut told = [0; 64];
-        let length = socket.recv(&mut told).unwrap();
-        assert_eq!(&told[..length], b"WATCHDOG=1");
-        assert_eq!(socket.recv(&mut told).unwrap_err().kind(), io::ErrorKind::WouldBlock, "once only");
+        let mut message = [0; 64];
+        let length = socket.recv(&mut message).unwrap();
+        assert_eq!(&message[..length], b"WATCHDOG=1");
+        assert_eq!(
+            socket.recv(&mut message).unwrap_err().kind(),
+            io::ErrorKind::WouldBlock,
+            "only one heartbeat was sent"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Why a coordinator is no member of its cluster.
+//! Why a coordinator could not join its cluster in etcd, or had to leave it.
 
 use ratified_cluster::{Keys, Partitions, machine::MachineError, schema::ClusterState};
 use thiserror::Error;
@@ -54,7 +54,7 @@ pub enum ClusterError {
     },
 }
 
-/// Whether a cluster in this state may be served.
+/// Checks that a store in this state may be served.
 ///
 /// # Errors
 /// [`ClusterError::Halted`], [`ClusterError::State`].
@@ -66,6 +66,7 @@ pub(crate) fn check_cluster_state(state: ClusterState) -> Result<(), ClusterErro
     }
 }
 
+/// Explains to the operator why this state cannot be served, and what to do.
 fn remedy(state: &ClusterState) -> &'static str {
     match state {
         ClusterState::Importing => "a move is unfinished; repeat `ratifyd move --to-etcd`",

@@ -14,13 +14,13 @@ use crate::{config::ConfigError, store::StoreError, writer::LoadError};
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The configuration contradicts itself.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The data directory cannot be opened or locked.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The address cannot be listened on, or a thread cannot be started.
+    /// The operating system could not bind the address or start a thread.
     #[error("{action}: {source}")]
     System {
         /// The operation that failed.
@@ -28,13 +28,14 @@ pub enum StartError {
         /// The cause.
         source: std::io::Error,
     },
-    /// Loading the store failed.
+    /// Loading the store or joining the cluster failed.
     #[error(transparent)]
     Failed(Arc<Failure>),
 }
 
 impl StartError {
-    /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
+    /// Returns whether the cause is an I/O error rather than the configuration or the stored data. If so, restart once
+    /// it is fixed.
     pub fn is_io_error(&self) -> bool {
         match self {
             Self::Store(error) => error.is_io_error(),
@@ -44,7 +45,7 @@ impl StartError {
     }
 }
 
-/// Why a coordinator that was started has ended.
+/// Why a coordinator failed after it had begun to listen.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -66,7 +67,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether the cause is an I/O error rather than the configuration or the stored data. Restart once it is fixed.
+    /// Returns whether the cause is an I/O error rather than the configuration or the stored data. If so, restart once
+    /// it is fixed.
     pub fn is_io_error(&self) -> bool {
         match self {
             Self::Load(error) => error.is_io_error(),
@@ -75,7 +77,7 @@ impl Failure {
         }
     }
 
-    /// Whether the store has forgotten what it had acknowledged.
+    /// Returns whether the store has lost acknowledged writes, as after a restore from an older snapshot.
     pub(crate) fn is_lost_writes(&self) -> bool {
         matches!(
             self,
