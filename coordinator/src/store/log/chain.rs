@@ -1,52 +1,58 @@
-//! What ties every batch to its place: a keyed hash of all that came before it in this store.
+//! The hash chain that ties each batch to its store and to its position in the log.
 //!
-//! SipHash-2-4 with 128 bits is a keyed function made for telling forgeries by whoever lacks the key, which is secret and
-//! as long as the store's. It takes about a nanosecond per byte, without a table or a build of its own.
+//! Each batch has a keyed hash of its own bytes, its *check*. The *chain* after a batch is the keyed hash of the
+//! previous chain and that check. The key is secret and lasts as long as the store, so a client cannot craft a payload
+//! that recovery would accept as a batch.
+//!
+//! The hash is 128-bit SipHash-2-4, a message authentication code. It takes about a nanosecond per byte, and needs no
+//! lookup table or build step.
 
 use std::hash::Hasher as _;
 
 use siphasher::sip128::{Hasher128 as _, SipHasher24};
 use uuid::Uuid;
 
-/// Bytes of a key, and of what it gives.
+/// The size of a key and of a hash, in bytes.
 pub const CHAIN_BYTES: usize = 16;
 
-/// The secret of a store. Who does not know it cannot make bytes that the store takes for its own.
+/// A store's secret key. Valid segment headers and batches cannot be produced without it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Key([u8; CHAIN_BYTES]);
 
-/// The keyed hash of something.
+/// A keyed hash: of one batch, of a segment header, or of the whole chain of batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Chain([u8; CHAIN_BYTES]);
 
 impl Key {
-    /// A key that was stored.
+    /// Creates a key from its stored bytes.
     pub const fn new(bytes: [u8; CHAIN_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// Draws one.
+    /// Generates a random key.
     pub fn at_random() -> Self {
-        // A version and a variant are fixed in each identifier; hashed with another one, all bits are drawn.
-        let drawn = Self(Uuid::new_v4().into_bytes());
-        Self(drawn.hash([Uuid::new_v4().as_bytes()]).0)
+        // The version and variant bits of a UUID are fixed. Hashing one UUID under another makes all bits random.
+        let seed = Self(Uuid::new_v4().into_bytes());
+        Self(seed.hash([Uuid::new_v4().as_bytes()]).0)
     }
 
-    /// The bytes to be stored; they are for nobody else.
+    /// Returns the bytes to store. They must stay secret.
     pub const fn as_bytes(&self) -> &[u8; CHAIN_BYTES] {
         &self.0
     }
 
-    /// The keyed hash of these parts one behind the other.
+    /// Returns the keyed hash of the concatenation of `parts`.
     pub fn hash<'a, T: AsRef<[u8]> + ?Sized + 'a>(&self, parts: impl IntoIterator<Item = &'a T>) -> Chain {
         let mut hasher = SipHasher24::new_with_key(&self.0);
-        parts.into_iter().for_each(|part| hasher.write(part.as_ref()));
+        for part in parts {
+            hasher.write(part.as_ref());
+        }
         Chain(hasher.finish128().as_bytes())
     }
 
-    /// The chain behind a batch with this check.
-    pub fn chain(&self, before: Chain, check: Chain) -> Chain {
-        self.hash([&before.0, &check.0])
+    /// Extends the chain `previous` by a batch whose own hash is `check`.
+    pub fn chain(&self, previous: Chain, check: Chain) -> Chain {
+        self.hash([&previous.0, &check.0])
     }
 }
 
@@ -57,12 +63,12 @@ impl std::fmt::Debug for Key {
 }
 
 impl Chain {
-    /// A hash that was stored.
+    /// Creates a hash from its stored bytes.
     pub const fn new(bytes: [u8; CHAIN_BYTES]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes to be stored.
+    /// Returns the bytes to store.
     pub const fn as_bytes(&self) -> &[u8; CHAIN_BYTES] {
         &self.0
     }
@@ -73,19 +79,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_is_that_of_the_whole_under_the_key() {
+    fn hash_matches_the_reference_vector_however_the_input_is_split() {
         let key = Key::new(std::array::from_fn(|n| u8::try_from(n).unwrap()));
-        let whole: Vec<u8> = (0..15).collect();
-        // The last vector of the reference implementation that has this length.
+        let message: Vec<u8> = (0..15).collect();
+        // The reference implementation's test vector for a message of 15 bytes.
         let expected = [0x54, 0x93, 0xe9, 0x99, 0x33, 0xb0, 0xa8, 0x11, 0x7e, 0x08, 0xec, 0x0f, 0x97, 0xcf, 0xc3, 0xd9];
-        assert_eq!(key.hash([&whole]).as_bytes(), &expected);
-        assert_eq!(key.hash([&whole[..7], &whole[7..]]).as_bytes(), &expected);
-        assert_ne!(Key::new([0; 16]).hash([&whole]).as_bytes(), &expected);
+        assert_eq!(key.hash([&message]).as_bytes(), &expected);
+        assert_eq!(key.hash([&message[..7], &message[7..]]).as_bytes(), &expected);
+        assert_ne!(Key::new([0; 16]).hash([&message]).as_bytes(), &expected);
         assert_eq!(format!("{key:?}"), "Key(secret)");
     }
 
     #[test]
-    fn no_two_keys_are_drawn_alike() {
+    fn generated_keys_differ() {
         assert_ne!(Key::at_random(), Key::at_random());
     }
 }

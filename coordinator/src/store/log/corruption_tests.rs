@@ -1,5 +1,7 @@
-//! Random damages: a store that was damaged starts with everything or is refused with a place; it is never wrong, and nothing
-//! panics. `TEST_DAMAGES` sets how many, `TEST_SEED` which.
+//! A randomized test of corrupted data directories.
+//!
+//! Each one must either load with all of its records, or be rejected with the location of the problem. It must never
+//! load wrong data or panic. `TEST_DAMAGES` sets the number of cases, and `TEST_SEED` the seed.
 
 use std::{
     collections::BTreeMap,
@@ -16,27 +18,27 @@ use super::{
 };
 use crate::store::Change;
 
-/// Numbers that follow from a seed.
+/// A seeded random number generator, which hashes a counter.
 struct Random {
     key: Key,
-    drawn: u64,
+    counter: u64,
 }
 
 impl Random {
     fn new(seed: u64) -> Self {
-        let half = seed.to_le_bytes();
-        Self { key: Key::new([half, half].concat().try_into().unwrap()), drawn: 0 }
+        let seed_bytes = seed.to_le_bytes();
+        Self { key: Key::new([seed_bytes, seed_bytes].concat().try_into().unwrap()), counter: 0 }
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        self.drawn += 1;
-        let hash = self.key.hash([&self.drawn.to_le_bytes()]);
+        self.counter += 1;
+        let hash = self.key.hash([&self.counter.to_le_bytes()]);
         let number = u64::from_le_bytes(hash.as_bytes()[..8].try_into().unwrap());
         usize::try_from(number % u64::try_from(bound.max(1)).unwrap()).unwrap()
     }
 
-    fn one<'a, T>(&mut self, of: &'a [T]) -> &'a T {
-        &of[self.below(of.len())]
+    fn choose<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len())]
     }
 }
 
@@ -44,15 +46,20 @@ fn from_environment(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
-/// A store of several segments after a round of rewriting, as it was a while ago and before the round, and another one.
-struct Stores {
-    whole: TempDir,
-    earlier: TempDir,
-    before: TempDir,
-    other: TempDir,
+/// The store to corrupt, and the directories from which wrong segments are taken.
+struct Fixtures {
+    /// A store with several segments, which has been compacted once.
+    intact: TempDir,
+    /// The same store, one batch earlier.
+    one_batch_earlier: TempDir,
+    /// The same store before its compaction.
+    before_compaction: TempDir,
+    other_store: TempDir,
+    /// The records of `intact`.
     entries: Entries,
 }
 
+/// Appends batches of random puts and deletions. Each also puts a key `n<number>`, so that a later call can count them.
 fn fill(dir: &Path, seed: u64, batches: u64) {
     let mut random = Random::new(seed);
     let (mut store, entries) = load(dir).unwrap();
@@ -70,91 +77,102 @@ fn fill(dir: &Path, seed: u64, batches: u64) {
     }
 }
 
-impl Stores {
+impl Fixtures {
     fn new() -> Self {
-        let [whole, earlier, before, other] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
-        fill(whole.path(), 1, 60);
-        fill(other.path(), 2, 60);
-        copy_tree(whole.path(), before.path());
-        let (mut store, entries) = load(whole.path()).unwrap();
-        let all: Vec<_> = entries.into_iter().map(|(key, value)| put(key, value)).collect();
-        let (one, two) = all.split_at(all.len() / 2);
-        commit(&mut store, 61, [one, &[put("n0061", "")]].concat(), None);
-        commit(&mut store, 62, [two, &[put("n0062", "")]].concat(), Some(61));
+        let [intact, one_batch_earlier, before_compaction, other_store] =
+            std::array::from_fn(|_| tempfile::tempdir().unwrap());
+        fill(intact.path(), 1, 60);
+        fill(other_store.path(), 2, 60);
+        copy_tree(intact.path(), before_compaction.path());
+
+        // Compact the store in two batches.
+        let (mut store, entries) = load(intact.path()).unwrap();
+        let puts: Vec<_> = entries.into_iter().map(|(key, value)| put(key, value)).collect();
+        let (first_half, second_half) = puts.split_at(puts.len() / 2);
+        commit(&mut store, 61, [first_half, &[put("n0061", "")]].concat(), None);
+        commit(&mut store, 62, [second_half, &[put("n0062", "")]].concat(), Some(61));
         drop(store);
-        fill(whole.path(), 3, 99);
-        copy_tree(whole.path(), earlier.path());
-        fill(whole.path(), 4, 1);
-        assert!(segments(whole.path()).len() > 3 && segments(whole.path())[0] > 1, "{:?}", segments(whole.path()));
-        let entries = load(whole.path()).unwrap().1;
-        Self { whole, earlier, before, other, entries }
+
+        fill(intact.path(), 3, 99);
+        copy_tree(intact.path(), one_batch_earlier.path());
+        fill(intact.path(), 4, 1);
+        assert!(segments(intact.path()).len() > 3 && segments(intact.path())[0] > 1, "{:?}", segments(intact.path()));
+        let entries = load(intact.path()).unwrap().1;
+        Self { intact, one_batch_earlier, before_compaction, other_store, entries }
     }
 }
 
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut found = BTreeMap::new();
-    for name in ["STORE", "MARK", "log"].map(|name| dir.join(name)) {
-        match name.is_dir() {
-            true => found.extend(files::list_names(&name).unwrap().into_iter().map(|file| {
-                let path = name.join(file);
-                (path.clone(), fs::read(&path).unwrap_or_default())
-            })),
-            false => drop(found.insert(name.clone(), fs::read(&name).unwrap_or_default())),
+/// Returns the path and the bytes of each of the store's files. A missing file counts as empty.
+fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut paths = Vec::new();
+    for path in ["STORE", "MARK", "log"].map(|name| dir.join(name)) {
+        if path.is_dir() {
+            paths.extend(files::list_names(&path).unwrap().into_iter().map(|name| path.join(name)));
+        } else {
+            paths.push(path);
         }
     }
-    found
+    paths.into_iter().map(|path| (path.clone(), fs::read(&path).unwrap_or_default())).collect()
 }
 
-/// Changes a file; what was done, for people.
-fn change_file(path: &Path, random: &mut Random) -> String {
+/// Corrupts a file's bytes in one random way, and returns a description of it.
+fn corrupt_file(path: &Path, random: &mut Random) -> String {
     let mut bytes = fs::read(path).unwrap();
-    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
-    let what = match random.below(5) {
+    let used_bytes = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
+    let description = match random.below(5) {
         0 | 1 => {
-            let (at, bit) = (random.below(used), random.below(8));
-            bytes[at] ^= 1 << bit;
-            format!("flip bit {bit} of byte {at}")
+            let offset = random.below(used_bytes);
+            let bit = random.below(8);
+            bytes[offset] ^= 1 << bit;
+            format!("flip bit {bit} of byte {offset}")
         }
         2 => {
             bytes.truncate(random.below(bytes.len()));
-            format!("cut to {}", bytes.len())
+            format!("truncate to {}", bytes.len())
         }
         3 => {
-            let at = random.below(used) / 512 * 512;
-            let end = (at + 512 * (1 + random.below(8))).min(bytes.len());
-            bytes[at..end].fill(0);
-            format!("zero {at}..{end}")
+            let offset = random.below(used_bytes) / 512 * 512;
+            let end = (offset + 512 * (1 + random.below(8))).min(bytes.len());
+            bytes[offset..end].fill(0);
+            format!("zero {offset}..{end}")
         }
         _ => {
             let sectors = bytes.len() / 512;
-            let (one, two) = (random.below(sectors) * 512, random.below(sectors) * 512);
-            (0..512).for_each(|n| bytes.swap((one + n) % used, (two + n) % used));
-            format!("swap sectors {one} and {two}")
+            let first = random.below(sectors) * 512;
+            let second = random.below(sectors) * 512;
+            (0..512).for_each(|index| bytes.swap((first + index) % used_bytes, (second + index) % used_bytes));
+            format!("swap sectors {first} and {second}")
         }
     };
     fs::write(path, bytes).unwrap();
-    format!("{what} of {}", path.display())
+    format!("{description} of {}", path.display())
 }
 
-/// Changes which files there are; what was done, for people.
-fn change_files(log: &Path, segments_there: &[PathBuf], stores: &Stores, random: &mut Random) -> String {
-    let replay = |from: &Path, to: Option<&PathBuf>, random: &mut Random| {
-        let name = super::segment::file_name(*random.one(&segments(from)));
+/// Swaps, replaces or adds entries of the segment directory at random, and returns a description of the change.
+fn corrupt_segment_directory(
+    log: &Path,
+    segment_paths: &[PathBuf],
+    fixtures: &Fixtures,
+    random: &mut Random,
+) -> String {
+    let copy_segment = |from: &Path, to: Option<&PathBuf>, random: &mut Random| {
+        let name = super::segment::file_name(*random.choose(&segments(from)));
         let to = to.cloned().unwrap_or_else(|| log.join(&name));
         fs::copy(from.join("log").join(&name), &to).unwrap();
         format!("{name} to {}", to.display())
     };
     match random.below(5) {
         0 => {
-            let (one, two) = (random.one(segments_there), random.one(segments_there));
-            let content = fs::read(one).unwrap();
-            fs::copy(two, one).unwrap();
-            fs::write(two, content).unwrap();
-            format!("swap {} and {}", one.display(), two.display())
+            let first = random.choose(segment_paths);
+            let second = random.choose(segment_paths);
+            let content = fs::read(first).unwrap();
+            fs::copy(second, first).unwrap();
+            fs::write(second, content).unwrap();
+            format!("swap {} and {}", first.display(), second.display())
         }
         1 => {
-            let to = (random.below(2) == 0).then(|| random.one(segments_there));
-            format!("foreign {}", replay(stores.other.path(), to, random))
+            let to = (random.below(2) == 0).then(|| random.choose(segment_paths));
+            format!("foreign {}", copy_segment(fixtures.other_store.path(), to, random))
         }
         2 => {
             let stray = log.join(["stray", "00000000000000000003.seg", "core", "1.seg"][random.below(4)]);
@@ -165,53 +183,58 @@ fn change_files(log: &Path, segments_there: &[PathBuf], stores: &Stores, random:
             }
             format!("stray {}", stray.display())
         }
-        3 => format!("replayed old segment {}", replay(stores.before.path(), None, random)),
-        _ => format!("replayed old segment {}", replay(stores.earlier.path(), None, random)),
+        3 => format!("replayed old segment {}", copy_segment(fixtures.before_compaction.path(), None, random)),
+        _ => format!("replayed old segment {}", copy_segment(fixtures.one_batch_earlier.path(), None, random)),
     }
 }
 
-/// Damages a copy of the store; what was done, for people.
-fn damage(dir: &Path, stores: &Stores, random: &mut Random) -> String {
+/// Corrupts the store in `dir` in one random way, and returns a description of it.
+fn damage(dir: &Path, fixtures: &Fixtures, random: &mut Random) -> String {
     let log = dir.join("log");
-    let there: Vec<_> = segments(dir).into_iter().map(|n| log.join(super::segment::file_name(n))).collect();
-    let files: Vec<_> = there.iter().cloned().chain(["STORE", "MARK"].map(|name| dir.join(name))).collect();
+    let segment_paths: Vec<_> =
+        segments(dir).into_iter().map(|first_batch| log.join(super::segment::file_name(first_batch))).collect();
+    let files: Vec<_> = segment_paths.iter().cloned().chain(["STORE", "MARK"].map(|name| dir.join(name))).collect();
     match random.below(10) {
-        0..5 => change_file(random.one::<PathBuf>(&files), random),
+        0..5 => corrupt_file(random.choose::<PathBuf>(&files), random),
         5 => {
-            let path = random.one(&files);
+            let path = random.choose(&files);
             fs::remove_file(path).unwrap();
             format!("delete {}", path.display())
         }
-        _ => change_files(&log, &there, stores, random),
+        _ => corrupt_segment_directory(&log, &segment_paths, fixtures, random),
     }
 }
 
 #[test]
-fn a_damaged_store_starts_whole_or_is_refused_with_the_place() {
+fn damaged_store_loads_completely_or_is_rejected_with_the_location() {
     let seed = from_environment("TEST_SEED", 17);
     println!("seed {seed}");
     let mut random = Random::new(seed);
-    let stores = Stores::new();
-    let (mut whole, mut refused) = (0, 0);
+    let fixtures = Fixtures::new();
+    let mut loaded = 0;
+    let mut rejected = 0;
     for _ in 0..from_environment("TEST_DAMAGES", 300) {
         let dir = tempfile::tempdir().unwrap();
-        copy_tree(stores.whole.path(), dir.path());
-        let what = damage(dir.path(), &stores, &mut random);
-        let found = contents(dir.path());
+        copy_tree(fixtures.intact.path(), dir.path());
+        let description = damage(dir.path(), &fixtures, &mut random);
+        let files_before = read_files(dir.path());
         match load(dir.path()) {
             Ok((_, entries)) => {
-                assert!(entries == stores.entries, "{what}: other records");
-                whole += 1;
+                assert!(entries == fixtures.entries, "{description}: loaded the wrong records");
+                loaded += 1;
             }
             Err(error) => {
                 let text = error.to_string();
-                let has_place = text.contains(&dir.path().display().to_string());
-                assert!(has_place || text.starts_with("acknowledged data is missing: "), "{what}: {text}");
-                assert!(contents(dir.path()) == found, "{what}: changed, though refused: {text}");
-                refused += 1;
+                let has_location = text.contains(&dir.path().display().to_string());
+                assert!(has_location || text.starts_with("acknowledged data is missing: "), "{description}: {text}");
+                assert!(
+                    read_files(dir.path()) == files_before,
+                    "{description}: a rejected load modified the files: {text}"
+                );
+                rejected += 1;
             }
         }
     }
-    println!("{whole} started whole, {refused} refused");
-    assert!(refused > whole && whole > 0, "{refused} refused, {whole} whole");
+    println!("{loaded} loaded, {rejected} rejected");
+    assert!(rejected > loaded && loaded > 0, "{rejected} rejected, {loaded} loaded");
 }

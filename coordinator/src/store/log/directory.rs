@@ -1,4 +1,5 @@
-//! What a data directory may hold, and what it must. Nothing is changed here.
+//! The layout of a data directory, and the checks that it holds either a complete store or none. Nothing here modifies
+//! the directory.
 
 use std::{
     fs::File,
@@ -17,24 +18,25 @@ use super::{
 };
 use crate::store::StoreError;
 
-/// What makes the directory a store.
+/// The file with the store's ID and key. A directory without it holds no store.
 pub(super) const STORE: &str = "STORE";
-/// The number of the last synced batch.
+/// The file with the number of the last synced batch.
 pub(super) const MARK: &str = "MARK";
-/// Where the segments are.
+/// The directory of the segments.
 pub(super) const LOG: &str = "log";
-/// A segment that a load is copying.
+/// The temporary name, in [`LOG`], of the copy that recovery makes of the last segment.
 pub(super) const COPY: &str = "copy";
-/// Who has the directory has this file locked.
+/// The file that a process locks while it uses the directory.
 pub(super) const LOCK: &str = "LOCK";
 const STORE_UNFINISHED: &str = "STORE.unfinished";
-/// What is opened by its name: a pipe would be waited for without an end.
-const FILES: [&str; 6] = [STORE, MARK, LOCK, STORE_UNFINISHED, MOVED, IMPORTING];
+/// The files that the store opens by name. They must be regular files, because opening a named pipe would block
+/// forever.
+const REGULAR_FILES: [&str; 6] = [STORE, MARK, LOCK, STORE_UNFINISHED, MOVED, IMPORTING];
 
-/// What is in a data directory.
+/// The contents of a valid data directory.
 #[derive(Debug)]
 pub(super) enum DirContents {
-    /// Nothing, or what a start left that ended before anything could be acknowledged.
+    /// No store. There may be leftovers of a first start that was interrupted before it acknowledged anything.
     Empty,
     /// A store, with the first batch and the path of each segment, in order.
     Store(Identity, Vec<(u64, PathBuf)>),
@@ -47,68 +49,74 @@ pub(crate) fn list_data_dir(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     Ok(names)
 }
 
-/// Refuses a directory that is somebody else's, or in which something else has the name of one of our files, before
-/// anything in it is touched.
+/// Rejects a directory that is not the store's, before any file is created in it.
 ///
 /// # Errors
-/// [`StoreError::Foreign`], what is no file is named, or the directory cannot be listed.
+/// - [`StoreError::Foreign`]: the directory is not empty, and has neither `STORE` nor `LOCK`.
+/// - [`StoreError::Damaged`]: one of the store's file names is taken by something other than a regular file.
+/// - [`StoreError::File`]: the directory cannot be listed.
 pub(super) fn reject_foreign_files(dir: &Path) -> Result<(), StoreError> {
     let names = match list_data_dir(dir) {
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
-        // What is not a directory is told by who makes it.
+        // `files::create_dir`, which runs next, reports this with a remedy.
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotADirectory => return Ok(()),
         names => names?,
     };
-    let is_file_of_ours = |name: &&PathBuf| FILES.iter().any(|file| name.as_path() == Path::new(file));
-    if let Some(odd) = names.iter().filter(is_file_of_ours).map(|name| dir.join(name)).find(|path| !path.is_file()) {
-        return Err(damaged(
-            &odd,
-            "not a regular file, but the store needs this name; move it out of the data directory",
-        ));
+    for name in &names {
+        let is_reserved = REGULAR_FILES.iter().any(|file| name == Path::new(file));
+        if is_reserved && !dir.join(name).is_file() {
+            let problem = "not a regular file, but the store needs this name; move it out of the data directory";
+            return Err(damaged(&dir.join(name), problem));
+        }
     }
-    let is_ours = names.iter().any(|name| name == Path::new(STORE) || name == Path::new(LOCK));
+    let is_data_dir = names.iter().any(|name| name == Path::new(STORE) || name == Path::new(LOCK));
     match names.into_iter().next() {
-        Some(found) if !is_ours => Err(StoreError::Foreign { path: dir.to_owned(), found }),
+        Some(found) if !is_data_dir => Err(StoreError::Foreign { path: dir.to_owned(), found }),
         _ => Ok(()),
     }
 }
 
-/// Looks at a data directory.
+/// Reads the store's identity and lists its segments.
 ///
 /// # Errors
-/// Something is there that no coordinator has left, or something is not there that must be: it is named.
+/// A required file is missing or corrupt, or there is an unexpected one. The error names the file.
 pub(super) fn inspect(dir: &Path) -> Result<DirContents, StoreError> {
-    let store = dir.join(STORE);
-    let bytes = match files::read_small(&store) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return no_identity(dir).map(|()| DirContents::Empty),
-        bytes => bytes.map_err(file_error("read", &store))?,
+    let identity_path = dir.join(STORE);
+    let bytes = match files::read_small(&identity_path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            check_never_used(dir)?;
+            return Ok(DirContents::Empty);
+        }
+        bytes => bytes.map_err(file_error("read", &identity_path))?,
     };
-    let identity = Identity::decode(&bytes).map_err(|problem| damaged(&store, problem))?;
-    let log = dir.join(LOG);
-    if !log.try_exists().map_err(file_error("inspect", &log))? {
+    let identity = Identity::decode(&bytes).map_err(|problem| damaged(&identity_path, problem))?;
+    let log_dir = dir.join(LOG);
+    if !log_dir.try_exists().map_err(file_error("inspect", &log_dir))? {
         return Err(damaged(
-            &log,
+            &log_dir,
             "the segment directory is missing; copy it from an intact copy of this store, or restore a backup",
         ));
     }
     let mut segments = Vec::new();
-    for name in files::list_names(&log)? {
-        let path = log.join(&name);
+    for name in files::list_names(&log_dir)? {
+        let path = log_dir.join(&name);
         match segment::parse_name(&name) {
-            Some(first) if path.is_file() => segments.push((first, path)),
-            None if is_unfinished(&name) && path.is_file() => {}
+            Some(first_batch) if path.is_file() => segments.push((first_batch, path)),
+            None if is_temporary_segment(&name) && path.is_file() => {}
             _ => return Err(damaged(&path, "unexpected entry in the segment directory; move it elsewhere")),
         }
     }
     if segments.is_empty() {
-        return Err(damaged(&log, "no segments found; restore a backup"));
+        return Err(damaged(&log_dir, "no segments found; restore a backup"));
     }
     Ok(DirContents::Store(identity, segments))
 }
 
-/// Without an identity there may be nothing but what an interrupted first start leaves.
-fn no_identity(dir: &Path) -> Result<(), StoreError> {
-    let missing = || {
+/// Checks that a directory without `STORE` holds only the leftovers of an interrupted first start or import.
+///
+/// A batch or a `MARK` file shows that a store existed. Starting with an empty one would lose its data.
+fn check_never_used(dir: &Path) -> Result<(), StoreError> {
+    let identity_missing = || {
         let problem =
             "the file is missing although a log exists; copy it from an intact copy of this store, or restore a backup";
         damaged(&dir.join(STORE), problem)
@@ -117,27 +125,28 @@ fn no_identity(dir: &Path) -> Result<(), StoreError> {
         match name.to_str() {
             Some(LOCK | STORE_UNFINISHED | IMPORTING | IMPORTING_UNFINISHED) => {}
             Some(LOG) if dir.join(LOG).is_dir() => {
-                let log = dir.join(LOG);
-                for name in files::list_names(&log)? {
-                    let is_first = name == Path::new(&segment::file_name(FIRST_BATCH)) && is_unused(&log.join(&name))?;
-                    if !is_first && !is_unfinished(&name) {
-                        return Err(missing());
+                let log_dir = dir.join(LOG);
+                for name in files::list_names(&log_dir)? {
+                    let is_empty_first_segment =
+                        name == Path::new(&segment::file_name(FIRST_BATCH)) && has_no_batches(&log_dir.join(&name))?;
+                    if !is_empty_first_segment && !is_temporary_segment(&name) {
+                        return Err(identity_missing());
                     }
                 }
             }
-            Some(MARK) => return Err(missing()),
+            Some(MARK) => return Err(identity_missing()),
             _ => return Err(StoreError::Foreign { path: dir.to_owned(), found: name }),
         }
     }
     Ok(())
 }
 
-fn is_unfinished(name: &Path) -> bool {
+fn is_temporary_segment(name: &Path) -> bool {
     name == Path::new(NEXT) || name == Path::new(COPY)
 }
 
-/// Whether no batch was ever written to a segment.
-fn is_unused(path: &Path) -> Result<bool, StoreError> {
+/// Returns whether a file could be a new store's first segment: no larger than that, and all zeros after the header.
+fn has_no_batches(path: &Path) -> Result<bool, StoreError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FIRST_SEGMENT_BYTES + 1).read_to_end(&mut bytes));
     let length = read.map_err(file_error("read", path))?;
@@ -157,12 +166,13 @@ mod tests {
     #[test]
     fn a_volume_with_only_lost_and_found_counts_as_empty() {
         let dir = tempfile::tempdir().unwrap();
-        let (options, lost) = (EmbeddedOptions::new(dir.path()), dir.path().join("lost+found"));
-        fs::write(&lost, "a file of that name is foreign").unwrap();
+        let options = EmbeddedOptions::new(dir.path());
+        let lost_and_found = dir.path().join("lost+found");
+        fs::write(&lost_and_found, "a file of that name is foreign").unwrap();
         assert!(matches!(EmbeddedStore::open(options.clone()), Err(StoreError::Foreign { .. })));
-        fs::remove_file(&lost).and_then(|()| fs::create_dir(&lost)).unwrap();
+        fs::remove_file(&lost_and_found).and_then(|()| fs::create_dir(&lost_and_found)).unwrap();
         assert_eq!(EmbeddedStore::open_for_import(options.clone()).unwrap().1, TargetState::Empty);
         EmbeddedStore::open(options).unwrap().load(&mut |_, _| Ok(())).unwrap();
-        assert!(lost.is_dir() && dir.path().join("STORE").is_file());
+        assert!(lost_and_found.is_dir() && dir.path().join("STORE").is_file());
     }
 }

@@ -1,4 +1,4 @@
-//! Files of the store: for its owner only, and durable under their names.
+//! File helpers for the embedded store. Everything that they create is accessible only to its owner.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -11,13 +11,13 @@ use crate::store::StoreError;
 
 const DIRECTORY_MODE: u32 = 0o700;
 pub(super) const FILE_MODE: u32 = 0o600;
-/// No file beside the segments is as long.
+/// The size limit for files other than segments. The store's own files are far smaller.
 const MAX_SMALL_BYTES: u64 = 64 << 10;
 
-/// Makes a directory, and those above it, if it is not there.
+/// Creates a directory and its parents, unless it exists.
 ///
 /// # Errors
-/// What is in the way, a file or a link that leads nowhere, is "File exists" to the system, which helps nobody.
+/// If a file or a dangling link has that path, the error gives a remedy in place of the system's "File exists".
 pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
@@ -27,15 +27,15 @@ pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     })
 }
 
-/// Opens a file to be read and written; made when it is missing, emptied otherwise.
+/// Creates or truncates a file, and opens it for reading and writing.
 pub(super) fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(FILE_MODE).open(path)
 }
 
-/// Reads a file that is no segment.
+/// Reads a whole file other than a segment.
 ///
 /// # Errors
-/// Also if it is too long to be what the store has written: somebody else has.
+/// The read failed, or the file is too large to have been written by the store.
 pub(super) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_SMALL_BYTES + 1).read_to_end(&mut bytes)?;
@@ -47,33 +47,33 @@ pub(super) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Writes a file that is there as a whole or not at all.
+/// Replaces a file atomically and durably, by renaming a synced temporary file.
 pub(super) fn write_atomically(path: &Path, content: &[u8]) -> Result<(), StoreError> {
-    let unfinished = path.with_extension("unfinished");
-    let mut file = create(&unfinished).map_err(file_error("create", &unfinished))?;
-    file.write_all(content).and_then(|()| file.sync_all()).map_err(file_error("write", &unfinished))?;
-    fs::rename(&unfinished, path).map_err(file_error("rename to", path))?;
+    let temporary = path.with_extension("unfinished");
+    let mut file = create(&temporary).map_err(file_error("create", &temporary))?;
+    file.write_all(content).and_then(|()| file.sync_all()).map_err(file_error("write", &temporary))?;
+    fs::rename(&temporary, path).map_err(file_error("rename to", path))?;
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes the creation, renaming and deletion of its files durable.
 pub(super) fn sync_dir(dir: &Path) -> Result<(), StoreError> {
-    File::open(dir).and_then(|d| d.sync_all()).map_err(file_error("sync", dir))
+    File::open(dir).and_then(|directory| directory.sync_all()).map_err(file_error("sync", dir))
 }
 
-/// Names a file operation that failed.
+/// Returns a function for `map_err` that adds the operation and the path to an I/O error.
 pub(super) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError + use<> {
     let path = path.to_owned();
     move |source| StoreError::File { action, path, source }
 }
 
-/// The names in a directory, in order.
+/// Returns the sorted names of a directory's entries.
 pub(super) fn list_names(dir: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = fs::read_dir(dir).map_err(file_error("list", dir))?;
-    let mut found = Vec::new();
+    let mut names = Vec::new();
     for entry in entries {
-        found.push(PathBuf::from(entry.map_err(file_error("list", dir))?.file_name()));
+        names.push(PathBuf::from(entry.map_err(file_error("list", dir))?.file_name()));
     }
-    found.sort();
-    Ok(found)
+    names.sort();
+    Ok(names)
 }

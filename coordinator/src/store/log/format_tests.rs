@@ -1,3 +1,5 @@
+//! Pins the bytes of segment headers and batches, and checks that altered bytes are rejected.
+
 use super::*;
 
 const KEY: Key = Key::new([9; 16]);
@@ -10,13 +12,13 @@ fn changes() -> Vec<Change> {
     ]
 }
 
-fn place() -> BatchPosition {
+fn position() -> BatchPosition {
     BatchPosition { number: 0x0102, oldest: 0x0100, before: Chain::new([5; 16]) }
 }
 
-fn batch() -> Vec<u8> {
+fn encoded_batch() -> Vec<u8> {
     let mut out = vec![1, 2, 3];
-    encode_batch(&KEY, &place(), &changes(), &mut out);
+    encode_batch(&KEY, &position(), &changes(), &mut out);
     out
 }
 
@@ -46,7 +48,7 @@ fn the_header_block_of_version_1_has_these_bytes() {
 
 #[test]
 fn a_batch_of_version_1_has_these_bytes() {
-    let batch = batch();
+    let batch = encoded_batch();
     let expected = concat!(
         "52424154",
         "0100",
@@ -72,7 +74,7 @@ fn a_batch_of_version_1_has_these_bytes() {
 #[test]
 fn the_end_of_a_segment_of_version_1_has_these_bytes() {
     let mut out = Vec::new();
-    encode_end(&KEY, &place(), &mut out);
+    encode_end(&KEY, &position(), &mut out);
     let expected = concat!(
         "52424154",
         "0100",
@@ -86,29 +88,29 @@ fn the_end_of_a_segment_of_version_1_has_these_bytes() {
         "ee5a88897a578896a0de85b6f5d928ee",
     );
     assert_eq!(hex(&out[..72]), expected);
-    let read = read_batch(&KEY, &out).unwrap();
-    assert_eq!((read.kind, read.number, read.bytes), (Kind::EndOfSegment, 0x0102, 512));
+    let decoded = read_batch(&KEY, &out).unwrap();
+    assert_eq!((decoded.kind, decoded.number, decoded.bytes), (Kind::EndOfSegment, 0x0102, 512));
 }
 
 #[test]
-fn a_batch_is_read_back_as_it_was_written() {
-    let bytes = batch();
-    let read = read_batch(&KEY, &bytes).unwrap();
-    assert_eq!((read.kind, read.number, read.oldest, read.bytes), (Kind::Changes, 0x0102, 0x0100, 512));
-    assert_eq!(KEY.chain(Chain::new([5; 16]), read.check), read.chain);
-    let back: Vec<_> =
-        read.changes().map(|(key, value)| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) }).collect();
-    assert_eq!(back, changes());
+fn batch_round_trips() {
+    let bytes = encoded_batch();
+    let decoded = read_batch(&KEY, &bytes).unwrap();
+    assert_eq!((decoded.kind, decoded.number, decoded.oldest, decoded.bytes), (Kind::Changes, 0x0102, 0x0100, 512));
+    assert_eq!(KEY.chain(Chain::new([5; 16]), decoded.check), decoded.chain);
+    let decoded_changes: Vec<_> =
+        decoded.changes().map(|(key, value)| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) }).collect();
+    assert_eq!(decoded_changes, changes());
 }
 
 #[test]
-fn nothing_that_was_changed_by_a_bit_or_written_with_another_key_is_read() {
-    let bytes = batch();
-    // The chain says where a batch belongs; who reads it compares.
+fn batch_with_a_flipped_bit_or_another_key_is_not_read() {
+    let bytes = encoded_batch();
+    // Skip bytes 56 to 72, the chained hash. The replay verifies those, because they depend on the previous batch.
     for bit in (0..56 * 8).chain(72 * 8..109 * 8) {
-        let mut wrong = bytes.clone();
-        wrong[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(read_batch(&KEY, &wrong), None, "bit {bit}");
+        let mut corrupted = bytes.clone();
+        corrupted[bit / 8] ^= 1 << (bit % 8);
+        assert_eq!(read_batch(&KEY, &corrupted), None, "bit {bit}");
     }
     assert_eq!(read_batch(&Key::new([8; 16]), &bytes), None);
     assert_eq!(read_batch(&KEY, &bytes[..108]), None);
@@ -116,23 +118,23 @@ fn nothing_that_was_changed_by_a_bit_or_written_with_another_key_is_read() {
 }
 
 #[test]
-fn a_header_block_is_refused_with_what_is_wrong_with_it() {
-    let of = Uuid::from_bytes([7; 16]);
-    let header = SegmentHeader { cluster_id: of, first: 17, bytes: 65_536, chain: Chain::default() };
+fn invalid_header_block_is_rejected_with_the_reason() {
+    let cluster_id = Uuid::from_bytes([7; 16]);
+    let header = SegmentHeader { cluster_id, first: 17, bytes: 65_536, chain: Chain::default() };
     let block = encode_header(&KEY, &header);
     for bit in 0..72 * 8 {
-        let mut wrong = block.clone();
-        wrong[bit / 8] ^= 1 << (bit % 8);
-        assert!(decode_header(&KEY, of, &wrong).is_err(), "bit {bit}");
+        let mut corrupted = block.clone();
+        corrupted[bit / 8] ^= 1 << (bit % 8);
+        assert!(decode_header(&KEY, cluster_id, &corrupted).is_err(), "bit {bit}");
     }
     let other = Uuid::from_bytes([8; 16]);
     let foreign = decode_header(&KEY, other, &block).unwrap_err();
     assert_eq!(foreign.to_string(), "the segment belongs to store 07070707-0707-0707-0707-070707070707");
-    let stolen = decode_header(&Key::new([1; 16]), of, &block).unwrap_err();
-    assert_eq!(stolen.to_string(), "the segment header is corrupt");
+    let wrong_key = decode_header(&Key::new([1; 16]), cluster_id, &block).unwrap_err();
+    assert_eq!(wrong_key.to_string(), "the segment header is corrupt");
     let mut newer = block.clone();
     newer[4] = 2;
-    let newer = decode_header(&KEY, of, &newer).unwrap_err();
+    let newer = decode_header(&KEY, cluster_id, &newer).unwrap_err();
     assert_eq!(newer.to_string(), "unknown segment version 2; upgrade ratifyd");
-    assert_eq!(decode_header(&KEY, of, &block[..71]), Err(HeaderProblem::Damaged));
+    assert_eq!(decode_header(&KEY, cluster_id, &block[..71]), Err(HeaderProblem::Damaged));
 }

@@ -1,4 +1,6 @@
-//! Recognizes data directories of release 8c024a7. Shared with `ratifyd-migrate`; not part of the documented API.
+//! Recognizes data directories of release 8c024a7, which used another storage engine and must be converted before use.
+//!
+//! The converter, `ratifyd-migrate`, shares this module. It is not part of the documented API.
 
 use std::path::Path;
 
@@ -12,7 +14,7 @@ pub const WORK: &str = "unfinished-migration";
 /// Holds the original files after a migration. It is a valid data directory for release 8c024a7.
 pub const ORIGINAL: &str = "original-8c024a7";
 
-/// How far a data directory has been migrated.
+/// The progress of a data directory's migration from release 8c024a7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// There is no old store and no unfinished migration.
@@ -26,13 +28,15 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Inspects the file names in a data directory.
+    /// Determines the stage from the file names in a data directory.
     ///
     /// # Errors
     /// The directory holds stores of both formats.
     pub fn of(dir: &Path) -> Result<Self, StoreError> {
-        let has_old = ["version", "keyspaces"].iter().any(|name| dir.join(ENGINE).join(name).exists());
-        match (has_old, dir.join(STORE).is_file(), dir.join(WORK).is_dir()) {
+        let has_old_store = ["version", "keyspaces"].iter().any(|name| dir.join(ENGINE).join(name).exists());
+        let has_new_store = dir.join(STORE).is_file();
+        let has_work_dir = dir.join(WORK).is_dir();
+        match (has_old_store, has_new_store, has_work_dir) {
             (true, true, _) => Err(StoreError::damaged(
                 dir.display().to_string(),
                 "the directory holds both a store of release 8c024a7 (store/) and a current one (STORE and log/); \
@@ -60,10 +64,11 @@ pub fn ensure_migrated(dir: &Path) -> Result<(), StoreError> {
     Err(StoreError::Moved { path: dir.to_owned(), notice })
 }
 
-/// The shell command that migrates a directory.
+/// Returns the shell command that migrates a directory.
 pub fn command(dir: &Path) -> String {
     let path = dir.display().to_string();
-    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
+    let is_shell_safe = path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c));
+    if is_shell_safe {
         return format!("ratifyd-migrate --data-dir {path}");
     }
     format!("ratifyd-migrate --data-dir '{}'", path.replace('\'', r"'\''"))
@@ -75,7 +80,7 @@ mod tests {
     use crate::store::{EmbeddedOptions, EmbeddedStore};
 
     #[test]
-    fn a_move_in_either_direction_names_the_migration_command() {
+    fn export_and_import_of_a_legacy_directory_name_the_migration_command() {
         for name in ["store/keyspaces", WORK] {
             let dir = tempfile::tempdir().unwrap();
             std::fs::create_dir_all(dir.path().join(name)).unwrap();

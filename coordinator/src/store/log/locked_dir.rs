@@ -1,5 +1,7 @@
-//! Directories that are held: what is done in one is done there, whatever has its name by now. A directory may be moved away
-//! and a copy of it put in its place while a coordinator serves it; what it renames and removes must not be the copy's.
+//! The lock on a data directory, and file operations relative to an open directory.
+//!
+//! An operator may move the data directory away and put a copy in its place while a coordinator is running. The
+//! coordinator must not rename or delete files in that copy. It therefore uses directory descriptors instead of paths.
 
 use std::{
     fs::{File, TryLockError},
@@ -16,11 +18,11 @@ use super::{
 };
 use crate::store::StoreError;
 
-/// A directory, open.
+/// An open directory. Its operations stay in this directory even if it is renamed.
 #[derive(Debug)]
 pub(super) struct Dir {
     file: File,
-    /// What it was opened as, for people.
+    /// The path by which the directory was opened.
     path: PathBuf,
 }
 
@@ -29,36 +31,35 @@ impl Dir {
         Ok(Self { file: File::open(path)?, path: path.to_owned() })
     }
 
-    /// A directory in this one.
+    /// Opens a subdirectory.
     pub(super) fn open_dir(&self, name: &str) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let file = openat(&self.file, name, flags, Mode::empty())?.into();
         Ok(Self { file, path: self.path.join(name) })
     }
 
-    /// What a file in it was opened as, for people.
+    /// Returns the path of a file in this directory, for messages.
     pub(super) fn path_of(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    /// Opens a file to be read and written; made when it is missing.
+    /// Opens a file for reading and writing, and creates it if it is missing.
     pub(super) fn open_or_create(&self, name: &str) -> io::Result<File> {
         self.open_file(name, OFlags::empty())
     }
 
-    /// Opens a file to be read.
     pub(super) fn open_to_read(&self, name: &str) -> io::Result<File> {
         Ok(openat(&self.file, name, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?.into())
     }
 
-    /// The same, emptied.
+    /// Creates or truncates a file, and opens it for reading and writing.
     pub(super) fn create(&self, name: &str) -> io::Result<File> {
         self.open_file(name, OFlags::TRUNC)
     }
 
-    fn open_file(&self, name: &str, more: OFlags) -> io::Result<File> {
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | more;
-        // A mode has 16 bits on macOS.
+    fn open_file(&self, name: &str, extra_flags: OFlags) -> io::Result<File> {
+        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC | extra_flags;
+        // The cast is needed on macOS, where a mode has 16 bits.
         Ok(openat(&self.file, name, flags, Mode::from_raw_mode(FILE_MODE as rustix::fs::RawMode))?.into())
     }
 
@@ -66,7 +67,7 @@ impl Dir {
         Ok(renameat(&self.file, from, &self.file, to)?)
     }
 
-    /// Removes a file, if it is there.
+    /// Removes a file. A missing file is not an error.
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         match unlinkat(&self.file, name, AtFlags::empty()) {
             Err(rustix::io::Errno::NOENT) => Ok(()),
@@ -74,38 +75,38 @@ impl Dir {
         }
     }
 
-    /// How much its file system still takes from whoever is not root, in bytes.
+    /// Returns the file system's free space that is available to unprivileged users.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
-        let found = fstatvfs(&self.file)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let stats = fstatvfs(&self.file)?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
-    /// Makes the names in it durable.
+    /// Makes the creation, renaming and deletion of files in this directory durable.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_all()
     }
 }
 
-/// A data directory that this process has taken, for as long as this lives.
+/// A data directory that this process has locked exclusively. Dropping it releases the lock.
 pub(super) struct LockedDir {
     root: Dir,
     lock: File,
 }
 
 impl Drop for LockedDir {
-    // Closing is not enough: a child that was forked meanwhile, or got the descriptor, holds the same lock.
+    // Closing the file is not enough: a child process that has a copy of the descriptor would keep the lock.
     fn drop(&mut self) {
-        if let Err(e) = self.lock.unlock() {
-            tracing::warn!(error = %e, "the data directory cannot be unlocked");
+        if let Err(error) = self.lock.unlock() {
+            tracing::warn!(%error, "the data directory cannot be unlocked");
         }
     }
 }
 
 impl LockedDir {
-    /// Takes a directory for this process.
+    /// Locks a directory without waiting.
     ///
     /// # Errors
-    /// Another process has it, or its lock cannot be made.
+    /// [`StoreError::Locked`] if another process holds the lock, or an I/O error.
     pub(super) fn acquire(dir: &Path) -> Result<Self, StoreError> {
         let root = Dir::open(dir).map_err(file_error("open", dir))?;
         let path = root.path_of(LOCK);
@@ -113,24 +114,24 @@ impl LockedDir {
         match lock.try_lock() {
             Ok(()) => Ok(Self { root, lock }),
             Err(TryLockError::WouldBlock) => Err(StoreError::Locked { path: dir.to_owned() }),
-            Err(TryLockError::Error(e)) => Err(file_error("lock", &path)(e)),
+            Err(TryLockError::Error(error)) => Err(file_error("lock", &path)(error)),
         }
     }
 
-    /// The directory.
     pub(super) const fn root(&self) -> &Dir {
         &self.root
     }
 
-    /// Whether it still has the name by which its content was read.
+    /// Checks that the path still leads to the locked directory. Recovery reads files by path, so it could otherwise
+    /// have read another directory than the one that it writes to.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] if another one has.
+    /// [`StoreError::Refused`] if another directory has taken the path, or an I/O error.
     pub(super) fn check_not_replaced(&self) -> Result<(), StoreError> {
         let path = &self.root.path;
-        let named = std::fs::metadata(path).map_err(file_error("inspect", path))?;
-        let held = self.root.file.metadata().map_err(file_error("inspect", path))?;
-        if (named.dev(), named.ino()) == (held.dev(), held.ino()) {
+        let at_path = std::fs::metadata(path).map_err(file_error("inspect", path))?;
+        let locked = self.root.file.metadata().map_err(file_error("inspect", path))?;
+        if (at_path.dev(), at_path.ino()) == (locked.dev(), locked.ino()) {
             return Ok(());
         }
         let problem =
@@ -149,35 +150,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_ends_with_its_store_whoever_else_has_the_file_open() {
+    fn drop_releases_the_lock_even_if_a_child_process_has_the_descriptor() {
         let dir = tempfile::tempdir().unwrap();
-        let held = LockedDir::acquire(dir.path()).unwrap();
-        let copy = held.lock.try_clone().unwrap();
-        let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(copy.try_clone().unwrap()).spawn().unwrap();
+        let locked = LockedDir::acquire(dir.path()).unwrap();
+        let lock_copy = locked.lock.try_clone().unwrap();
+        let mut child =
+            Command::new("cat").stdin(Stdio::piped()).stdout(lock_copy.try_clone().unwrap()).spawn().unwrap();
         assert!(matches!(LockedDir::acquire(dir.path()), Err(StoreError::Locked { .. })));
-        drop(held);
+        drop(locked);
         drop(LockedDir::acquire(dir.path()).unwrap());
-        assert!(child.try_wait().unwrap().is_none(), "the child lives, with the descriptor");
+        assert!(child.try_wait().unwrap().is_none(), "the child must still be running with the descriptor");
         drop(child.stdin.take());
         assert!(child.wait().unwrap().success());
-        drop(copy);
+        drop(lock_copy);
     }
 
     #[test]
-    fn a_directory_that_has_taken_the_name_is_told_from_the_one_that_is_held() {
-        let place = tempfile::tempdir().unwrap();
-        let (name, moved) = (place.path().join("data"), place.path().join("moved"));
-        fs::create_dir(&name).unwrap();
-        let held = LockedDir::acquire(&name).unwrap();
-        assert!(held.check_not_replaced().is_ok());
-        fs::rename(&name, &moved).unwrap();
-        fs::create_dir(&name).unwrap();
-        let refused = held.check_not_replaced().unwrap_err().to_string();
+    fn replaced_directory_is_detected_and_left_untouched() {
+        let parent = tempfile::tempdir().unwrap();
+        let data_dir = parent.path().join("data");
+        let moved = parent.path().join("moved");
+        fs::create_dir(&data_dir).unwrap();
+        let locked = LockedDir::acquire(&data_dir).unwrap();
+        assert!(locked.check_not_replaced().is_ok());
+        fs::rename(&data_dir, &moved).unwrap();
+        fs::create_dir(&data_dir).unwrap();
+        let error = locked.check_not_replaced().unwrap_err().to_string();
         let problem =
-            format!("{} was replaced by another directory while loading; restart the coordinator", name.display());
-        assert_eq!(refused, format!("the load was rejected: {problem}"));
-        held.root().create("a").unwrap();
-        held.root().rename("a", "b").unwrap();
-        assert!(moved.join("b").exists() && fs::read_dir(&name).unwrap().next().is_none());
+            format!("{} was replaced by another directory while loading; restart the coordinator", data_dir.display());
+        assert_eq!(error, format!("the load was rejected: {problem}"));
+        locked.root().create("a").unwrap();
+        locked.root().rename("a", "b").unwrap();
+        assert!(moved.join("b").exists() && fs::read_dir(&data_dir).unwrap().next().is_none());
     }
 }

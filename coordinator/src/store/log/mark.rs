@@ -1,7 +1,7 @@
-//! The mark: which batch is known to have been synced, noted beside the store.
+//! The `MARK` file, which records the number of a batch that is known to have been synced.
 //!
-//! It is written in place after a sync and not synced itself, so that it can only lag behind. A store that ends before
-//! its mark has lost acknowledged data.
+//! The file is overwritten after the log is synced, and is not synced itself. It can therefore lag the log, but never
+//! lead it. A log that ends before the marked batch has lost acknowledged data.
 
 use std::{
     fs::File,
@@ -11,24 +11,25 @@ use std::{
 };
 
 const MAGIC: &[u8; 4] = b"RMK1";
+/// The size of the file: the magic number, the batch number (little-endian), and a CRC-32 of both.
 const LENGTH: usize = 16;
 
-/// What was found in the mark file.
+/// The contents of the `MARK` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// There is no file, or nothing was ever written to it.
+    /// The file is missing or empty.
     Absent,
-    /// The file is not what was written; worth a warning.
+    /// The file is corrupt, or cannot be read.
     Unreadable,
-    /// The batch.
+    /// The batch with this number has been synced.
     Batch(u64),
 }
 
-/// Reads the mark.
 pub(super) fn read(path: &Path) -> Mark {
     let mut bytes = Vec::new();
-    match File::open(path).and_then(|f| f.take(LENGTH as u64 + 1).read_to_end(&mut bytes)) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Mark::Absent,
+    // Read one extra byte, so that a longer file is detected as corrupt.
+    match File::open(path).and_then(|file| file.take(LENGTH as u64 + 1).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Mark::Absent,
         Err(_) => Mark::Unreadable,
         Ok(0) => Mark::Absent,
         Ok(_) => decode(&bytes).map_or(Mark::Unreadable, Mark::Batch),
@@ -48,36 +49,35 @@ fn encode(batch: u64) -> [u8; LENGTH] {
 fn decode(bytes: &[u8]) -> Option<u64> {
     let (head, checksum) = bytes.split_first_chunk::<12>()?;
     let number = head.strip_prefix(MAGIC)?;
-    let intact = checksum == crc32fast::hash(head).to_le_bytes();
-    if intact { number.try_into().ok().map(u64::from_le_bytes) } else { None }
+    let is_intact = checksum == crc32fast::hash(head).to_le_bytes();
+    if is_intact { number.try_into().ok().map(u64::from_le_bytes) } else { None }
 }
 
-/// Writes the mark, not more often than once an interval.
+/// Writes the `MARK` file, with a minimum interval between writes.
 #[derive(Debug)]
 pub(super) struct MarkWriter {
     file: File,
     interval: Duration,
-    last: Option<Instant>,
+    last_write: Option<Instant>,
 }
 
 impl MarkWriter {
-    /// Of a file that is open.
     pub(super) const fn new(file: File, interval: Duration) -> Self {
-        Self { file, interval, last: None }
+        Self { file, interval, last_write: None }
     }
 
-    /// Notes that this batch has been synced, unless something was noted a moment ago.
+    /// Records that `batch` has been synced, unless the previous write was less than an interval ago.
     pub(super) fn write_if_due(&mut self, batch: u64) -> io::Result<()> {
         let now = Instant::now();
-        if self.last.is_some_and(|last| now.duration_since(last) < self.interval) {
+        if self.last_write.is_some_and(|last_write| now.duration_since(last_write) < self.interval) {
             return Ok(());
         }
         self.write_now(batch)?;
-        self.last = Some(now);
+        self.last_write = Some(now);
         Ok(())
     }
 
-    /// Notes that this batch has been synced.
+    /// Records that `batch` has been synced, regardless of the interval.
     pub(super) fn write_now(&mut self, batch: u64) -> io::Result<()> {
         self.file.seek(SeekFrom::Start(0))?;
         self.file.write_all(&encode(batch))
@@ -93,24 +93,24 @@ mod tests {
         let bytes = encode(0x0102);
         assert_eq!(bytes[..12], *b"RMK1\x02\x01\0\0\0\0\0\0");
         assert_eq!(decode(&bytes), Some(0x0102));
-        for at in 0..bytes.len() {
-            let mut wrong = bytes;
-            wrong[at] ^= 1;
-            assert_eq!(decode(&wrong), None, "byte {at}");
+        for offset in 0..bytes.len() {
+            let mut corrupted = bytes;
+            corrupted[offset] ^= 1;
+            assert_eq!(decode(&corrupted), None, "byte {offset}");
         }
         assert_eq!(decode(&bytes[..15]), None);
     }
 
     #[test]
-    fn a_mark_is_written_in_place_and_not_more_often_than_allowed() {
+    fn mark_is_overwritten_at_most_once_per_interval() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("MARK");
         assert_eq!(read(&path), Mark::Absent);
-        let mut marker = MarkWriter::new(files::create(&path).unwrap(), Duration::from_secs(3600));
-        marker.write_if_due(7).unwrap();
-        marker.write_if_due(8).unwrap();
+        let mut writer = MarkWriter::new(files::create(&path).unwrap(), Duration::from_secs(3600));
+        writer.write_if_due(7).unwrap();
+        writer.write_if_due(8).unwrap();
         assert_eq!(read(&path), Mark::Batch(7));
-        marker.write_now(9).unwrap();
+        writer.write_now(9).unwrap();
         assert_eq!(read(&path), Mark::Batch(9));
         std::fs::write(&path, b"RMK1").unwrap();
         assert_eq!(read(&path), Mark::Unreadable);

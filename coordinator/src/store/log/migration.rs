@@ -1,6 +1,13 @@
-//! Stores that are moved: a notice in the data directory keeps coordinators out, from before anything is copied there, or from the
-//! moment when the store lives elsewhere. Its first line is for people, its last one names the move. Lines
-//! between them are ignored, except `version=N`.
+//! The data directory's part in a migration to or from etcd or PostgreSQL (`ratifyd move`).
+//!
+//! A *notice* is a file that stops coordinators from serving the directory, so that at most one copy of a store is
+//! served:
+//!
+//! - `IMPORTING` exists from before the first record is copied into the directory until the copy is complete.
+//! - `MOVED` is written once the store has been migrated elsewhere, and stays.
+//!
+//! A notice's first line is a message for the operator, and its last line is the migration's ID. The lines between them
+//! are ignored, except `version=N`.
 
 use std::{fs, io, path::Path};
 
@@ -16,40 +23,41 @@ use super::{
 };
 use crate::store::{StoreError, Visit};
 
-/// The store was moved away.
+/// The notice that the store has been migrated elsewhere.
 pub(super) const MOVED: &str = "MOVED";
-/// A store is being moved here.
+/// The notice that a migration into this directory is unfinished.
 pub(super) const IMPORTING: &str = "IMPORTING";
-/// The same, before it is there.
+/// The temporary name of [`IMPORTING`] while it is being written.
 pub(super) const IMPORTING_UNFINISHED: &str = "IMPORTING.unfinished";
 
-const UNFINISHED: &str =
+const UNFINISHED_IMPORT: &str =
     "a move into this directory is unfinished; rerun `ratifyd move --to-dir`, or remove this directory";
 
-/// What keeps coordinators out.
+/// The contents of a `MOVED` or `IMPORTING` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MigrationNotice {
-    /// Why, and what to do.
+    /// The reason why the directory must not be served, and the remedy.
     pub(crate) text: String,
-    /// What the move has drawn.
+    /// The random ID of the migration.
     pub(crate) nonce: LoadNonce,
 }
 
-/// What is in a data directory that a store would be moved to.
+/// The contents of a migration's target directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TargetState {
-    /// Nothing.
+    /// No store.
     Empty,
-    /// What a move that has not ended has left: what that one has drawn, and of which store it is, if it came so far.
+    /// The leftovers of an unfinished migration: its ID, and the store's ID if it got as far as creating the store.
     UnfinishedImport(LoadNonce, Option<Uuid>),
-    /// A store.
+    /// A complete store with this ID.
     Store(Uuid),
 }
 
 impl MigrationNotice {
+    /// Returns `None` if the file does not exist.
     fn read(path: &Path) -> Result<Option<Self>, StoreError> {
         let content = match files::read_small(path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             content => content.map_err(file_error("read", path))?,
         };
         let content = String::from_utf8_lossy(&content);
@@ -59,8 +67,8 @@ impl MigrationNotice {
             return Err(StoreError::damaged(path.display().to_string(), problem));
         }
         let mut lines = content.lines();
-        let (text, nonce) =
-            (lines.next().unwrap_or_default().to_owned(), lines.next_back().and_then(|l| l.parse().ok()));
+        let text = lines.next().unwrap_or_default().to_owned();
+        let nonce = lines.next_back().and_then(|line| line.parse().ok());
         let nonce = nonce.ok_or_else(|| {
             StoreError::damaged(path.display().to_string(), "the last line must hold the id of the move; undo any edit")
         })?;
@@ -72,7 +80,7 @@ impl MigrationNotice {
     }
 }
 
-/// Refuses a store that must not be served.
+/// Rejects a directory that has either notice.
 pub(super) fn reject_moved_or_importing(dir: &Path) -> Result<(), StoreError> {
     reject_unfinished_import(dir)?;
     match MigrationNotice::read(&dir.join(MOVED))? {
@@ -81,21 +89,22 @@ pub(super) fn reject_moved_or_importing(dir: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Refuses a store that may not be whole.
+/// Rejects a directory with an `IMPORTING` notice, whose store may be incomplete.
 pub(super) fn reject_unfinished_import(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(IMPORTING);
-    match path.try_exists().map_err(file_error("inspect", &path))? {
-        true => Err(StoreError::Moved { path: dir.to_owned(), notice: UNFINISHED.to_owned() }),
-        false => Ok(()),
+    if path.try_exists().map_err(file_error("inspect", &path))? {
+        return Err(StoreError::Moved { path: dir.to_owned(), notice: UNFINISHED_IMPORT.to_owned() });
     }
+    Ok(())
 }
 
-/// What whoever moves a store does with its directory.
+/// The steps of a migration that concern the data directory.
 impl EmbeddedStore {
-    /// Takes the directory of a store that is to be moved away; gives its notice if it was. Nothing is changed there.
+    /// Locks a migration's source directory without modifying the store. Also returns its `MOVED` notice, if it has
+    /// one.
     ///
     /// # Errors
-    /// There is none, a coordinator serves it, or it is half moved there itself.
+    /// There is no store, a coordinator is using it, or a migration into the directory is unfinished.
     pub(crate) fn open_for_export(dir: &Path) -> Result<(Self, Option<MigrationNotice>), StoreError> {
         legacy::ensure_migrated(dir)?;
         let path = dir.join(STORE);
@@ -111,37 +120,37 @@ impl EmbeddedStore {
         Ok((store, notice))
     }
 
-    /// Visits everything in the store, in order of keys, as a load would, and changes nothing.
+    /// Visits every record in key order, as a load does, but without modifying the directory.
     ///
     /// # Errors
-    /// What would keep a coordinator from starting there.
+    /// Any error that would stop a coordinator from starting on this store.
     pub(crate) fn read(&self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         load::read_only(&self.options.data_dir, visit)
     }
 
-    /// Says for ever that the store lives elsewhere.
+    /// Writes the `MOVED` notice, which permanently stops coordinators from serving this directory.
     ///
     /// # Errors
-    /// Whether it is said is unknown.
+    /// The notice may or may not have been written.
     pub(crate) fn mark_moved(&self, notice: &MigrationNotice) -> Result<(), StoreError> {
         self.locked_dir.check_not_replaced()?;
         notice.write(&self.options.data_dir.join(MOVED))
     }
 
-    /// Takes the directory that a store of this name is to be moved to, and tells what is there.
+    /// Locks a migration's target directory, and returns its contents.
     ///
     /// # Errors
-    /// It is somebody else's, or a coordinator serves it.
+    /// The directory holds unrelated files, or a coordinator is using it.
     pub(crate) fn open_for_import(options: EmbeddedOptions) -> Result<(Self, TargetState), StoreError> {
         let store = Self::lock(options)?;
-        let occupant = store.target_state()?;
-        Ok((store, occupant))
+        let target_state = store.target_state()?;
+        Ok((store, target_state))
     }
 
-    /// What is in the directory.
+    /// Inspects the directory as the target of a migration.
     ///
     /// # Errors
-    /// Something is there that no coordinator has left, or something is not there that must be.
+    /// A required file is missing or corrupt, or there is an unexpected one.
     pub(crate) fn target_state(&self) -> Result<TargetState, StoreError> {
         let dir = &self.options.data_dir;
         if let Some(notice) = MigrationNotice::read(&dir.join(IMPORTING))? {
@@ -154,35 +163,35 @@ impl EmbeddedStore {
         })
     }
 
-    /// Makes room for a store that is moved here, in a directory that has none but what an earlier attempt has left. It may be
-    /// loaded then, and is empty.
+    /// Writes the `IMPORTING` notice, and deletes the leftovers of an earlier attempt. A load then creates an empty
+    /// store. The caller must have checked that the directory holds no complete store.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// A file operation failed.
     pub(crate) fn begin_import(&self, nonce: LoadNonce) -> Result<(), StoreError> {
         let dir = &self.options.data_dir;
-        MigrationNotice { text: UNFINISHED.to_owned(), nonce }.write(&dir.join(IMPORTING))?;
-        for name in
-            files::list_names(dir)?.into_iter().filter(|name| [STORE, MARK].map(Path::new).contains(&name.as_path()))
-        {
-            let path = dir.join(name);
-            fs::remove_file(&path).map_err(file_error("remove", &path))?;
+        MigrationNotice { text: UNFINISHED_IMPORT.to_owned(), nonce }.write(&dir.join(IMPORTING))?;
+        for name in files::list_names(dir)? {
+            if name == Path::new(STORE) || name == Path::new(MARK) {
+                let path = dir.join(name);
+                fs::remove_file(&path).map_err(file_error("remove", &path))?;
+            }
         }
-        let log = dir.join(LOG);
-        match fs::remove_dir_all(&log) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &log)(e)),
+        let log_dir = dir.join(LOG);
+        match fs::remove_dir_all(&log_dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &log_dir)(error)),
             _ => files::sync_dir(dir),
         }
     }
 
-    /// Lets coordinators serve what was moved here.
+    /// Removes the `IMPORTING` notice, so that coordinators can serve the imported store.
     ///
     /// # Errors
-    /// Whether they may is unknown.
+    /// The notice may or may not have been removed.
     pub(crate) fn finish_import(&self) -> Result<(), StoreError> {
         let root = self.locked_dir.root();
-        let ended = root.remove(IMPORTING).and_then(|()| root.sync());
-        ended.map_err(file_error("remove", &root.path_of(IMPORTING)))
+        let removed = root.remove(IMPORTING).and_then(|()| root.sync());
+        removed.map_err(file_error("remove", &root.path_of(IMPORTING)))
     }
 }
 
@@ -197,11 +206,11 @@ mod tests {
         LoadNonce::new(Uuid::from_u128(number))
     }
 
-    fn refusal(dir: &Path) -> String {
+    fn open_error(dir: &Path) -> String {
         EmbeddedStore::open(EmbeddedOptions::new(dir)).unwrap_err().to_string()
     }
 
-    fn filled(store: &mut EmbeddedStore, value: u8) {
+    fn load_and_write(store: &mut EmbeddedStore, value: u8) {
         store.load(&mut |_, _| Ok(())).unwrap();
         let change = Change { key: vec![1], value: Some(vec![value]) };
         let claim = Claim { loads: 1, nonce: nonce(0) };
@@ -209,7 +218,7 @@ mod tests {
         store.sync().unwrap();
     }
 
-    fn content(store: &EmbeddedStore) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    fn read_records(store: &EmbeddedStore) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut map = BTreeMap::new();
         store
             .read(&mut |key, value| {
@@ -234,44 +243,47 @@ mod tests {
     }
 
     #[test]
-    fn what_was_moved_away_is_read_and_never_served_again() {
+    fn exported_store_can_be_read_but_not_served() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         assert!(EmbeddedStore::open_for_export(&data).unwrap_err().to_string().contains("no store found"));
         assert!(!data.exists());
-        filled(&mut EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap(), 7);
+        load_and_write(&mut EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap(), 7);
         let (store, notice) = EmbeddedStore::open_for_export(&data).unwrap();
-        assert_eq!((notice, content(&store)), (None, BTreeMap::from([(vec![1], vec![7])])));
+        assert_eq!((notice, read_records(&store)), (None, BTreeMap::from([(vec![1], vec![7])])));
         let notice = MigrationNotice { text: "It is in etcd.".to_owned(), nonce: nonce(5) };
         store.mark_moved(&notice).unwrap();
         drop(store);
-        assert_eq!(refusal(&data), format!("{} must not be served: It is in etcd.", data.display()));
+        assert_eq!(open_error(&data), format!("{} must not be served: It is in etcd.", data.display()));
         assert_eq!(EmbeddedStore::open_for_export(&data).unwrap().1, Some(notice));
     }
 
     #[test]
-    fn what_is_moved_here_is_served_once_it_is_whole_and_an_attempt_begins_anew() {
+    fn import_is_served_only_when_finished_and_a_retry_starts_over() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let mut options = EmbeddedOptions::new(&data);
         options.cluster_id = Some(Uuid::from_u128(9));
-        let (mut store, occupant) = EmbeddedStore::open_for_import(options.clone()).unwrap();
-        assert_eq!(occupant, TargetState::Empty);
+        let (mut store, target_state) = EmbeddedStore::open_for_import(options.clone()).unwrap();
+        assert_eq!(target_state, TargetState::Empty);
         store.begin_import(nonce(1)).unwrap();
-        filled(&mut store, 1);
+        load_and_write(&mut store, 1);
         drop(store);
-        assert_eq!(refusal(&data), format!("{} must not be served: {UNFINISHED}", data.display()));
-        assert!(EmbeddedStore::read_copy(&data, &mut |_, _| Ok(())).is_err(), "nor is it a copy");
+        assert_eq!(open_error(&data), format!("{} must not be served: {UNFINISHED_IMPORT}", data.display()));
+        assert!(
+            EmbeddedStore::read_copy(&data, &mut |_, _| Ok(())).is_err(),
+            "an unfinished import must not be readable as a copy"
+        );
 
-        let (mut store, occupant) = EmbeddedStore::open_for_import(options.clone()).unwrap();
-        assert_eq!(occupant, TargetState::UnfinishedImport(nonce(1), Some(Uuid::from_u128(9))));
+        let (mut store, target_state) = EmbeddedStore::open_for_import(options.clone()).unwrap();
+        assert_eq!(target_state, TargetState::UnfinishedImport(nonce(1), Some(Uuid::from_u128(9))));
         store.begin_import(nonce(2)).unwrap();
-        filled(&mut store, 2);
+        load_and_write(&mut store, 2);
         store.finish_import().unwrap();
         drop(store);
         assert_eq!(EmbeddedStore::open_for_import(options).unwrap().1, TargetState::Store(Uuid::from_u128(9)));
         assert_eq!(
-            content(&EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap()),
+            read_records(&EmbeddedStore::open(EmbeddedOptions::new(&data)).unwrap()),
             BTreeMap::from([(vec![1], vec![2])])
         );
     }

@@ -1,9 +1,9 @@
-//! The embedded store: a log of batches in a local directory.
+//! The embedded store: an append-only log of batches in a local directory, split into segment files.
 //!
 //! # Files
 //!
-//! The data directory has mode 0700 and its files 0600. The process works through an open directory descriptor, so a copy that
-//! replaces the directory is never modified.
+//! The data directory has mode 0700 and its files 0600. The process works through an open directory descriptor, so it
+//! never modifies a copy that replaces the directory.
 //!
 //! | File | Purpose |
 //! |---|---|
@@ -12,32 +12,44 @@
 //! | `MARK` | Last synced batch. Written at most every `mark_interval_ms` and not synced, so it can only lag |
 //! | `log/<first batch>.seg` | Segments |
 //! | `log/next`, `log/copy`, `STORE.unfinished` | Temporary files |
-//! | `MOVED`, `IMPORTING`, `unfinished-migration/` | Prevent serving after a move, or during a move or migration |
+//! | `MOVED`, `IMPORTING`, `unfinished-migration/` | Prevent serving after or during a migration |
 //! | `lost+found/`, the archive of `ratifyd-migrate` | Ignored |
 //!
 //! # Segments and batches
 //!
-//! Segments start at 1 MiB and double up to `log_segment_bytes`. An oversized batch gets its own segment. A background thread
-//! zero-fills and syncs the next segment in advance, so writing a batch changes no metadata and opens no file. A segment gets an
-//! end record only after its successor is durable, which makes a missing last segment detectable.
+//! Segments start at 1 MiB and double up to `log_segment_bytes`. An oversized batch gets its own segment. A background
+//! thread zero-fills and syncs the next segment in advance, so writing a batch changes no metadata and opens no file. A
+//! segment gets an end record only after its successor is durable, which makes a missing last segment detectable.
 //!
-//! A batch is aligned to 512 bytes, and costs one write and one `fdatasync`. It carries a 128-bit SipHash-2-4 under the store's
-//! key, chained to the previous batch. A payload, or a batch from another store or position, therefore cannot pass as valid.
+//! A batch is aligned to 512 bytes, and costs one write and one `fdatasync`. It carries a 128-bit SipHash-2-4 under the
+//! store's key, chained to the previous batch. A payload, or a batch from another store or position, therefore cannot
+//! pass as valid.
+//!
+//! The writer compacts the log by copying live records into new batches. The store then deletes the older segments.
 //!
 //! # Recovery
 //!
 //! Recovery changes nothing until it has read everything:
 //!
 //! 1. It rejects a non-empty directory without a store, a missing file or segment, and an unknown file in `log/`.
-//! 2. It replays the segments in order. An unreadable batch is a torn tail only if it is in the last segment and no valid batch
-//!    follows. Anything else is damage. A log that ends before `MARK` is rejected. An unreadable `MARK` causes a warning.
-//! 3. It copies the valid part of the last segment to a new, synced file, so no served state exists only in the page cache.
+//! 2. It replays the segments in order. An unreadable batch is a *torn tail*, left by a write that a crash interrupted,
+//!    only if it is in the last segment and no valid batch follows. Anything else is corruption.
+//! 3. It rejects a log that ends before the batch in `MARK`. An unreadable `MARK` causes only a warning.
+//! 4. It copies the valid part of the last segment to a new, synced file, so that no served state exists only in the
+//!    page cache.
 //!
 //! # A full disk
 //!
-//! A full disk or descriptor table is detected when the next segment is allocated. New clients and transactions then get 429
-//! `OVERLOADED`, while decisions use the rest of the current segment. Allocation is retried every second. If the segment fills
-//! first, the process exits with code 3.
+//! A full disk or descriptor table is detected when the next segment is allocated. New clients and transactions then
+//! get 429 `OVERLOADED`, while decisions use the rest of the current segment. Allocation is retried every second. If
+//! the segment fills first, the process exits with code 3.
+
+// This file appends, syncs and rolls segments. The other files:
+//
+//   Recovery   load.rs, replay.rs, replay_map.rs
+//   Segments   segment.rs, preallocator.rs, format.rs, chain.rs
+//   Directory  directory.rs, locked_dir.rs, files.rs, identity.rs (`STORE`), mark.rs (`MARK`)
+//   Tools      snapshot.rs and offline.rs for backups; migration.rs and legacy.rs for migrations
 
 pub mod chain;
 pub mod format;
@@ -79,9 +91,10 @@ pub(crate) use self::{
 };
 use super::{Batch, BatchLimits, Claim, Snapshot, Store, StoreError, StoreStatus, Visit};
 
-/// Lengths are written in 32 bits; the bytes are those of the largest body that can be configured.
+/// The format stores the number of changes in 32 bits. The byte limit is the largest configurable request body.
 const BATCH_LIMITS: BatchLimits = BatchLimits { changes: u32::MAX as usize, bytes: 1 << 30 };
-/// The first segment of a store; each next one is twice as long, up to what is configured, so that a small store is small.
+/// The size of a store's first segment. Each later one doubles, up to the configured size, so a small store stays
+/// small.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// Where and how the embedded store keeps its data.
@@ -92,17 +105,17 @@ pub struct EmbeddedOptions {
     pub data_dir: PathBuf,
     /// Minimum time between writes of the `MARK` file.
     pub mark_interval: Duration,
-    /// The longest segment, in bytes.
+    /// The maximum size of a segment, in bytes.
     pub segment_bytes: u64,
     /// Ignored.
     #[deprecated(since = "0.2.0", note = "the store has no cache; remove this setting")]
     pub cache_bytes: u64,
-    /// The name that a store gets which is made; `None`: one is drawn.
+    /// The ID to use if the store is created. With `None`, it gets a random one.
     pub(crate) cluster_id: Option<Uuid>,
 }
 
 impl EmbeddedOptions {
-    /// The defaults, in this directory.
+    /// Returns the default options for a data directory.
     #[allow(deprecated, reason = "the ignored field needs a value")]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         let mark_interval = Duration::from_millis(100);
@@ -120,14 +133,15 @@ impl EmbeddedOptions {
 pub struct EmbeddedStore {
     options: EmbeddedOptions,
     status: Arc<StoreStatus>,
+    /// `None` until the store is loaded.
     log: Option<Log>,
-    // Declared last: the directory is free only when everything else is closed.
+    // Declared last, so that the lock is released only after the log has closed its files.
     locked_dir: LockedDir,
 }
 
-/// A log that was loaded.
+/// A loaded log, which is open for appending.
 struct Log {
-    /// Where the segments are: one is begun without a descriptor more.
+    /// The segment directory. It stays open, so that rolling a segment needs no new file descriptor.
     dir: Arc<Dir>,
     identity: Identity,
     max_segment_bytes: u64,
@@ -136,22 +150,25 @@ struct Log {
     closed: Vec<ClosedSegment>,
     preallocator: Preallocator,
     mark_writer: MarkWriter,
-    /// The last batch that was written, and the chain behind it.
+    /// The last batch that was written. It may not be synced yet.
     last_batch: u64,
+    /// The chained hash of all batches up to `last_batch`.
     chain: Chain,
+    /// The first batch of the oldest segment that recovery needs. Compaction has made earlier segments obsolete.
     oldest_needed_batch: u64,
+    /// The last batch that this process has synced, if any.
     last_synced: Option<u64>,
-    /// Whether what was written last was synced.
+    /// Whether `last_batch` is durable.
     is_synced: bool,
-    /// Of one batch, used again.
+    /// Reused to encode each batch.
     buffer: Vec<u8>,
 }
 
-/// A segment that is not written to any more.
+/// A segment that receives no more batches.
 #[derive(Debug, Clone)]
 struct ClosedSegment {
     first_batch: u64,
-    /// How many of its bytes are in use.
+    /// The size of the segment without its unused, zero-filled part.
     used_bytes: u64,
 }
 
@@ -166,24 +183,26 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// [`StoreError::Locked`] if it is in use, [`StoreError::Foreign`] if it holds unrelated files,
-    /// [`StoreError::Moved`] if its store was moved, is being moved or needs migration, or an I/O error.
+    /// [`StoreError::Moved`] if its store was migrated elsewhere, is being imported or has a legacy format, or an
+    /// I/O error.
     pub fn open(options: EmbeddedOptions) -> Result<Self, StoreError> {
         let store = Self::lock(options)?;
         migration::reject_moved_or_importing(&store.options.data_dir)?;
         Ok(store)
     }
 
-    /// The same, whatever notice is there.
+    /// Locks the directory, even if it has a `MOVED` or `IMPORTING` notice.
     fn lock(options: EmbeddedOptions) -> Result<Self, StoreError> {
         let dir = &options.data_dir;
         legacy::ensure_migrated(dir)?;
         directory::reject_foreign_files(dir)?;
         files::create_dir(dir).map_err(file_error("create the data directory", dir))?;
-        let held = LockedDir::acquire(dir)?;
-        Ok(Self { options, status: Arc::default(), log: None, locked_dir: held })
+        let locked_dir = LockedDir::acquire(dir)?;
+        Ok(Self { options, status: Arc::default(), log: None, locked_dir })
     }
 
-    fn loaded(&mut self, action: &'static str) -> Result<&mut Log, StoreError> {
+    /// Returns the log, or rejects `action` if the store has not been loaded.
+    fn loaded_log(&mut self, action: &'static str) -> Result<&mut Log, StoreError> {
         self.log.as_mut().ok_or_else(|| StoreError::rejected(action, "the store was not loaded"))
     }
 }
@@ -193,105 +212,116 @@ impl Log {
         &self.identity.key
     }
 
-    /// The first batch of the segment that holds this one.
+    /// Returns the first batch of the segment that contains `batch`.
     fn segment_of(&self, batch: u64) -> u64 {
-        let closed = self.closed.iter().map(|segment| segment.first_batch);
-        closed
-            .chain([self.current.first_batch])
-            .take_while(|first| *first <= batch)
-            .last()
-            .unwrap_or(self.oldest_needed_batch)
+        let first_batches = self.closed.iter().map(|segment| segment.first_batch).chain([self.current.first_batch]);
+        first_batches.take_while(|first| *first <= batch).last().unwrap_or(self.oldest_needed_batch)
     }
 
+    /// Writes a batch without syncing it. Rolls to a new segment first if the batch does not fit.
     fn append(&mut self, batch: &Batch) -> Result<(), StoreError> {
         if self.last_batch.checked_add(1) != Some(batch.number) {
             let problem = format!("batch {} does not follow batch {}", batch.number, self.last_batch);
             return Err(StoreError::rejected("write", problem));
         }
-        let bytes = format::encoded_bytes(batch);
-        if self.current.free_bytes() < (bytes + SECTOR) as u64 {
-            self.begin_segment(batch.number, bytes)?;
+        let batch_bytes = format::encoded_bytes(batch);
+        // One sector stays free for the segment's end record.
+        if self.current.free_bytes() < (batch_bytes + SECTOR) as u64 {
+            self.roll_segment(batch.number, batch_bytes)?;
         }
-        self.oldest_needed_batch =
-            batch.rewritten_since.map_or(self.oldest_needed_batch, |since| self.segment_of(since));
-        let place = BatchPosition { number: batch.number, oldest: self.oldest_needed_batch, before: self.chain };
+        if let Some(since) = batch.rewritten_since {
+            self.oldest_needed_batch = self.segment_of(since);
+        }
+        let position = BatchPosition { number: batch.number, oldest: self.oldest_needed_batch, before: self.chain };
         let mut buffer = std::mem::take(&mut self.buffer);
-        self.chain = format::encode_batch(self.key(), &place, &batch.changes, &mut buffer);
-        self.current.append(&buffer).map_err(|e| StoreError::indeterminate("write", e))?;
+        self.chain = format::encode_batch(self.key(), &position, &batch.changes, &mut buffer);
+        self.current.append(&buffer).map_err(|error| StoreError::indeterminate("write", error))?;
         self.buffer = buffer;
-        (self.last_batch, self.is_synced) = (batch.number, false);
+        self.last_batch = batch.number;
+        self.is_synced = false;
         Ok(())
     }
 
-    /// Ends the current segment and takes the one that was made ahead, or makes one that this batch fits into.
-    fn begin_segment(&mut self, first: u64, batch_bytes: usize) -> Result<(), StoreError> {
-        let least = segment::min_bytes_for(batch_bytes);
-        let next = self.dir.path_of(preallocator::NEXT);
-        let mut ready = self.preallocator.take().map_err(file_error("allocate", &next))?;
-        if ready.bytes < least {
-            let made = self.dir.create(preallocator::NEXT).and_then(|file| segment::allocate(file, least, || false));
-            ready.file = made.map_err(file_error("allocate", &next))?;
-            ready.bytes = least;
+    /// Starts a new segment with space for a first batch of `batch_bytes`, and closes the current one.
+    fn roll_segment(&mut self, first_batch: u64, batch_bytes: usize) -> Result<(), StoreError> {
+        // 1. Take the preallocated file. Replace it with a larger one if the batch does not fit.
+        let min_bytes = segment::min_bytes_for(batch_bytes);
+        let next_path = self.dir.path_of(preallocator::NEXT);
+        let mut next = self.preallocator.take().map_err(file_error("allocate", &next_path))?;
+        if next.bytes < min_bytes {
+            let larger =
+                self.dir.create(preallocator::NEXT).and_then(|file| segment::allocate(file, min_bytes, || false));
+            next.file = larger.map_err(file_error("allocate", &next_path))?;
+            next.bytes = min_bytes;
         }
-        let name = segment::file_name(first);
-        let header =
-            SegmentHeader { cluster_id: self.identity.cluster_id, first, bytes: ready.bytes, chain: self.chain };
-        let block = format::encode_header(self.key(), &header);
-        let mut begun = Segment { first_batch: first, bytes: ready.bytes, write_offset: 0, file: ready.file };
-        let failed = |e: io::Error| StoreError::indeterminate("beginning a segment", e);
-        begun.append(&block).and_then(|()| begun.file.sync_data()).map_err(failed)?;
-        self.dir.rename(preallocator::NEXT, &name).map_err(failed)?;
-        self.dir.sync().map_err(failed)?;
-        // Only now: an end without a successor means that one is missing.
-        let place = BatchPosition { number: first, oldest: self.oldest_needed_batch, before: self.chain };
-        let mut end = Vec::new();
-        format::encode_end(self.key(), &place, &mut end);
-        self.current.append(&end).and_then(|()| self.current.file.sync_data()).map_err(failed)?;
-        let ended = std::mem::replace(&mut self.current, begun);
-        self.closed.push(ClosedSegment { first_batch: ended.first_batch, used_bytes: ended.write_offset });
+
+        // 2. Make its header durable, and then its name.
+        let name = segment::file_name(first_batch);
+        let cluster_id = self.identity.cluster_id;
+        let header = SegmentHeader { cluster_id, first: first_batch, bytes: next.bytes, chain: self.chain };
+        let header_block = format::encode_header(self.key(), &header);
+        let mut new_segment = Segment { first_batch, bytes: next.bytes, write_offset: 0, file: next.file };
+        let indeterminate = |error: io::Error| StoreError::indeterminate("beginning a segment", error);
+        new_segment.append(&header_block).map_err(indeterminate)?;
+        new_segment.file.sync_data().map_err(indeterminate)?;
+        self.dir.rename(preallocator::NEXT, &name).map_err(indeterminate)?;
+        self.dir.sync().map_err(indeterminate)?;
+
+        // 3. Close the old segment. This comes last, because recovery takes an end record without a successor to mean
+        //    that a segment is missing.
+        let position = BatchPosition { number: first_batch, oldest: self.oldest_needed_batch, before: self.chain };
+        let mut end_record = Vec::new();
+        format::encode_end(self.key(), &position, &mut end_record);
+        self.current.append(&end_record).map_err(indeterminate)?;
+        self.current.file.sync_data().map_err(indeterminate)?;
+
+        let old_segment = std::mem::replace(&mut self.current, new_segment);
+        self.closed.push(ClosedSegment { first_batch: old_segment.first_batch, used_bytes: old_segment.write_offset });
         self.preallocator.request(next_segment_bytes(self.current.bytes, self.max_segment_bytes));
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
-        self.current.sync().map_err(|e| StoreError::indeterminate("sync", e))?;
-        (self.last_synced, self.is_synced) = (Some(self.last_batch), true);
-        // The mark only ever lags, so that failing to write it loses nothing.
-        if let Err(e) = self.mark_writer.write_if_due(self.last_batch) {
-            tracing::warn!(error = %e, "cannot write the MARK file; check the disk");
+        self.current.sync().map_err(|error| StoreError::indeterminate("sync", error))?;
+        self.last_synced = Some(self.last_batch);
+        self.is_synced = true;
+        // `MARK` is allowed to lag, so a failure to write it loses no data.
+        if let Err(error) = self.mark_writer.write_if_due(self.last_batch) {
+            tracing::warn!(%error, "cannot write the MARK file; check the disk");
         }
-        self.remove_old();
+        self.remove_obsolete_segments();
         Ok(())
     }
 
-    /// Gives up what the last synced batch says is not needed.
-    fn remove_old(&mut self) {
+    /// Schedules the deletion of the segments before `oldest_needed_batch`. Call it only after a sync: until then,
+    /// the compacted copies of their records may not be durable.
+    fn remove_obsolete_segments(&mut self) {
         let count = self.closed.iter().take_while(|segment| segment.first_batch < self.oldest_needed_batch).count();
         if count > 0 {
-            self.preallocator.remove_segments(
-                self.closed.drain(..count).map(|segment| segment::file_name(segment.first_batch)).collect(),
-            );
+            let names = self.closed.drain(..count).map(|segment| segment::file_name(segment.first_batch)).collect();
+            self.preallocator.remove_segments(names);
         }
     }
 
-    /// Tells how long the log is; what is closed goes with the next round.
+    /// Publishes the size of the log, and that of the closed segments, which the next compaction would free.
     fn report_size(&self, status: &StoreStatus) {
-        let closed = self.closed.iter().map(|segment| segment.used_bytes).sum::<u64>();
-        status.set_log_bytes(closed.saturating_add(self.current.write_offset), closed);
+        let closed_bytes = self.closed.iter().map(|segment| segment.used_bytes).sum::<u64>();
+        status.set_log_bytes(closed_bytes.saturating_add(self.current.write_offset), closed_bytes);
     }
 }
 
-/// How long the segment behind one of this length is.
-fn next_segment_bytes(bytes: u64, max_bytes: u64) -> u64 {
-    bytes.saturating_mul(2).clamp(FIRST_SEGMENT_BYTES.min(max_bytes), max_bytes.max(HEADER_BLOCK as u64))
+/// Returns the size of the segment that follows one of `current_bytes`: twice as large, up to `max_bytes`.
+fn next_segment_bytes(current_bytes: u64, max_bytes: u64) -> u64 {
+    current_bytes.saturating_mul(2).clamp(FIRST_SEGMENT_BYTES.min(max_bytes), max_bytes.max(HEADER_BLOCK as u64))
 }
 
+/// Writes `MARK` one last time, so that it is exact after a clean shutdown.
 impl Drop for Log {
     fn drop(&mut self) {
         if let Some(batch) = self.last_synced
-            && let Err(e) = self.mark_writer.write_now(batch)
+            && let Err(error) = self.mark_writer.write_now(batch)
         {
-            tracing::warn!(error = %e, "cannot write the MARK file; check the disk");
+            tracing::warn!(%error, "cannot write the MARK file; check the disk");
         }
     }
 }
@@ -317,18 +347,18 @@ impl Store for EmbeddedStore {
         Ok(())
     }
 
-    // Nobody else can hold the directory's lock, so that the claim needs no comparing.
+    // The directory's lock excludes other writers, so there is no need to check the claim.
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        self.loaded("write")?.append(&batch)
+        self.loaded_log("write")?.append(&batch)
     }
 
     fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
-        Ok(Box::new(self.loaded("a backup")?.snapshot()?))
+        Ok(Box::new(self.loaded_log("a backup")?.snapshot()?))
     }
 
     fn sync(&mut self) -> Result<(), StoreError> {
         let status = self.status.clone();
-        let log = self.loaded("sync")?;
+        let log = self.loaded_log("sync")?;
         log.sync()?;
         log.report_size(&status);
         Ok(())

@@ -1,4 +1,4 @@
-//! Data directories that nobody serves: read as they are, and put in their place.
+//! Operations on a data directory that no coordinator is using: reading a copy, and installing a restored store.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -22,41 +22,45 @@ impl EmbeddedStore {
     /// [`StoreError::Locked`] if a coordinator is using it, or any error that would stop a coordinator from starting.
     pub fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         legacy::ensure_migrated(dir)?;
-        let _locked = lock_shared(dir)?;
+        let _lock = lock_shared(dir)?;
         migration::reject_unfinished_import(dir)?;
         load::read_only(dir, visit)
     }
 
-    /// Puts the store of a directory that nobody serves in the one above it, which has none. A crash leaves either no store
-    /// there or all of it.
+    /// Moves the store in `dir` into `parent`, which must have none, and removes `dir`. The store must not be in use.
+    ///
+    /// `STORE` moves last, so after a crash `parent` holds either the whole store or none.
     ///
     /// # Errors
-    /// The disk failed: what is there is no store, and has to be removed.
-    pub(crate) fn move_to_parent(dir: &Path, above: &Path) -> Result<(), StoreError> {
+    /// A file operation failed. The files left in `parent` must be removed before another attempt.
+    pub(crate) fn move_to_parent(dir: &Path, parent: &Path) -> Result<(), StoreError> {
         let move_up = |name: &str| {
-            let (from, to) = (dir.join(name), above.join(name));
+            let from = dir.join(name);
+            let to = parent.join(name);
             fs::rename(&from, &to).map_err(file_error("rename to", &to))
         };
         move_up(LOG)?;
         move_up(MARK)?;
-        files::sync_dir(above)?;
+        files::sync_dir(parent)?;
         move_up(STORE)?;
         fs::remove_dir_all(dir).map_err(file_error("remove", dir))?;
-        files::sync_dir(above)
+        files::sync_dir(parent)
     }
 }
 
-/// Keeps coordinators out as long as the file is open. A copy may lack the lock's file, and may be on a medium that is
-/// never written to.
+/// Takes a shared lock, which keeps coordinators out until the returned file is closed.
+///
+/// Returns `None` if there is no `LOCK` file. A copy may lack it, and may be on a read-only medium, so it is not
+/// created.
 fn lock_shared(dir: &Path) -> Result<Option<File>, StoreError> {
     let path = dir.join(LOCK);
     let file = match File::open(&path) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(file_error("open", &path))?,
     };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Err(StoreError::Locked { path: dir.to_owned() }),
-        Err(TryLockError::Error(e)) => Err(file_error("lock", &path)(e)),
+        Err(TryLockError::Error(error)) => Err(file_error("lock", &path)(error)),
     }
 }

@@ -1,4 +1,7 @@
-//! The next segment, made before it is needed by a thread that has nothing else to do but to remove old ones.
+//! A background thread that allocates the next segment before the log needs it, and deletes obsolete segments.
+//!
+//! Both are slow, and would otherwise delay a commit. If an allocation fails, the thread marks the store as low on
+//! space and retries until it succeeds.
 
 use std::{
     fs::File,
@@ -11,12 +14,12 @@ use std::{
 use super::{locked_dir::Dir, segment};
 use crate::store::StoreStatus;
 
-/// The name of a segment that is not yet in use.
+/// The file name of the preallocated segment.
 pub(super) const NEXT: &str = "next";
-/// How long it waits before it tries again to make a segment.
-const RETRY: Duration = Duration::from_secs(1);
+/// The pause after a failed allocation.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A segment made ahead, and how long it is.
+/// A zero-filled, synced file that can become the next segment.
 #[derive(Debug)]
 pub(super) struct PreallocatedSegment {
     pub(super) file: File,
@@ -25,13 +28,17 @@ pub(super) struct PreallocatedSegment {
 
 #[derive(Default)]
 struct State {
-    wanted: Option<u64>,
+    /// The size of the segment to allocate. It stays set until the allocation succeeds.
+    requested_bytes: Option<u64>,
     ready: Option<PreallocatedSegment>,
-    failed: Option<io::Error>,
-    old: Vec<String>,
-    stop: bool,
+    /// The error of the latest allocation, if it failed.
+    last_error: Option<io::Error>,
+    /// The names of the segments to delete, oldest first.
+    obsolete: Vec<String>,
+    is_stopping: bool,
 }
 
+/// The data that the log and the thread share.
 struct Shared {
     dir: Arc<Dir>,
     status: Arc<StoreStatus>,
@@ -39,53 +46,54 @@ struct Shared {
     changed: Condvar,
 }
 
-/// The thread. It ends with this.
+/// A handle to the thread. Dropping it stops the thread and waits for it.
 pub(super) struct Preallocator {
     shared: Arc<Shared>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
 impl Preallocator {
-    /// Starts the thread for this directory of segments, with a first one to be made.
+    /// Starts the thread for a segment directory, and requests a first segment of `bytes`.
     pub(super) fn start(dir: Arc<Dir>, status: Arc<StoreStatus>, bytes: u64) -> io::Result<Self> {
-        let state = Mutex::new(State { wanted: Some(bytes), ..State::default() });
+        let state = Mutex::new(State { requested_bytes: Some(bytes), ..State::default() });
         let shared = Arc::new(Shared { dir, status, state, changed: Condvar::new() });
         let worker = shared.clone();
         let thread = thread::Builder::new().name("ratified-ahead".to_owned()).spawn(move || worker.run())?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Asks for another segment; the caller has taken the one before.
+    /// Requests another segment. The caller must have taken the previous one.
     pub(super) fn request(&self, bytes: u64) {
-        self.shared.lock().wanted = Some(bytes);
+        self.shared.lock().requested_bytes = Some(bytes);
         self.shared.changed.notify_all();
     }
 
-    /// The segment, waited for if it is being made.
+    /// Takes the preallocated segment. Waits if its allocation is still in progress.
     ///
     /// # Errors
-    /// It could not be made; what was held in reserve is used up.
+    /// The allocation failed, so the log has no space left.
     pub(super) fn take(&self) -> io::Result<PreallocatedSegment> {
-        let waits = |state: &mut State| state.ready.is_none() && state.failed.is_none();
-        let guard = self.shared.changed.wait_while(self.shared.lock(), waits);
+        let is_pending = |state: &mut State| state.ready.is_none() && state.last_error.is_none();
+        let guard = self.shared.changed.wait_while(self.shared.lock(), is_pending);
         let mut state = guard.unwrap_or_else(PoisonError::into_inner);
-        match (state.ready.take(), &state.failed) {
+        match (state.ready.take(), &state.last_error) {
             (Some(ready), _) => Ok(ready),
-            (None, Some(failed)) => Err(copy_of(failed)),
+            (None, Some(error)) => Err(clone_error(error)),
+            // Only possible if a poisoned lock ended the wait.
             (None, None) => Err(io::ErrorKind::Other.into()),
         }
     }
 
-    /// Removes segments that nothing needs any more, in this order.
-    pub(super) fn remove_segments(&self, old: Vec<String>) {
-        self.shared.lock().old.extend(old);
+    /// Queues segments for deletion in the given order, which must be oldest first.
+    pub(super) fn remove_segments(&self, obsolete: Vec<String>) {
+        self.shared.lock().obsolete.extend(obsolete);
         self.shared.changed.notify_all();
     }
 }
 
 impl Drop for Preallocator {
     fn drop(&mut self) {
-        self.shared.lock().stop = true;
+        self.shared.lock().is_stopping = true;
         self.shared.changed.notify_all();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -97,53 +105,64 @@ impl Shared {
     fn run(&self) {
         loop {
             let mut state = self.lock();
-            while !state.stop && state.wanted.is_none() && state.old.is_empty() {
+            while !state.is_stopping && state.requested_bytes.is_none() && state.obsolete.is_empty() {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
-            let old = std::mem::take(&mut state.old);
-            let (wanted, stop) = (state.wanted, state.stop);
+            let obsolete = std::mem::take(&mut state.obsolete);
+            let requested_bytes = state.requested_bytes;
+            let is_stopping = state.is_stopping;
             drop(state);
-            self.remove(old);
-            match wanted {
-                _ if stop => return,
-                Some(bytes) => self.make(bytes),
-                None => {}
+            // Delete first: the allocation may need the space.
+            self.remove(obsolete);
+            if is_stopping {
+                return;
+            }
+            if let Some(bytes) = requested_bytes {
+                self.allocate_next(bytes);
             }
         }
     }
 
-    fn make(&self, bytes: u64) {
+    /// Makes one attempt to allocate the next segment. After a failure, waits until a retry is due.
+    fn allocate_next(&self, bytes: u64) {
         let path = self.dir.path_of(NEXT);
-        let made = self.dir.create(NEXT).and_then(|file| segment::allocate(file, bytes, || self.lock().stop));
+        let allocated =
+            self.dir.create(NEXT).and_then(|file| segment::allocate(file, bytes, || self.lock().is_stopping));
         let mut state = self.lock();
-        match made {
+        match allocated {
             Ok(file) => {
-                if self.status.set_low_on_space(false) {
+                let was_low_on_space = self.status.set_low_on_space(false);
+                if was_low_on_space {
                     tracing::info!(path = %path.display(), bytes, "disk space is available again; allocated the next segment");
                 }
-                (state.ready, state.failed, state.wanted) = (Some(PreallocatedSegment { file, bytes }), None, None);
+                state.ready = Some(PreallocatedSegment { file, bytes });
+                state.last_error = None;
+                state.requested_bytes = None;
                 self.changed.notify_all();
             }
-            Err(_) if state.stop => {}
+            Err(_) if state.is_stopping => {}
             Err(error) => {
-                // What was written of it would only take room from others.
+                // The partial file would only waste disk space.
                 let _ = self.dir.remove(NEXT);
-                if !self.status.set_low_on_space(true) {
+                let was_low_on_space = self.status.set_low_on_space(true);
+                if !was_low_on_space {
                     tracing::error!(path = %path.display(), bytes, %error, "cannot allocate the next segment; new transactions \
                          are rejected until disk space or file descriptors are freed");
                 }
-                state.failed = Some(error);
+                state.last_error = Some(error);
                 self.changed.notify_all();
-                let idle = |state: &mut State| !state.stop && state.old.is_empty();
-                drop(self.changed.wait_timeout_while(state, RETRY, idle));
+                // Retry early if there are segments to delete, because that frees space.
+                let is_idle = |state: &mut State| !state.is_stopping && state.obsolete.is_empty();
+                drop(self.changed.wait_timeout_while(state, RETRY_INTERVAL, is_idle));
             }
         }
     }
 
-    // Oldest first: were a later one gone before an earlier one, what it removed would be there again.
-    fn remove(&self, old: Vec<String>) {
-        let count = old.len();
-        for name in old {
+    /// Deletes segments, oldest first, and stops at the first failure. If an older segment outlived a newer one, the
+    /// records that the newer one deleted would reappear.
+    fn remove(&self, obsolete: Vec<String>) {
+        let count = obsolete.len();
+        for name in obsolete {
             if let Err(error) = self.dir.remove(&name) {
                 let path = self.dir.path_of(&name);
                 tracing::warn!(path = %path.display(), %error, "cannot remove an old segment; the next start retries");
@@ -157,12 +176,13 @@ impl Shared {
         }
     }
 
-    // A panic elsewhere leaves the state as it was before or after one whole change.
+    // Poisoning can be ignored, because a panic cannot leave the state half updated.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn copy_of(error: &io::Error) -> io::Error {
+/// Copies an `io::Error`, which does not implement `Clone`.
+fn clone_error(error: &io::Error) -> io::Error {
     error.raw_os_error().map_or_else(|| io::Error::new(error.kind(), error.to_string()), io::Error::from_raw_os_error)
 }

@@ -1,83 +1,87 @@
-//! From the bytes of segments to the changes in them: what is taken, what is cut, and what is refused.
+//! Replays the batches of one segment, for recovery and for backups, and distinguishes a torn tail from corruption.
 //!
-//! Each batch must continue the chain. The first that does not is the torn tail if it is in the last segment and no whole
-//! batch lies behind it: at most one batch was in flight, and the sectors of one batch reach the disk in any order.
-//! Whether it was acknowledged is for the mark to say.
+//! Each batch must have the next number and continue the hash chain. At most one batch is in flight at a crash, and its
+//! sectors reach the disk in any order. Unreadable bytes are therefore a *torn tail* only if no valid batch follows
+//! them. The caller checks that they are in the last segment, and uses `MARK` to check that the batch was not
+//! acknowledged.
 
 use super::{
     chain::{Chain, Key},
     format::{self, BatchRead, HEADER_BLOCK, Kind, SECTOR},
 };
 
-/// How far a log was read.
+/// The position in the log that a replay has reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Position {
-    /// The last batch.
+    /// The last batch that was replayed.
     pub(super) last_batch: u64,
-    /// The chain behind it.
+    /// The chained hash of all batches up to `last_batch`.
     pub(super) chain: Chain,
-    /// The first batch of the oldest segment that it needs.
+    /// The first batch of the oldest segment that is still needed, as recorded in `last_batch`.
     pub(super) oldest_needed_batch: u64,
 }
 
-/// Where the batches of a segment end.
+/// How the batches of a segment end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentEnd {
-    /// Behind the last one, in bytes.
+    /// The byte offset after the last valid batch.
     pub(super) offset: usize,
-    /// Whether the segment was ended, so that there must be another one.
+    /// Whether an end record follows, which means that the segment must have a successor.
     pub(super) is_closed: bool,
-    /// Whether something that is no batch follows.
+    /// Whether non-zero bytes follow that are not a valid batch.
     pub(super) is_torn: bool,
 }
 
-/// What is wrong at a place of a segment.
+/// Corruption in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Corruption {
-    /// In bytes from the beginning of the segment.
+    /// The byte offset in the segment.
     pub(super) offset: usize,
-    /// For people.
     pub(super) description: String,
 }
 
-/// Reads the batches of a segment and gives out what they change, in order.
+/// Passes each change in a segment to `apply`, in order, and advances `position`. A value of `None` is a deletion.
 ///
 /// # Errors
-/// Damage: a batch that cannot be read though a later one can, or one that is at another place than it was written to.
+/// A valid batch is out of sequence, or follows an unreadable one.
 pub(super) fn replay<'a>(
     key: &Key,
     bytes: &'a [u8],
     position: &mut Position,
     mut apply: impl FnMut(&'a [u8], Option<&'a [u8]>),
 ) -> Result<SegmentEnd, Corruption> {
-    let mut at = HEADER_BLOCK;
-    while let Some(batch) = format::read_batch(key, bytes.get(at..).unwrap_or_default()) {
+    let mut offset = HEADER_BLOCK;
+    while let Some(batch) = format::read_batch(key, bytes.get(offset..).unwrap_or_default()) {
         let expected = position.last_batch.saturating_add(1);
         if batch.number != expected || key.chain(position.chain, batch.check) != batch.chain {
             let found = describe(&batch);
-            return Err(Corruption {
-                offset: at,
-                description: format!("{found} lies where batch {expected} is expected"),
-            });
+            let description = format!("{found} lies where batch {expected} is expected");
+            return Err(Corruption { offset, description });
         }
         if batch.kind == Kind::EndOfSegment {
-            return Ok(SegmentEnd { offset: at, is_closed: true, is_torn: false });
+            return Ok(SegmentEnd { offset, is_closed: true, is_torn: false });
         }
-        batch.changes().for_each(|(key, value)| apply(key, value));
+        for (record_key, value) in batch.changes() {
+            apply(record_key, value);
+        }
         *position = Position { last_batch: batch.number, chain: batch.chain, oldest_needed_batch: batch.oldest };
-        at = at.saturating_add(batch.bytes);
+        offset = offset.saturating_add(batch.bytes);
     }
-    // By sectors: most of a segment may be zeros, and as one number after the other they take long.
-    let mut sectors = bytes.get(at..).unwrap_or_default().chunks(SECTOR);
-    let is_torn = sectors.any(|sector| sector.iter().fold(0, |all, byte| all | byte) != 0);
-    match later_batch(key, bytes, at, position.last_batch) {
-        Some((later, batch)) => {
+    let is_torn = has_nonzero_byte(bytes.get(offset..).unwrap_or_default());
+    match find_later_batch(key, bytes, offset, position.last_batch) {
+        Some((later_offset, later)) => {
             let lost = position.last_batch.saturating_add(1);
-            let text = format!("batch {lost} cannot be read, but {} follows at byte {later}", describe(&batch));
-            Err(Corruption { offset: at, description: text })
+            let description =
+                format!("batch {lost} cannot be read, but {} follows at byte {later_offset}", describe(&later));
+            Err(Corruption { offset, description })
         }
-        None => Ok(SegmentEnd { offset: at, is_closed: false, is_torn }),
+        None => Ok(SegmentEnd { offset, is_closed: false, is_torn }),
     }
+}
+
+fn has_nonzero_byte(bytes: &[u8]) -> bool {
+    // Most of a segment may be zeros. ORing a whole sector is much faster than testing each byte.
+    bytes.chunks(SECTOR).any(|sector| sector.iter().fold(0, |bits, byte| bits | byte) != 0)
 }
 
 fn describe(batch: &BatchRead<'_>) -> String {
@@ -87,9 +91,15 @@ fn describe(batch: &BatchRead<'_>) -> String {
     }
 }
 
-/// A whole batch with a greater number behind one that is not.
-fn later_batch<'a>(key: &Key, bytes: &'a [u8], from: usize, number: u64) -> Option<(usize, BatchRead<'a>)> {
-    let places = (from..bytes.len()).step_by(SECTOR).skip(1);
-    let mut batches = places.filter_map(|at| Some((at, format::read_batch(key, bytes.get(at..)?)?)));
-    batches.find(|(_, batch)| batch.number > number)
+/// Searches the sectors after `unreadable_offset` for a valid batch that is newer than `last_batch`. Returns the batch
+/// with its offset.
+fn find_later_batch<'a>(
+    key: &Key,
+    bytes: &'a [u8],
+    unreadable_offset: usize,
+    last_batch: u64,
+) -> Option<(usize, BatchRead<'a>)> {
+    let offsets = (unreadable_offset..bytes.len()).step_by(SECTOR).skip(1);
+    let mut batches = offsets.filter_map(|offset| Some((offset, format::read_batch(key, bytes.get(offset..)?)?)));
+    batches.find(|(_, batch)| batch.number > last_batch)
 }

@@ -1,19 +1,19 @@
-//! What is there, gathered while the log is replayed.
+//! The sorted map of live records that recovery builds while it replays the log.
 //!
-//! To find the places of changes takes longer than to read them. So there are two halves, each with a thread of its own, and
-//! every key belongs to one of them.
+//! Inserting a change into the map takes longer than reading it from a segment. The map is therefore split into two
+//! shards, each updated by its own thread. A key always goes to the same shard, so its changes stay in order.
 
 use std::{borrow::Borrow, cmp::Ordering, collections::BTreeSet, iter, mem, sync::mpsc, thread};
 
-/// Changes that are handed over at once to be applied.
+/// The number of changes that are sent to a shard's thread together, as one page.
 const PAGE_CHANGES: usize = 1024;
-/// Pages that wait to be applied, of each half.
-const PAGES_AHEAD: usize = 16;
+/// The number of pages that may wait for each shard before the reader blocks.
+const QUEUED_PAGES: usize = 16;
 
-/// A key and its new value, `None` where it is removed, in the bytes that were read.
+/// A key and its new value, or `None` for a deletion. Both borrow from the segment's bytes.
 type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A key and its value, in one piece of memory.
+/// A key and its value in a single allocation.
 #[derive(Debug)]
 pub(super) struct MapEntry {
     bytes: Box<[u8]>,
@@ -38,7 +38,7 @@ impl MapEntry {
     }
 }
 
-// By the key alone: a new value takes the place of the old one.
+// Entries are compared by key only, so that a new value replaces the old one.
 impl Ord for MapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         self.key().cmp(other.key())
@@ -65,76 +65,78 @@ impl Borrow<[u8]> for MapEntry {
     }
 }
 
-type Half = BTreeSet<MapEntry>;
+type Shard = BTreeSet<MapEntry>;
 
 /// An ordered map from keys to values.
 #[derive(Debug, Default)]
 pub(super) struct ReplayMap {
-    even: Half,
-    odd: Half,
+    even: Shard,
+    odd: Shard,
 }
 
-/// Changes on their way to a half.
-struct Queue<'a> {
+/// Collects changes into pages, and sends them to a shard's thread.
+struct ShardQueue<'a> {
     page: Vec<Change<'a>>,
-    to_apply: mpsc::SyncSender<Vec<Change<'a>>>,
+    sender: mpsc::SyncSender<Vec<Change<'a>>>,
 }
 
-impl<'a> Queue<'a> {
+impl<'a> ShardQueue<'a> {
     fn push(&mut self, change: Change<'a>) {
         self.page.push(change);
         if self.page.len() == PAGE_CHANGES {
-            self.send();
+            self.flush();
         }
     }
 
-    fn send(&mut self) {
+    fn flush(&mut self) {
         let page = mem::replace(&mut self.page, Vec::with_capacity(PAGE_CHANGES));
-        // Whoever applies them ends only after this.
-        let _ = self.to_apply.send(page);
+        // The receiving thread runs until this sender is dropped.
+        let _ = self.sender.send(page);
     }
 }
 
 impl ReplayMap {
-    /// Applies all changes that `read` gives out, in their order, while it goes on reading.
+    /// Calls `read` with a callback that takes changes, and applies them on two threads while `read` continues.
+    /// Returns the result of `read` once all changes are applied.
     pub(super) fn apply<'a, T>(&mut self, read: impl FnOnce(&mut dyn FnMut(&'a [u8], Option<&'a [u8]>)) -> T) -> T {
         let Self { even, odd } = self;
         thread::scope(move |scope| {
-            let [mut to_even, mut to_odd] = [even, odd].map(|half| {
-                let (to_apply, pages) = mpsc::sync_channel::<Vec<Change<'a>>>(PAGES_AHEAD);
-                scope.spawn(move || pages.into_iter().flatten().for_each(|change| change_half(half, change)));
-                Queue { page: Vec::with_capacity(PAGE_CHANGES), to_apply }
+            let [mut even_queue, mut odd_queue] = [even, odd].map(|shard| {
+                let (sender, pages) = mpsc::sync_channel::<Vec<Change<'a>>>(QUEUED_PAGES);
+                scope.spawn(move || pages.into_iter().flatten().for_each(|change| apply_change(shard, change)));
+                ShardQueue { page: Vec::with_capacity(PAGE_CHANGES), sender }
             });
             let result = read(&mut |key, value| {
-                let queue = if is_even(key) { &mut to_even } else { &mut to_odd };
+                let queue = if is_even(key) { &mut even_queue } else { &mut odd_queue };
                 queue.push((key, value));
             });
-            to_even.send();
-            to_odd.send();
+            even_queue.flush();
+            odd_queue.flush();
             result
         })
     }
 
-    /// Everything, in the order of keys.
+    /// Merges the two shards, and returns all entries in key order.
     pub(super) fn into_entries(self) -> impl Iterator<Item = MapEntry> {
-        let (mut even, mut odd) = (self.even.into_iter().peekable(), self.odd.into_iter().peekable());
+        let mut even = self.even.into_iter().peekable();
+        let mut odd = self.odd.into_iter().peekable();
         iter::from_fn(move || match (even.peek(), odd.peek()) {
-            (Some(one), Some(other)) if one < other => even.next(),
+            (Some(next_even), Some(next_odd)) if next_even < next_odd => even.next(),
             (_, Some(_)) => odd.next(),
             (_, None) => even.next(),
         })
     }
 }
 
-/// Where a key belongs. Names and ids differ in any of their bytes.
+/// Chooses a key's shard. All bytes contribute, because names and ids may differ in any of them.
 fn is_even(key: &[u8]) -> bool {
-    key.iter().fold(0, |all, byte| all ^ byte) & 1 == 0
+    key.iter().fold(0, |parity, byte| parity ^ byte) & 1 == 0
 }
 
-fn change_half(half: &mut Half, (key, value): Change<'_>) {
+fn apply_change(shard: &mut Shard, (key, value): Change<'_>) {
     match value {
-        Some(value) => drop(half.replace(MapEntry::new(key, value))),
-        None => drop(half.take(key)),
+        Some(value) => drop(shard.replace(MapEntry::new(key, value))),
+        None => drop(shard.take(key)),
     }
 }
 
@@ -143,11 +145,11 @@ mod tests {
     use super::*;
 
     fn entries(map: ReplayMap) -> Vec<(Vec<u8>, Vec<u8>)> {
-        map.into_entries().map(|held| (held.key().to_vec(), held.value().to_vec())).collect()
+        map.into_entries().map(|entry| (entry.key().to_vec(), entry.value().to_vec())).collect()
     }
 
     #[test]
-    fn the_last_change_of_each_key_counts_and_keys_of_both_halves_are_in_one_order() {
+    fn last_change_wins_and_the_shards_merge_in_key_order() {
         let changes: [(&[u8], Option<&[u8]>); 9] = [
             (b"b", Some(b"1")),
             (b"a", Some(b"2")),
@@ -159,7 +161,7 @@ mod tests {
             (b"e", None),
             (b"aa", Some(b"6")),
         ];
-        assert!(is_even(b"b") && !is_even(b"c"), "there are two halves");
+        assert!(is_even(b"b") && !is_even(b"c"), "the keys must cover both shards");
         let mut map = ReplayMap::default();
         let (first, rest) = changes.split_at(4);
         for part in [first, rest] {
@@ -170,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn more_changes_than_wait_at_once_are_applied_in_their_order() {
+    fn changes_stay_in_order_when_they_exceed_the_queue_capacity() {
         let values: Vec<_> =
-            (0..u32::try_from(PAGE_CHANGES * (PAGES_AHEAD + 3)).unwrap()).map(u32::to_be_bytes).collect();
+            (0..u32::try_from(PAGE_CHANGES * (QUEUED_PAGES + 3)).unwrap()).map(u32::to_be_bytes).collect();
         let mut map = ReplayMap::default();
         map.apply(|apply| values.iter().for_each(|value| apply(&value[3..], Some(value))));
         let last = &values[values.len() - 256..];

@@ -1,4 +1,4 @@
-//! A log of several segments: how they follow each other, and when the old ones go.
+//! Tests of a log with several segments: rolling to a new one, and deleting old ones after a compaction.
 
 use std::{
     fs,
@@ -9,176 +9,185 @@ use std::{
 use super::{mark::Mark, tests::*, *};
 
 #[test]
-fn segments_follow_each_other_and_each_is_twice_as_long_up_to_the_bound() {
+fn segment_size_doubles_up_to_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let options = EmbeddedOptions { segment_bytes: 4 << 20, ..EmbeddedOptions::new(dir.path()) };
     let mut store = EmbeddedStore::open(options).unwrap();
     store.load(&mut |_, _| Ok(())).unwrap();
-    (1..=12).for_each(|number| write_large(&mut store, number, 900_000));
+    (1..=12).for_each(|number| commit_sized(&mut store, number, 900_000));
     drop(store);
-    let lengths: Vec<_> =
-        segments(dir.path()).iter().map(|n| fs::metadata(path_of(dir.path(), *n)).unwrap().len()).collect();
+    let lengths: Vec<_> = segments(dir.path())
+        .iter()
+        .map(|number| fs::metadata(segment_path(dir.path(), *number)).unwrap().len())
+        .collect();
     assert_eq!(segments(dir.path()), [1, 2, 4, 8, 12]);
     assert_eq!(lengths, [1 << 20, 2 << 20, 4 << 20, 4 << 20, 4 << 20]);
-    assert_eq!(batches(&load(dir.path()).unwrap().1), (1..=12).collect::<Vec<_>>());
+    assert_eq!(stored_batches(&load(dir.path()).unwrap().1), (1..=12).collect::<Vec<_>>());
 }
 
-/// Or a full disk would be met in the midst of a batch.
+/// With a sparse file, the disk could fill up in the middle of a batch.
 #[test]
-fn a_batch_is_written_where_the_disk_has_given_all_the_room_before() {
+fn segments_are_fully_allocated_before_a_batch_is_written() {
     let dir = tempfile::tempdir().unwrap();
-    let holes = |file: &fs::File| {
-        let found = file.metadata().unwrap();
-        found.len().saturating_sub(found.blocks() * 512)
+    let unallocated_bytes = |file: &fs::File| {
+        let metadata = file.metadata().unwrap();
+        metadata.len().saturating_sub(metadata.blocks() * 512)
     };
     for start in ["new", "loaded"] {
         let mut store = EmbeddedStore::open(EmbeddedOptions::new(dir.path())).unwrap();
         store.load(&mut |_, _| Ok(())).unwrap();
         let log = store.log.as_ref().unwrap();
-        assert_eq!((log.current.file.metadata().unwrap().len(), holes(&log.current.file)), (1 << 20, 0), "{start}");
-        assert_eq!(holes(&log.preallocator.take().unwrap().file), 0, "{start}, the next one");
+        assert_eq!(
+            (log.current.file.metadata().unwrap().len(), unallocated_bytes(&log.current.file)),
+            (1 << 20, 0),
+            "{start}"
+        );
+        assert_eq!(unallocated_bytes(&log.preallocator.take().unwrap().file), 0, "{start}: the preallocated segment");
     }
 }
 
 #[test]
-fn a_batch_longer_than_a_segment_has_one_of_its_own() {
-    let dir = filled();
+fn oversized_batch_gets_its_own_segment() {
+    let dir = one_segment_store();
     let (mut store, _) = load(dir.path()).unwrap();
-    write_large(&mut store, 7, 300_000);
-    write(&mut store, 8);
+    commit_sized(&mut store, 7, 300_000);
+    commit_small(&mut store, 8);
     drop(store);
     assert_eq!(segments(dir.path()), [1, 7, 8]);
-    assert_eq!(fs::metadata(path_of(dir.path(), 7)).unwrap().len(), 305_152);
-    assert_eq!(batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6, 7, 8]);
+    assert_eq!(fs::metadata(segment_path(dir.path(), 7)).unwrap().len(), 305_152);
+    assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6, 7, 8]);
 }
 
 #[test]
-fn a_crash_between_two_segments_leaves_a_log_that_loads() {
-    let dir = rolled();
-    // The new segment was there, and the end of the old one was not yet written.
+fn log_loads_after_a_crash_during_a_segment_roll() {
+    let dir = three_segment_store();
+    // Simulate a crash after the new segment was created, but before the old one got its end record.
     let used = HEADER_BLOCK + 3 * 19_456;
-    change_bytes(&path_of(dir.path(), 4), |bytes| bytes[used..].fill(0));
-    change_bytes(&path_of(dir.path(), 7), |bytes| bytes[HEADER_BLOCK..].fill(0));
-    mark(dir.path(), 6);
+    edit_file(&segment_path(dir.path(), 4), |bytes| bytes[used..].fill(0));
+    edit_file(&segment_path(dir.path(), 7), |bytes| bytes[HEADER_BLOCK..].fill(0));
+    write_mark(dir.path(), 6);
     let (mut store, entries) = load(dir.path()).unwrap();
-    assert_eq!(batches(&entries), [1, 2, 3, 4, 5, 6]);
-    write(&mut store, 7);
+    assert_eq!(stored_batches(&entries), [1, 2, 3, 4, 5, 6]);
+    commit_small(&mut store, 7);
     drop(store);
-    assert_eq!(batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6, 7]);
+    assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6, 7]);
 }
 
 #[test]
 fn a_torn_batch_that_is_not_in_the_last_segment_is_damage() {
-    let dir = rolled();
+    let dir = three_segment_store();
     let last = HEADER_BLOCK + 2 * 19_456;
-    change_bytes(&path_of(dir.path(), 4), |bytes| bytes[last..].fill(0));
-    mark(dir.path(), 0);
-    let (path, next) = (path_of(dir.path(), 4), path_of(dir.path(), 7));
+    edit_file(&segment_path(dir.path(), 4), |bytes| bytes[last..].fill(0));
+    write_mark(dir.path(), 0);
+    let path = segment_path(dir.path(), 4);
+    let next = segment_path(dir.path(), 7);
     let problem = format!("at byte {last}: batch 6 cannot be read, but {} follows", next.display());
-    assert_eq!(refusal(dir.path()), format!("damaged or unknown data at {} {problem}", path.display()));
+    assert_eq!(load_error(dir.path()), format!("damaged or unknown data at {} {problem}", path.display()));
 }
 
 #[test]
-fn segments_of_another_place_or_store_are_refused() {
-    let dir = rolled();
-    let (one, four) = (path_of(dir.path(), 1), path_of(dir.path(), 4));
+fn swapped_foreign_or_truncated_segments_are_rejected() {
+    let dir = three_segment_store();
+    let first_segment = segment_path(dir.path(), 1);
+    let second_segment = segment_path(dir.path(), 4);
     let spare = dir.path().join("spare");
     let swap = || {
-        fs::rename(&one, &spare).unwrap();
-        fs::rename(&four, &one).unwrap();
-        fs::rename(&spare, &four).unwrap();
+        fs::rename(&first_segment, &spare).unwrap();
+        fs::rename(&second_segment, &first_segment).unwrap();
+        fs::rename(&spare, &second_segment).unwrap();
     };
     swap();
     let problem = "at byte 0: the segment of this name begins with batch 4";
-    assert_eq!(refusal(dir.path()), format!("damaged or unknown data at {} {problem}", one.display()));
+    assert_eq!(load_error(dir.path()), format!("damaged or unknown data at {} {problem}", first_segment.display()));
     swap();
-    let other = rolled();
-    fs::copy(path_of(other.path(), 4), &four).unwrap();
+    let other = three_segment_store();
+    fs::copy(segment_path(other.path(), 4), &second_segment).unwrap();
     let Mark::Batch(_) = mark::read(&other.path().join("MARK")) else { panic!("no mark") };
-    assert!(refusal(dir.path()).contains("at byte 0: the segment belongs to store "));
+    assert!(load_error(dir.path()).contains("at byte 0: the segment belongs to store "));
     fs::copy(other.path().join("STORE"), dir.path().join("STORE")).unwrap();
-    assert!(refusal(dir.path()).contains("00000000000000000001.seg at byte 0: the segment belongs to store "));
-    let dir = rolled();
-    change_bytes(&path_of(dir.path(), 4), |bytes| bytes.truncate(50_000));
-    assert!(refusal(dir.path()).contains("at byte 50000: the file has 50000 bytes but was created with 65536"));
+    assert!(load_error(dir.path()).contains("00000000000000000001.seg at byte 0: the segment belongs to store "));
+    let dir = three_segment_store();
+    edit_file(&segment_path(dir.path(), 4), |bytes| bytes.truncate(50_000));
+    assert!(load_error(dir.path()).contains("at byte 50000: the file has 50000 bytes but was created with 65536"));
 }
 
 #[test]
-fn a_file_that_somebody_made_longer_than_any_memory_is_refused_and_not_read() {
+fn file_larger_than_memory_is_rejected_without_reading_it() {
     let lengthen = |path: &Path| fs::File::options().write(true).open(path).unwrap().set_len(1 << 40).unwrap();
-    let dir = rolled();
-    lengthen(&path_of(dir.path(), 4));
+    let dir = three_segment_store();
+    lengthen(&segment_path(dir.path(), 4));
     let problem = "at byte 65537: the file has more than the 65536 bytes it was created with";
-    assert!(refusal(dir.path()).contains(problem), "{}", refusal(dir.path()));
-    let dir = rolled();
-    change_bytes(&path_of(dir.path(), 4), |bytes| bytes[0] ^= 1);
-    lengthen(&path_of(dir.path(), 4));
-    assert!(refusal(dir.path()).contains("00000000000000000004.seg at byte 0: "), "{}", refusal(dir.path()));
+    assert!(load_error(dir.path()).contains(problem), "{}", load_error(dir.path()));
+    let dir = three_segment_store();
+    edit_file(&segment_path(dir.path(), 4), |bytes| bytes[0] ^= 1);
+    lengthen(&segment_path(dir.path(), 4));
+    assert!(load_error(dir.path()).contains("00000000000000000004.seg at byte 0: "), "{}", load_error(dir.path()));
     lengthen(&dir.path().join("STORE"));
-    assert!(refusal(dir.path()).contains("STORE: the file exceeds 65536 bytes"), "{}", refusal(dir.path()));
+    assert!(load_error(dir.path()).contains("STORE: the file exceeds 65536 bytes"), "{}", load_error(dir.path()));
 }
 
-/// Writes everything of `rolled` again in batches 8..=14.
-fn rewrite(store: &mut EmbeddedStore) {
+/// Compacts a `three_segment_store` by putting each of its records again, in batches 8 to 14.
+fn compact(store: &mut EmbeddedStore) {
     for number in 8..=14 {
         let since = (number == 14).then_some(8);
-        commit(store, number, vec![put(own(number - 7), vec![9; 19_000])], since);
+        commit(store, number, vec![put(batch_key(number - 7), vec![9; 19_000])], since);
     }
 }
 
 #[test]
-fn old_segments_go_when_everything_was_written_again_and_not_before() {
-    let dir = rolled();
+fn old_segments_are_deleted_only_after_compaction_completes() {
+    let dir = three_segment_store();
     let (mut store, _) = load(dir.path()).unwrap();
     let before = store.status.log_bytes();
     for number in 8..=13 {
-        commit(&mut store, number, vec![put(own(number - 7), vec![9; 19_000])], None);
+        commit(&mut store, number, vec![put(batch_key(number - 7), vec![9; 19_000])], None);
         assert!(segments(dir.path()).starts_with(&[1, 4, 7]), "{number}");
     }
-    // The round began with batch 8, in the segment that begins with 7.
-    commit(&mut store, 14, vec![put(own(7), vec![9; 19_000])], Some(8));
+    // The compaction began with batch 8, which is in the segment that starts with batch 7.
+    commit(&mut store, 14, vec![put(batch_key(7), vec![9; 19_000])], Some(8));
     assert!(store.status.log_bytes() < before + 4 * 19_456);
     drop(store);
     assert_eq!(segments(dir.path()), [7, 10, 13]);
     let (_, entries) = load(dir.path()).unwrap();
-    assert_eq!(entries, (1..=7).map(|n| (own(n), vec![9; 19_000])).collect::<Vec<_>>());
+    assert_eq!(entries, (1..=7).map(|number| (batch_key(number), vec![9; 19_000])).collect::<Vec<_>>());
 }
 
 #[test]
-fn segments_that_a_crash_kept_from_being_removed_go_later_and_change_nothing() {
-    let dir = rolled();
+fn obsolete_segments_left_by_a_crash_are_harmless_and_deleted_later() {
+    let dir = three_segment_store();
     let saved = tempfile::tempdir().unwrap();
     copy_tree(dir.path(), saved.path());
     let (mut store, _) = load(dir.path()).unwrap();
-    rewrite(&mut store);
+    compact(&mut store);
     drop(store);
-    fs::copy(path_of(saved.path(), 4), path_of(dir.path(), 4)).unwrap();
+    fs::copy(segment_path(saved.path(), 4), segment_path(dir.path(), 4)).unwrap();
     let (mut store, entries) = load(dir.path()).unwrap();
-    assert_eq!(entries, (1..=7).map(|n| (own(n), vec![9; 19_000])).collect::<Vec<_>>());
-    write(&mut store, 15);
+    assert_eq!(entries, (1..=7).map(|number| (batch_key(number), vec![9; 19_000])).collect::<Vec<_>>());
+    commit_small(&mut store, 15);
     drop(store);
     assert_eq!(segments(dir.path()), [7, 10, 13]);
-    // One that is not next to the others was put there by somebody.
-    fs::copy(path_of(saved.path(), 1), path_of(dir.path(), 1)).unwrap();
-    assert!(refusal(dir.path()).contains("/00000000000000000004.seg: the segment is missing"));
+    // A crash cannot leave a gap, because segments are deleted oldest first. A gap is therefore rejected.
+    fs::copy(segment_path(saved.path(), 1), segment_path(dir.path(), 1)).unwrap();
+    assert!(load_error(dir.path()).contains("/00000000000000000004.seg: the segment is missing"));
 }
 
 #[test]
-fn the_first_segment_that_is_needed_is_missed_after_a_round_too() {
-    let dir = rolled();
+fn missing_oldest_segment_is_detected_after_a_compaction() {
+    let dir = three_segment_store();
     let (mut store, _) = load(dir.path()).unwrap();
-    rewrite(&mut store);
+    compact(&mut store);
     drop(store);
-    fs::remove_file(path_of(dir.path(), 7)).unwrap();
-    assert!(refusal(dir.path()).contains("/00000000000000000007.seg: the segment is missing"));
+    fs::remove_file(segment_path(dir.path(), 7)).unwrap();
+    assert!(load_error(dir.path()).contains("/00000000000000000007.seg: the segment is missing"));
 }
 
 #[test]
-fn a_store_whose_directory_was_moved_away_touches_nothing_of_the_copy_in_its_place() {
-    let place = tempfile::tempdir().unwrap();
-    let (data, moved) = (place.path().join("data"), place.path().join("moved"));
+fn running_store_does_not_modify_a_copy_that_replaces_its_directory() {
+    let parent = tempfile::tempdir().unwrap();
+    let data = parent.path().join("data");
+    let moved = parent.path().join("moved");
     let (mut store, _) = load(&data).unwrap();
-    (1..=3).for_each(|number| write_large(&mut store, number, 19_000));
+    (1..=3).for_each(|number| commit_sized(&mut store, number, 19_000));
     fs::rename(&data, &moved).unwrap();
     copy_tree(&moved, &data);
     let content = |dir: &Path| -> Vec<(PathBuf, Vec<u8>)> {
@@ -191,12 +200,12 @@ fn a_store_whose_directory_was_moved_away_touches_nothing_of_the_copy_in_its_pla
         files
     };
     let before = content(&data);
-    // It begins two segments, and gives up the first.
-    (4..=9).for_each(|number| write_large(&mut store, number, 19_000));
-    commit(&mut store, 10, vec![put(own(10), [7])], Some(7));
+    // The running store starts two new segments, and deletes the older ones.
+    (4..=9).for_each(|number| commit_sized(&mut store, number, 19_000));
+    commit(&mut store, 10, vec![put(batch_key(10), [7])], Some(7));
     drop(store);
     assert_eq!(content(&data), before);
-    assert_eq!(batches(&load(&data).unwrap().1), [1, 2, 3]);
+    assert_eq!(stored_batches(&load(&data).unwrap().1), [1, 2, 3]);
     assert_eq!(segments(&moved), [7]);
-    assert_eq!(batches(&load(&moved).unwrap().1), [7, 8, 9, 10]);
+    assert_eq!(stored_batches(&load(&moved).unwrap().1), [7, 8, 9, 10]);
 }

@@ -1,8 +1,12 @@
-//! The log at its last synced batch, read while it goes on.
+//! A snapshot of the log at its last synced batch, which a backup reads while the writer continues.
 //!
-//! Closed segments never change, and the current one only behind what was synced. Each is held open, so that a segment which
-//! rewriting removes meanwhile is there until it was read. The log is read twice: first for where each key was put last, of
-//! which only a hash and a number are kept, then for what was put there. So a backup takes little memory, whatever is stored.
+//! The log is append-only, so a snapshot needs only an open file and a length for each segment. The open file keeps a
+//! segment readable even if compaction deletes it.
+//!
+//! A backup reads the log twice, so that it needs little memory however large the records are:
+//!
+//! 1. Find the last put of each key, and keep only the key's hash and the put's sequence number.
+//! 2. Return the keys and values of those puts.
 
 use std::{collections::HashMap, fs::File, os::unix::fs::FileExt};
 
@@ -16,123 +20,132 @@ use super::{
 };
 use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
-/// Read at once, so that whoever paces the reading is asked often enough.
+/// The size of one read. The throttle is called after each.
 const READ_BYTES: usize = 1 << 20;
 
-/// Takes a key and what was put there, or that it was removed.
-type Take<'t> = dyn FnMut(&[u8], Option<&[u8]>) -> Result<(), StoreError> + 't;
+/// A callback that receives a key and its new value, or `None` for a deletion.
+type VisitChange<'a> = dyn FnMut(&[u8], Option<&[u8]>) -> Result<(), StoreError> + 'a;
 
-/// A log that does not go on.
+/// The segments of the log up to `last_batch`.
 #[derive(Debug)]
 pub(super) struct LogSnapshot {
     identity: Identity,
-    /// The last batch.
-    last: u64,
-    segments: Vec<FrozenSegment>,
+    last_batch: u64,
+    segments: Vec<SnapshotSegment>,
 }
 
 #[derive(Debug)]
-struct FrozenSegment {
+struct SnapshotSegment {
     name: String,
-    first: u64,
-    /// How many of its bytes are in use.
-    used: u64,
+    first_batch: u64,
+    /// The length of the part that belongs to the snapshot.
+    used_bytes: u64,
     file: File,
 }
 
 impl Log {
-    /// What is synced now.
+    /// Takes a snapshot. Fails between a write and its sync, because a crash could still lose that batch.
     pub(super) fn snapshot(&self) -> Result<LogSnapshot, StoreError> {
         if !self.is_synced {
             return Err(StoreError::rejected("a backup", "the last batch is not synced yet"));
         }
-        let open = |first: u64, used: u64| {
-            let name = segment::file_name(first);
-            let file =
-                self.dir.open_to_read(&name).map_err(|e| StoreError::rejected("a backup", format!("{name}: {e}")))?;
-            Ok(FrozenSegment { name, first, used, file })
-        };
-        // What the last batch does not need may be half removed.
-        let needed = self.closed.iter().filter(|closed| closed.first_batch >= self.oldest_needed_batch);
-        let all = needed
-            .map(|closed| (closed.first_batch, closed.used_bytes))
-            .chain([(self.current.first_batch, self.current.write_offset)]);
-        let segments = all.map(|(first, used)| open(first, used)).collect::<Result<_, StoreError>>()?;
-        Ok(LogSnapshot { identity: self.identity, last: self.last_batch, segments })
+        let mut segments = Vec::new();
+        for closed in &self.closed {
+            // Skip obsolete segments, some of which may already be deleted.
+            if closed.first_batch >= self.oldest_needed_batch {
+                segments.push(self.open_for_snapshot(closed.first_batch, closed.used_bytes)?);
+            }
+        }
+        segments.push(self.open_for_snapshot(self.current.first_batch, self.current.write_offset)?);
+        Ok(LogSnapshot { identity: self.identity, last_batch: self.last_batch, segments })
+    }
+
+    fn open_for_snapshot(&self, first_batch: u64, used_bytes: u64) -> Result<SnapshotSegment, StoreError> {
+        let name = segment::file_name(first_batch);
+        let opened = self.dir.open_to_read(&name);
+        let file = opened.map_err(|error| StoreError::rejected("a backup", format!("{name}: {error}")))?;
+        Ok(SnapshotSegment { name, first_batch, used_bytes, file })
     }
 }
 
-impl FrozenSegment {
-    fn read(&self, pace: &mut Throttle<'_>) -> Result<Vec<u8>, StoreError> {
-        let mut bytes = vec![0; usize::try_from(self.used).unwrap_or(usize::MAX)];
-        let mut at = 0;
-        for part in bytes.chunks_mut(READ_BYTES) {
+impl SnapshotSegment {
+    fn read(&self, throttle: &mut Throttle<'_>) -> Result<Vec<u8>, StoreError> {
+        let mut bytes = vec![0; usize::try_from(self.used_bytes).unwrap_or(usize::MAX)];
+        let mut offset = 0;
+        for chunk in bytes.chunks_mut(READ_BYTES) {
             self.file
-                .read_exact_at(part, at)
-                .map_err(|e| StoreError::rejected("a backup", format!("{}: {e}", self.name)))?;
-            at += part.len() as u64;
-            pace(part.len())?;
+                .read_exact_at(chunk, offset)
+                .map_err(|error| StoreError::rejected("a backup", format!("{}: {error}", self.name)))?;
+            offset += chunk.len() as u64;
+            throttle(chunk.len())?;
         }
         Ok(bytes)
     }
 }
 
 impl LogSnapshot {
-    /// Goes through all changes, in order. They were checked when they were written, and are checked again.
-    fn replay(&self, pace: &mut Throttle<'_>, change: &mut Take<'_>) -> Result<(), StoreError> {
-        let Identity { key, cluster_id } = &self.identity;
+    /// Visits every change in log order. Verifies the hashes, in case the files were corrupted after they were written.
+    fn replay(&self, throttle: &mut Throttle<'_>, visit_change: &mut VisitChange<'_>) -> Result<(), StoreError> {
+        let Identity { key: hash_key, cluster_id } = &self.identity;
         let mut position = Position::default();
         for segment in &self.segments {
-            let damaged = |at, problem| StoreError::damaged(format!("{} at byte {at}", segment.name), problem);
-            let bytes = segment.read(pace)?;
+            let damaged = |offset, problem| StoreError::damaged(format!("{} at byte {offset}", segment.name), problem);
+            let bytes = segment.read(throttle)?;
+            // The oldest segment's header gives the starting position.
             if position == Position::default() {
-                let header = format::decode_header(key, *cluster_id, &bytes).map_err(|e| damaged(0, e.to_string()))?;
+                let header = format::decode_header(hash_key, *cluster_id, &bytes);
+                let header = header.map_err(|problem| damaged(0, problem.to_string()))?;
                 position = Position {
-                    last_batch: segment.first.saturating_sub(1),
+                    last_batch: segment.first_batch.saturating_sub(1),
                     chain: header.chain,
                     oldest_needed_batch: 0,
                 };
             }
-            let mut ended = Ok(());
-            let replayed = replay::replay(key, &bytes, &mut position, |key, value| {
-                if ended.is_ok() {
-                    ended = change(key, value);
+            // The replay cannot be interrupted, so keep the visitor's first error and skip the remaining changes.
+            let mut visited = Ok(());
+            let replayed = replay::replay(hash_key, &bytes, &mut position, |key, value| {
+                if visited.is_ok() {
+                    visited = visit_change(key, value);
                 }
             });
             replayed.map_err(|problem| damaged(problem.offset, problem.description))?;
-            ended?;
+            visited?;
         }
-        if position.last_batch == self.last {
+        // Every batch of a snapshot was synced, so an unreadable last batch is corruption too.
+        if position.last_batch == self.last_batch {
             return Ok(());
         }
-        let problem = format!("batch {} is the last that can be read, not {}", position.last_batch, self.last);
+        let problem = format!("batch {} is the last that can be read, not {}", position.last_batch, self.last_batch);
         Err(StoreError::damaged("the log", problem))
     }
 }
 
 impl Snapshot for LogSnapshot {
     fn batch(&self) -> u64 {
-        self.last
+        self.last_batch
     }
 
-    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let mut newest: HashMap<Chain, u64> = HashMap::new();
-        let mut number = 0;
-        self.replay(pace, &mut |key, value| {
-            number += 1;
+    fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        // First pass: map the hash of each live key to the sequence number of its last put.
+        let mut last_puts: HashMap<Chain, u64> = HashMap::new();
+        let mut sequence = 0;
+        self.replay(throttle, &mut |key, value| {
+            sequence += 1;
+            let key_hash = self.identity.key.hash([key]);
             match value {
-                Some(_) => newest.insert(self.identity.key.hash([key]), number),
-                None => newest.remove(&self.identity.key.hash([key])),
+                Some(_) => last_puts.insert(key_hash, sequence),
+                None => last_puts.remove(&key_hash),
             };
             Ok(())
         })?;
-        let mut number = 0;
-        self.replay(pace, &mut |key, value| {
-            number += 1;
-            match value {
-                Some(value) if newest.get(&self.identity.key.hash([key])) == Some(&number) => visit(key, value),
-                _ => Ok(()),
-            }
+
+        // Second pass: visit those puts.
+        let mut sequence = 0;
+        self.replay(throttle, &mut |key, value| {
+            sequence += 1;
+            let Some(value) = value else { return Ok(()) };
+            let is_last_put = last_puts.get(&self.identity.key.hash([key])) == Some(&sequence);
+            if is_last_put { visit(key, value) } else { Ok(()) }
         })
     }
 }
