@@ -1,4 +1,6 @@
-//! This coordinator's view of etcd's health: the one source for readiness, status warnings, metrics and the log.
+//! This coordinator's view of etcd's health: the single source for readiness, status warnings, metrics and the log.
+//!
+//! The cluster's polling and maintenance tasks record their results here.
 
 use std::{
     collections::BTreeMap,
@@ -11,11 +13,17 @@ use crate::store::etcd::Gateway;
 /// A problem that needs an operator but does not by itself make the coordinator unready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
+    /// A member has raised an alarm, such as `NOSPACE`.
     Alarm,
+    /// The database is close to its size quota.
     Quota,
+    /// The compaction of etcd's history fails.
     Compaction,
+    /// The etcd user lacks the permission to read the database's size.
     SizeUnknown,
+    /// A configured endpoint is unusable.
     Endpoint,
+    /// etcd has members that are not among the configured endpoints.
     UnlistedMembers,
 }
 
@@ -23,7 +31,7 @@ impl Condition {
     pub(crate) const ALL: [Self; 6] =
         [Self::Alarm, Self::Quota, Self::Compaction, Self::SizeUnknown, Self::Endpoint, Self::UnlistedMembers];
 
-    /// The `kind` label of `ratified_etcd_problem`.
+    /// Returns the `kind` label of the metric `ratified_etcd_problem`.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Alarm => "alarm",
@@ -39,7 +47,7 @@ impl Condition {
 #[derive(Debug)]
 pub(crate) struct EtcdHealth {
     pub(crate) gateway: Arc<Gateway>,
-    /// This coordinator's URL: warnings of all coordinators are shown together.
+    /// This coordinator's URL. Warnings name it, because those of all coordinators are shown together.
     url: String,
     lease_ttl: Duration,
     state: Mutex<State>,
@@ -47,9 +55,11 @@ pub(crate) struct EtcdHealth {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The time of the last successful poll.
     last_contact: Option<Instant>,
     /// The latest error since the last contact.
     error: Option<String>,
+    /// The active conditions, each with its warning.
     conditions: BTreeMap<Condition, String>,
 }
 
@@ -72,17 +82,21 @@ impl EtcdHealth {
         self.lock().error.replace(error.to_string()).is_none()
     }
 
-    /// Raises or clears a condition, and logs the change.
+    /// Raises a condition with the warning `problem`, or clears it with `None`. Logs only changes.
     pub(crate) fn set_condition(&self, condition: Condition, problem: Option<String>) {
-        let (kind, conditions) = (condition.label(), &mut self.lock().conditions);
+        let kind = condition.label();
+        let mut state = self.lock();
         match problem {
-            Some(problem) if conditions.get(&condition) == Some(&problem) => {}
+            Some(problem) if state.conditions.get(&condition) == Some(&problem) => {}
             Some(problem) => {
                 tracing::warn!(kind, problem, "etcd needs attention");
-                conditions.insert(condition, problem);
+                state.conditions.insert(condition, problem);
             }
-            None if conditions.remove(&condition).is_some() => tracing::info!(kind, "etcd problem cleared"),
-            None => {}
+            None => {
+                if state.conditions.remove(&condition).is_some() {
+                    tracing::info!(kind, "etcd problem cleared");
+                }
+            }
         }
     }
 
@@ -90,12 +104,14 @@ impl EtcdHealth {
         self.lock().conditions.contains_key(&condition)
     }
 
+    /// Returns whether etcd has responded at least once, and there is no outage.
     pub(crate) fn is_up(&self) -> bool {
         let has_connected = self.lock().last_contact.is_some();
         has_connected && self.outage().is_none()
     }
 
-    /// The reason this coordinator cannot serve. Errors shorter than a lease, such as a leader election, do not count.
+    /// Returns why this coordinator cannot use etcd, or `None` if it can. A failure that is shorter than a lease, such
+    /// as a leader election, does not count.
     pub(crate) fn outage(&self) -> Option<String> {
         let state = self.lock();
         let outage = match state.last_contact {
@@ -108,6 +124,7 @@ impl EtcdHealth {
         Some(format!("etcd is unavailable to the coordinator at {}: {cause}", self.url))
     }
 
+    /// Returns the outage, if there is one, and the warning of each active condition.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let unavailable = self.outage();
         unavailable.into_iter().chain(self.lock().conditions.values().cloned()).collect()

@@ -1,7 +1,7 @@
-//! Authenticated requests to one etcd endpoint.
+//! Authenticated requests to one member of the etcd cluster.
 //!
-//! Each endpoint has its own token: a restarted member forgets tokens that the others still accept, and a login that hangs
-//! on one member must not delay requests to the next.
+//! Each member has its own login token. A restarted member forgets tokens that the others still accept, and a login
+//! that hangs on one member must not delay requests to the next.
 
 use std::{
     sync::{
@@ -36,15 +36,15 @@ pub(super) struct Member {
     /// Locked during a login, so that concurrent requests share its result.
     login: Mutex<LoginState>,
     login_count: AtomicU64,
-    /// The cluster ID in the last response; 0 if the last request got none.
+    /// The cluster ID in the latest response, or 0 if the latest request got no response.
     cluster_id: AtomicU64,
 }
 
 #[derive(Debug)]
 enum LoginState {
-    Never,
+    NotAttempted,
     Succeeded(Arc<Session>),
-    /// Requests that began before `until` get this error.
+    /// Requests that started before `until` get this error without another login attempt.
     Failed {
         error: RequestError,
         until: Instant,
@@ -66,10 +66,11 @@ pub(super) struct Reply {
 
 impl Member {
     pub(super) fn new(endpoint: Endpoint, transport: Arc<Transport>) -> Self {
-        let login = Mutex::new(LoginState::Never);
+        let login = Mutex::new(LoginState::NotAttempted);
         Self { endpoint, transport, login, login_count: AtomicU64::new(0), cluster_id: AtomicU64::new(0) }
     }
 
+    /// Returns the ID of the etcd cluster that this member belongs to, if it is known.
     pub(super) fn cluster_id(&self) -> Option<u64> {
         Some(self.cluster_id.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
@@ -78,7 +79,7 @@ impl Member {
         self.login_count.load(Ordering::Relaxed)
     }
 
-    /// `None` if the member does not report it.
+    /// Returns the member's etcd version, or `None` if the request fails.
     pub(super) async fn version(&self) -> Option<EtcdVersion> {
         #[derive(Deserialize)]
         struct Versions {
@@ -89,33 +90,38 @@ impl Member {
         Some(response.json::<Versions>().await.ok()?.etcdserver)
     }
 
-    /// Sends a request. If etcd rejects the token, it has applied nothing, and the request is repeated with a new token.
+    /// Sends a request. If etcd rejects the token, it has applied nothing, so the request is retried once after a new
+    /// login.
     pub(super) async fn request(&self, path: &str, body: Bytes) -> Result<Reply, RequestError> {
         let Some(login) = &self.transport.options.login else {
-            return self.post(path, body, None).await.map_err(|error| match error.fault.classify() {
+            return self.post(path, body, None).await.map_err(|error| match error.cause.classify() {
                 ErrorClass::Login => RequestError::credentials(format!(
                     "{} requires authentication ({}); set etcd_user and etcd_password_file",
-                    self.endpoint, error.fault
+                    self.endpoint, error.cause
                 )),
                 _ => error,
             });
         };
-        let mut may_repeat = true;
+        let mut is_retry = false;
         loop {
             let session = self.session(login).await?;
             let error = match self.post(path, body.clone(), session.token.clone()).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            let is_rejected =
-                error.fault.classify() == ErrorClass::Login || (session.token.is_none() && error.fault.is_denied());
-            // A simple token names a Raft index, and etcd waits until it has reached it. After a restore the request hangs.
-            if is_rejected || (error.kind == RequestErrorKind::Timeout && session.token.is_some()) {
+            // A denial without a token suggests that authentication was enabled after the last login.
+            let needs_login =
+                error.cause.classify() == ErrorClass::Login || (session.token.is_none() && error.cause.is_denied());
+            // etcd's `simple` tokens contain a Raft index, and a request waits until the member has reached it. After
+            // etcd is restored from a snapshot, requests with an old token therefore hang.
+            let token_may_hang = error.kind == RequestErrorKind::Timeout && session.token.is_some();
+            if needs_login || token_may_hang {
                 session.is_expired.store(true, Ordering::Relaxed);
             }
-            if !(is_rejected && std::mem::take(&mut may_repeat)) {
+            if !needs_login || is_retry {
                 return Err(error);
             }
+            is_retry = true;
         }
     }
 
@@ -123,12 +129,13 @@ impl Member {
         serde_json::from_slice(body).map_err(|error| RequestError::malformed(&self.endpoint, error))
     }
 
+    /// Returns the current session, and logs in first if there is no valid one.
     async fn session(&self, login: &Login) -> Result<Arc<Session>, RequestError> {
-        let began = Instant::now();
+        let started = Instant::now();
         let mut state = self.login.lock().await;
         match &*state {
             LoginState::Succeeded(session) if !session.is_expired.load(Ordering::Relaxed) => return Ok(session.clone()),
-            LoginState::Failed { error, until } if began < *until => return Err(error.clone()),
+            LoginState::Failed { error, until } if started < *until => return Err(error.clone()),
             _ => {}
         }
         let session = self.log_in(login).await.map(|token| Arc::new(Session { token, is_expired: false.into() }));
@@ -142,24 +149,26 @@ impl Member {
         session
     }
 
+    /// Requests a token. Returns `None` if etcd has authentication disabled.
     async fn log_in(&self, Login { user, password_file }: &Login) -> Result<Option<HeaderValue>, RequestError> {
         #[derive(Deserialize)]
         struct Authenticated {
             token: String,
         }
-        let (endpoint, file) = (&self.endpoint, password_file.display());
+        let endpoint = &self.endpoint;
+        let file = password_file.display();
         let password = std::fs::read_to_string(password_file)
             .map_err(|error| RequestError::credentials(format!("cannot read etcd_password_file {file}: {error}")))?;
         let credentials = json!({"name": user, "password": password.trim_end_matches(['\r', '\n'])});
         let reply = match self.post("auth/authenticate", credentials.to_string().into(), None).await {
             Ok(reply) => reply,
-            Err(error) if error.fault.to_string().contains("authentication is not enabled") => {
+            Err(error) if error.cause.to_string().contains("authentication is not enabled") => {
                 tracing::warn!(user, %endpoint, "etcd_user is ignored: etcd has authentication disabled");
                 return Ok(None);
             }
-            Err(RequestError { fault, .. }) if fault.classify() == ErrorClass::Refused => {
+            Err(RequestError { cause, .. }) if cause.classify() == ErrorClass::Refused => {
                 return Err(RequestError::credentials(format!(
-                    "{endpoint} rejected the login of {user:?} ({fault}); check etcd_user and etcd_password_file {file}"
+                    "{endpoint} rejected the login of {user:?} ({cause}); check etcd_user and etcd_password_file {file}"
                 )));
             }
             Err(error) => return Err(error),
@@ -171,28 +180,35 @@ impl Member {
         Ok(Some(token))
     }
 
+    /// Sends one HTTP request, and records the cluster ID in its response.
     async fn post(&self, path: &str, body: Bytes, token: Option<HeaderValue>) -> Result<Reply, RequestError> {
         let endpoint = &self.endpoint;
         let mut request = self.transport.client().post(format!("{endpoint}/v3/{path}"));
         if let Some(token) = token {
             request = request.header(AUTHORIZATION, token);
         }
-        let failed = |error| {
+        let on_transport_error = |error| {
             // A different etcd may come up at this address.
             self.cluster_id.store(0, Ordering::Relaxed);
             RequestError::transport(endpoint, error)
         };
-        let response = request.header(CONTENT_TYPE, "application/json").body(body).send().await.map_err(failed)?;
+        let response =
+            request.header(CONTENT_TYPE, "application/json").body(body).send().await.map_err(on_transport_error)?;
         let status = response.status();
-        let body = response.bytes().await.map_err(failed)?;
-        let envelope = status.is_success().then(|| self.parse::<Envelope>(&body)).transpose()?;
-        let Some(envelope) = envelope.filter(|envelope| !envelope.is_error()) else {
-            return Err(RequestError::response(endpoint, status.as_u16(), &body));
-        };
-        let cluster = envelope.cluster_id();
-        if let Some(cluster) = cluster {
-            self.cluster_id.store(cluster, Ordering::Relaxed);
+        let body = response.bytes().await.map_err(on_transport_error)?;
+        let error_response = || RequestError::response(endpoint, status.as_u16(), &body);
+        if !status.is_success() {
+            return Err(error_response());
         }
-        Ok(Reply { cluster_id: cluster, body })
+        // A streaming call reports its error in the body of a successful response.
+        let envelope: Envelope = self.parse(&body)?;
+        if envelope.is_error() {
+            return Err(error_response());
+        }
+        let cluster_id = envelope.cluster_id();
+        if let Some(cluster_id) = cluster_id {
+            self.cluster_id.store(cluster_id, Ordering::Relaxed);
+        }
+        Ok(Reply { cluster_id, body })
     }
 }

@@ -1,10 +1,17 @@
-//! The etcd store, which several coordinators share.
+//! The etcd store, which several coordinators share, and the etcd client.
 //!
-//! Coordinators compare etcd's `cluster_id` and skip endpoints of other clusters. They log in again whenever etcd rejects a
-//! token, and reread the password file each time.
+//! Each coordinator owns some of the store's partitions. [`EtcdStore`] is one owned partition. All of them share one
+//! [`Gateway`], the client for etcd's HTTP/JSON gateway. The cluster protocol itself is in `ratified-cluster`.
 //!
-//! A coordinator that reads an older revision pauses its requests and checks through etcd's Raft log. A stale read is discarded.
-//! A confirmed loss halts the cluster until an operator runs `ratifyd accept-restore`.
+//! The client compares etcd's `cluster_id`, and skips endpoints of other clusters. It logs in again whenever etcd
+//! rejects a token, and rereads the password file each time.
+//!
+//! If a read returns an older revision than one seen before, the client pauses its requests and checks through etcd's
+//! Raft log. A stale read is discarded. A confirmed loss of data halts the cluster until an operator runs
+//! `ratifyd accept-restore`.
+
+// A write passes through `store.rs`, `gateway/` (retries and failover), `wire.rs` (JSON), `member.rs` (login) and
+// `transport.rs` (HTTP and TLS).
 
 mod gateway;
 mod health;

@@ -10,18 +10,19 @@ use crate::{
 
 /// The most characters quoted from a response that is not etcd's JSON.
 const MAX_QUOTED_CHARS: usize = 200;
+/// The gRPC status code for missing or invalid credentials.
 const UNAUTHENTICATED: u32 = 16;
 
 /// A failed request to one member.
 #[derive(Debug, Clone)]
 pub(super) struct RequestError {
-    pub(super) fault: EtcdError,
+    pub(super) cause: EtcdError,
     pub(super) kind: RequestErrorKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestErrorKind {
-    /// It lasts until an operator changes the configuration, here or in etcd.
+    /// A configuration error, here or in etcd. It lasts until an operator corrects it.
     Setup,
     Timeout,
     Other,
@@ -29,25 +30,29 @@ pub(super) enum RequestErrorKind {
 
 impl From<RequestError> for EtcdError {
     fn from(error: RequestError) -> Self {
-        error.fault
+        error.cause
     }
 }
 
 impl RequestError {
+    /// Creates an error for a request that etcd did not respond to, and may or may not have applied.
     pub(super) fn no_response(kind: RequestErrorKind, problem: String) -> Self {
-        Self { fault: EtcdError::Unanswered(problem), kind }
+        Self { cause: EtcdError::Unanswered(problem), kind }
     }
 
-    /// Running coordinators retry this, because the password file may be in the middle of a rotation.
+    /// Creates an error for missing or rejected credentials. A running coordinator retries it, because the password
+    /// file may be in the middle of a rotation.
     pub(super) fn credentials(message: String) -> Self {
-        Self { fault: EtcdError::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
+        Self { cause: EtcdError::Error { code: UNAUTHENTICATED, message }, kind: RequestErrorKind::Setup }
     }
 
+    /// Creates an error for a response that cannot be parsed.
     pub(super) fn malformed(endpoint: &Endpoint, error: impl std::fmt::Display) -> Self {
         let problem = format!("{endpoint}: invalid response ({error}); check that this is an etcd client URL");
         Self::no_response(RequestErrorKind::Other, problem)
     }
 
+    /// Creates an error for a connection, TLS or timeout failure.
     pub(super) fn transport(endpoint: &Endpoint, error: reqwest::Error) -> Self {
         let is_timeout = error.is_timeout();
         let cause = error_chain(&error.without_url());
@@ -70,7 +75,8 @@ impl RequestError {
         Self::no_response(kind, format!("{endpoint}: {cause}; {remedy}"))
     }
 
-    /// An error response. Only etcd's own JSON says whether the request was applied.
+    /// Creates an error for an error response. Only etcd's own JSON shows whether the request was applied, so any other
+    /// body counts as no response.
     pub(super) fn response(endpoint: &Endpoint, status: u16, body: &[u8]) -> Self {
         if let Some((code, message)) = grpc_status(body) {
             // The gateway is a gRPC client of its own member, and presents the server's certificate to it.
@@ -79,7 +85,7 @@ impl RequestError {
             } else {
                 ""
             };
-            return Self { fault: EtcdError::Error { code, message: message + remedy }, kind: RequestErrorKind::Other };
+            return Self { cause: EtcdError::Error { code, message: message + remedy }, kind: RequestErrorKind::Other };
         }
         let text: String = String::from_utf8_lossy(body).trim().chars().take(MAX_QUOTED_CHARS).collect();
         let (kind, remedy) = match status {
@@ -97,7 +103,10 @@ impl RequestError {
     }
 }
 
-/// Streaming calls such as `lease/keepalive` nest the status in `error`, and before etcd 3.6 call the code `grpc_code`.
+/// Returns the gRPC code and message in an error response, or `None` if the body is not etcd's JSON.
+///
+/// Streaming calls such as `lease/keepalive` nest the status in `error`. Before etcd 3.6, they name the code
+/// `grpc_code`.
 fn grpc_status(body: &[u8]) -> Option<(u32, String)> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let status = body.get("error").filter(|error| error.is_object()).unwrap_or(&body);
@@ -122,15 +131,15 @@ mod tests {
             r#"{"error":{"grpc_code":16,"http_code":401,"message":"etcdserver: invalid auth token"}}"#,
             r#"{"error":{"code":16,"message":"etcdserver: invalid auth token"}}"#,
         ] {
-            assert_eq!(response(401, body).fault.classify(), ErrorClass::Login, "{body}");
+            assert_eq!(response(401, body).cause.classify(), ErrorClass::Login, "{body}");
         }
     }
 
     #[test]
     fn a_proxy_error_is_retried_and_quoted_on_one_short_line() {
         let error = response(502, &"bad\ngateway".repeat(1000));
-        let text = error.fault.to_string();
-        assert_eq!((error.kind, error.fault.classify()), (RequestErrorKind::Other, ErrorClass::Again));
+        let text = error.cause.to_string();
+        assert_eq!((error.kind, error.cause.classify()), (RequestErrorKind::Other, ErrorClass::Again));
         assert!(text.contains(r#"HTTP 502 "bad\ngateway"#) && text.len() < 400, "{text}");
     }
 }

@@ -1,4 +1,8 @@
-//! One partition in etcd, as the writer that owns it uses it.
+//! The [`Store`] for one partition in etcd.
+//!
+//! The owner first *claims* the partition, which gives it a fencing token that etcd compares on every write. It then
+//! appends each batch to the partition's log. A background task compacts that log. Each of these steps is a state
+//! machine of `ratified-cluster`, which the [`Gateway`] runs against etcd.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -25,24 +29,24 @@ use crate::store::{Batch, Claim, Store, StoreError, StoreStatus, Visit, codec};
 pub struct ClaimRequest {
     /// The store's prefix in etcd.
     pub keys: Keys,
-    /// The view in which the partition was free.
+    /// The view of the cluster's members and owners in which the partition had no owner.
     pub view: Arc<View>,
     /// The partition.
     pub partition: Partition,
     /// The claiming coordinator, which must be a cluster member.
     pub node: NodeId,
-    /// Its advertised URL.
+    /// The claiming coordinator's advertised URL.
     pub url: String,
 }
 
 /// Timeouts and limits of a partition.
 #[derive(Debug, Clone, Copy)]
 pub struct EtcdOptions {
-    /// How long a request is retried.
+    /// The timeout of a request, including its retries.
     pub patience: Duration,
-    /// The maximum size of a log entry.
+    /// The maximum size of a log entry, in bytes.
     pub max_entry_bytes: usize,
-    /// The log size that triggers compaction.
+    /// The log sizes that trigger a compaction.
     pub fold: CompactionThresholds,
 }
 
@@ -52,90 +56,107 @@ pub struct EtcdStore {
     gateway: Arc<Gateway>,
     runtime: Handle,
     options: EtcdOptions,
-    seat: ClaimRequest,
+    claim_request: ClaimRequest,
     status: Arc<StoreStatus>,
-    hold: Arc<OnceLock<FencingToken>>,
+    /// Set by a successful claim.
+    token: Arc<OnceLock<FencingToken>>,
+    /// `None` before the load and after a failed write.
     log: Option<Log>,
-    folding: Option<JoinHandle<Result<FinishedCompaction, MachineError>>>,
+    /// The compaction task, from its start until its result is applied to `log`.
+    compaction: Option<JoinHandle<Result<FinishedCompaction, MachineError>>>,
 }
 
 impl EtcdStore {
     /// Creates an unclaimed partition. Its methods block, so do not call them on a thread of `runtime`.
-    pub fn new(gateway: Arc<Gateway>, runtime: Handle, options: EtcdOptions, seat: ClaimRequest) -> Self {
-        Self { gateway, runtime, options, seat, status: Arc::default(), hold: Arc::default(), log: None, folding: None }
+    pub fn new(gateway: Arc<Gateway>, runtime: Handle, options: EtcdOptions, claim_request: ClaimRequest) -> Self {
+        Self {
+            gateway,
+            runtime,
+            options,
+            claim_request,
+            status: Arc::default(),
+            token: Arc::default(),
+            log: None,
+            compaction: None,
+        }
     }
 
-    /// The claim, once made. It outlives the store so that the partition can be released.
+    /// Returns the cell that receives the fencing token when the claim succeeds. It outlives the store, so that the
+    /// caller can release the partition.
     pub fn hold(&self) -> Arc<OnceLock<FencingToken>> {
-        self.hold.clone()
+        self.token.clone()
     }
 
-    fn owned(&self) -> Result<FencingToken, StoreError> {
-        self.hold
+    fn claimed_token(&self) -> Result<FencingToken, StoreError> {
+        self.token
             .get()
             .cloned()
             .ok_or_else(|| StoreError::rejected("use of a partition", "the partition is not claimed"))
     }
 
-    /// Refuses what is asked on behalf of another claim than the one that is held.
-    fn owned_by(&self, claim: Claim) -> Result<FencingToken, StoreError> {
-        let hold = self.owned()?;
-        let ours = hold.claim();
-        if (ours.loads, ours.nonce) == (claim.loads, claim.nonce) {
-            Ok(hold)
+    /// Returns the fencing token, unless it belongs to another claim than the caller's.
+    fn token_for(&self, claim: Claim) -> Result<FencingToken, StoreError> {
+        let token = self.claimed_token()?;
+        let current = token.claim();
+        if current.loads == claim.loads && current.nonce == claim.nonce {
+            Ok(token)
         } else {
-            Err(StoreError::LostOwnership { ours: claim.loads, found: ours.loads })
+            Err(StoreError::LostOwnership { ours: claim.loads, found: current.loads })
         }
     }
 
+    /// Runs a state machine against etcd, and blocks until it is done. `action` names it in errors.
     fn drive<M: Machine>(&self, action: &'static str, machine: M) -> Result<M::Done, StoreError> {
-        let driven = self.runtime.block_on(self.gateway.drive(machine, self.options.patience));
-        driven.map_err(|stop| self.error(action, stop))
+        let result = self.runtime.block_on(self.gateway.drive(machine, self.options.patience));
+        result.map_err(|error| self.to_store_error(action, error))
     }
 
-    fn error(&self, action: &'static str, stop: MachineError) -> StoreError {
-        match stop {
+    fn to_store_error(&self, action: &'static str, error: MachineError) -> StoreError {
+        match error {
             MachineError::Lost { found, .. } => {
-                let ours = self.hold.get().map_or(0, |hold| hold.claim().loads);
+                let ours = self.token.get().map_or(0, |token| token.claim().loads);
                 StoreError::LostOwnership { ours, found: found.map_or(0, |claim| claim.loads) }
             }
             MachineError::Restored(problem) => StoreError::Restored { problem },
             MachineError::Damaged(damage) => StoreError::damaged(damage.place, damage.problem),
             MachineError::Refused(problem) => StoreError::rejected(action, problem),
-            stop => StoreError::indeterminate(action, stop),
+            error => StoreError::indeterminate(action, error),
         }
     }
 
-    /// Takes note of a fold that has ended; waits for it if the log has become too long without it.
-    fn end_fold(&mut self, log: &mut Log) -> Result<(), StoreError> {
+    /// Applies the result of a finished compaction to `log`. Waits for a running one if the log has grown too long.
+    fn finish_compaction(&mut self, log: &mut Log) -> Result<(), StoreError> {
         let must_wait = log.must_wait_for_compaction(&self.options.fold);
-        let Some(folding) = self.folding.take_if(|folding| must_wait || folding.is_finished()) else { return Ok(()) };
-        let folded = self.runtime.block_on(folding).map_err(|e| StoreError::indeterminate("fold", e))?;
-        log.finish_compaction(folded.map_err(|stop| self.error("fold", stop))?);
+        let Some(task) = self.compaction.take_if(|task| must_wait || task.is_finished()) else { return Ok(()) };
+        let result = self.runtime.block_on(task).map_err(|error| StoreError::indeterminate("fold", error))?;
+        let finished = result.map_err(|error| self.to_store_error("fold", error))?;
+        log.finish_compaction(finished);
         Ok(())
     }
 
-    fn begin_fold(&mut self, log: &Log, hold: FencingToken) {
-        if self.folding.is_some() || !log.needs_compaction(&self.options.fold) {
+    fn start_compaction_if_due(&mut self, log: &Log, token: FencingToken) {
+        if self.compaction.is_some() || !log.needs_compaction(&self.options.fold) {
             return;
         }
-        if let Some(folding) = log.start_compaction(hold) {
-            let (gateway, patience) = (self.gateway.clone(), self.options.patience);
-            self.folding = Some(self.runtime.spawn(async move { gateway.drive(folding, patience).await }));
+        if let Some(machine) = log.start_compaction(token) {
+            let gateway = self.gateway.clone();
+            let timeout = self.options.patience;
+            self.compaction = Some(self.runtime.spawn(async move { gateway.drive(machine, timeout).await }));
         }
     }
 
-    fn append(&mut self, hold: FencingToken, log: &mut Log, batch: Batch) -> Result<(), StoreError> {
-        self.end_fold(log)?;
-        let change = |change: crate::store::Change| schema::Change {
+    fn append(&mut self, token: FencingToken, log: &mut Log, batch: Batch) -> Result<(), StoreError> {
+        self.finish_compaction(log)?;
+        let convert = |change: crate::store::Change| schema::Change {
             key: change.key.into(),
             value: change.value.map(Into::into),
         };
-        let batch = schema::Batch { number: batch.number, changes: batch.changes.into_iter().map(change).collect() };
-        let appending = log.append(hold.clone(), batch, self.options.max_entry_bytes);
-        let appended = self.drive("write", appending.map_err(|e| StoreError::rejected("write", e))?)?;
+        let batch = schema::Batch { number: batch.number, changes: batch.changes.into_iter().map(convert).collect() };
+        let machine = log.append(token.clone(), batch, self.options.max_entry_bytes);
+        let machine = machine.map_err(|error| StoreError::rejected("write", error))?;
+        let appended = self.drive("write", machine)?;
         log.finish_append(appended);
-        self.begin_fold(log, hold);
+        self.start_compaction_if_due(log, token);
         self.status.set_log_bytes(log.uncompacted_bytes() as u64, 0);
         Ok(())
     }
@@ -151,19 +172,21 @@ impl Store for EtcdStore {
     }
 
     fn cluster_id(&self) -> Option<Uuid> {
-        Some(self.seat.view.meta.record.cluster_id)
+        Some(self.claim_request.view.meta.record.cluster_id)
     }
 
     fn partition(&self) -> Option<u16> {
-        Some(self.seat.partition.number())
+        Some(self.claim_request.partition.number())
     }
 
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
-        let ClaimRequest { keys, view, partition, node, url } = self.seat.clone();
+        let ClaimRequest { keys, view, partition, node, url } = self.claim_request.clone();
         match self.drive("claim", ClaimPartition::new(keys, &view, partition, node, url, nonce))? {
-            ClaimResult::Ours(hold) => {
-                let loads = hold.claim().loads;
-                self.hold.set(*hold).map_err(|_| StoreError::rejected("claim", "the partition is already claimed"))?;
+            ClaimResult::Ours(token) => {
+                let loads = token.claim().loads;
+                self.token
+                    .set(*token)
+                    .map_err(|_| StoreError::rejected("claim", "the partition is already claimed"))?;
                 Ok(Some(loads))
             }
             ClaimResult::Missed => Err(StoreError::rejected("claim", "the cluster changed concurrently")),
@@ -171,38 +194,38 @@ impl Store for EtcdStore {
     }
 
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let partitions = self.seat.view.meta.record.partitions;
-        let loading = LoadPartition::new(self.owned()?, partitions, codec::LAYOUT);
-        let loaded = self.drive("load", loading)?;
+        let partitions = self.claim_request.view.meta.record.partitions;
+        let machine = LoadPartition::new(self.claimed_token()?, partitions, codec::LAYOUT);
+        let loaded = self.drive("load", machine)?;
         self.log = Some(loaded.log);
         loaded.records.iter().try_for_each(|(key, value)| visit(key, value))
     }
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        let hold = self.owned_by(claim)?;
-        // After an error there is none any more: where it goes on is unknown then.
+        let token = self.token_for(claim)?;
+        // `self.log` is restored only on success. After an error its end is unknown, so later writes are rejected.
         let mut log = self.log.take().ok_or_else(|| StoreError::rejected("write", "the partition is not loaded"))?;
-        self.append(hold, &mut log, batch)?;
+        self.append(token, &mut log, batch)?;
         self.log = Some(log);
         Ok(())
     }
 
-    /// A write is durable when it is answered.
+    /// Does nothing, because a write is durable once etcd has acknowledged it.
     fn sync(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
 
     fn confirm(&mut self, claim: Claim) -> Result<(), StoreError> {
-        let hold = self.owned_by(claim)?;
-        self.drive("proof of ownership", ConfirmOwnership::new(hold))
+        let token = self.token_for(claim)?;
+        self.drive("proof of ownership", ConfirmOwnership::new(token))
     }
 }
 
-/// Nothing of a fold that lands later does harm: it is bound to the claim.
+/// Aborts a running compaction. A request of it that reaches etcd later is harmless, because the token fences it.
 impl Drop for EtcdStore {
     fn drop(&mut self) {
-        if let Some(folding) = self.folding.take() {
-            folding.abort();
+        if let Some(compaction) = self.compaction.take() {
+            compaction.abort();
         }
     }
 }

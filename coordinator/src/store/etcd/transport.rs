@@ -14,8 +14,14 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Transport {
     pub(super) options: GatewayOptions,
-    /// The client, and the fingerprint of the files it was built from.
-    current: Mutex<(reqwest::Client, Vec<u8>)>,
+    current: Mutex<BuiltClient>,
+}
+
+#[derive(Debug)]
+struct BuiltClient {
+    client: reqwest::Client,
+    /// The hash of the TLS files that the client was built from.
+    fingerprint: Vec<u8>,
 }
 
 impl Transport {
@@ -24,13 +30,15 @@ impl Transport {
     }
 
     pub(super) fn client(&self) -> reqwest::Client {
-        self.lock().0.clone()
+        self.lock().client.clone()
     }
 
-    /// Blocks while it reads the files. After an error the previous client stays in use.
+    /// Rebuilds the client if the TLS files have changed. Blocks while it reads them. After an error, the previous
+    /// client stays in use.
     pub(super) fn reload(&self) -> Result<(), GatewayError> {
         let on_disk = fingerprint(&self.options.tls);
-        if on_disk != self.lock().1 {
+        if on_disk != self.lock().fingerprint {
+            // The certificate and the key may be replaced one after the other, so wait for both.
             std::thread::sleep(SETTLE_TIME);
             let rebuilt = build(&self.options)?;
             *self.lock() = rebuilt;
@@ -39,30 +47,31 @@ impl Transport {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, (reqwest::Client, Vec<u8>)> {
+    fn lock(&self) -> MutexGuard<'_, BuiltClient> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn build(options: &GatewayOptions) -> Result<(reqwest::Client, Vec<u8>), GatewayError> {
-    // Taken first, so that a change during the build causes another reload.
+fn build(options: &GatewayOptions) -> Result<BuiltClient, GatewayError> {
+    // Hash the files first, so that a change during the build causes another reload.
     let fingerprint = fingerprint(&options.tls);
     let uses_tls = options.endpoints.iter().any(Endpoint::is_secure);
-    let client = reqwest::Client::builder()
+    let builder = reqwest::Client::builder()
         .tls_backend_preconfigured(client_config(&options.tls, uses_tls)?)
         .connect_timeout(options.request_timeout)
-        // Per read: a whole page of a load may take longer.
+        // Limit each read instead of the whole response, because a large page of records may take longer.
         .read_timeout(options.request_timeout)
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy();
-    Ok((client.build().map_err(GatewayError::Client)?, fingerprint))
+    let client = builder.build().map_err(GatewayError::Client)?;
+    Ok(BuiltClient { client, fingerprint })
 }
 
-/// An unreadable file counts as empty; building the client reports the error.
+/// Hashes the contents of the TLS files. An unreadable file counts as empty; building the client reports the error.
 fn fingerprint(files: &TlsFiles) -> Vec<u8> {
     let mut hash = Context::new(&SHA256);
     let identity = files.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
-    // A pipe can be read only once.
+    // Skip pipes, which can be read only once.
     for path in files.ca.iter().chain(identity).filter(|path| path.is_file()) {
         hash.update(&std::fs::read(path).unwrap_or_default());
     }

@@ -1,5 +1,7 @@
-//! Transactions as etcd's JSON gateway speaks them: keys and values in base64, 64-bit numbers as text, and neither `false`
-//! nor 0 nor anything empty in an answer.
+//! The JSON encoding of transactions for etcd's gRPC gateway.
+//!
+//! Keys and values are in base64, and 64-bit numbers are strings. A response omits fields that are `false`, 0 or empty.
+//! The names of the deserialized types appear in error messages, so renaming one changes the output.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -9,7 +11,7 @@ use serde::{
     de::{Error, IgnoredAny},
 };
 
-/// Bytes as the gateway takes and gives them.
+/// Bytes that are encoded as a base64 string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Base64(pub(super) Bytes);
 
@@ -21,18 +23,18 @@ impl Serialize for Base64 {
 
 impl<'de> Deserialize<'de> for Base64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Without escapes, which base64 has none of, text is not copied before it is read.
+        // Base64 contains no JSON escapes, so the string can be borrowed from the input.
         let text = <&str>::deserialize(deserializer)?;
         STANDARD.decode(text).map(|bytes| Self(bytes.into())).map_err(D::Error::custom)
     }
 }
 
-/// A 64-bit number.
+/// A 64-bit number that is encoded as a decimal string.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Int64(pub(super) i64);
 
 impl Int64 {
-    /// Of something that is never less than 0.
+    /// Converts a field that is never negative. A negative value gives 0.
     pub(super) fn as_u64(self) -> u64 {
         u64::try_from(self.0).unwrap_or_default()
     }
@@ -67,76 +69,80 @@ struct TxnBody<'a> {
 #[derive(Serialize)]
 #[serde(tag = "target", rename_all = "UPPERCASE")]
 enum CompareBody<'a> {
-    Value { result: &'static str, key: Text<'a>, value: Text<'a> },
-    Create { result: &'static str, key: Text<'a>, create_revision: Int64 },
+    Value { result: &'static str, key: Base64Ref<'a>, value: Base64Ref<'a> },
+    Create { result: &'static str, key: Base64Ref<'a>, create_revision: Int64 },
 }
 
 #[derive(Serialize)]
 enum OpBody<'a> {
     #[serde(rename = "request_put")]
     Put {
-        key: Text<'a>,
-        value: Text<'a>,
+        key: Base64Ref<'a>,
+        value: Base64Ref<'a>,
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<Int64>,
     },
     #[serde(rename = "request_delete_range")]
     DeleteRange {
-        key: Text<'a>,
+        key: Base64Ref<'a>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        range_end: Option<Text<'a>>,
+        range_end: Option<Base64Ref<'a>>,
     },
     #[serde(rename = "request_range")]
     Range {
-        key: Text<'a>,
+        key: Base64Ref<'a>,
         #[serde(skip_serializing_if = "Option::is_none")]
-        range_end: Option<Text<'a>>,
+        range_end: Option<Base64Ref<'a>>,
         limit: Int64,
         revision: Int64,
     },
 }
 
-/// Bytes of somebody else's, on their way out.
-struct Text<'a>(&'a [u8]);
+/// Borrowed bytes that are serialized as a base64 string.
+struct Base64Ref<'a>(&'a [u8]);
 
-impl Serialize for Text<'_> {
+impl Serialize for Base64Ref<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&STANDARD.encode(self.0))
     }
 }
 
 fn compare_body(compare: &Compare) -> CompareBody<'_> {
-    let created = |key, result| CompareBody::Create { result, key: Text(key), create_revision: Int64(0) };
+    // A key's `create_revision` is 0 exactly if the key does not exist.
+    let compare_create_revision =
+        |key, result| CompareBody::Create { result, key: Base64Ref(key), create_revision: Int64(0) };
     match compare {
-        Compare::Equals(key, value) => CompareBody::Value { result: "EQUAL", key: Text(key), value: Text(value) },
-        Compare::Present(key) => created(key, "GREATER"),
-        Compare::Absent(key) => created(key, "EQUAL"),
+        Compare::Equals(key, value) => {
+            CompareBody::Value { result: "EQUAL", key: Base64Ref(key), value: Base64Ref(value) }
+        }
+        Compare::Present(key) => compare_create_revision(key, "GREATER"),
+        Compare::Absent(key) => compare_create_revision(key, "EQUAL"),
     }
 }
 
 fn op_body(op: &Op) -> OpBody<'_> {
     match op {
         Op::Put { key, value, lease } => {
-            OpBody::Put { key: Text(key), value: Text(value), lease: lease.map(|lease| Int64(lease.0)) }
+            OpBody::Put { key: Base64Ref(key), value: Base64Ref(value), lease: lease.map(|lease| Int64(lease.0)) }
         }
-        Op::Delete(keys) => OpBody::DeleteRange { key: Text(&keys.from), range_end: end_of(keys) },
+        Op::Delete(keys) => OpBody::DeleteRange { key: Base64Ref(&keys.from), range_end: range_end(keys) },
         Op::Range { keys, limit, at } => OpBody::Range {
-            key: Text(&keys.from),
-            range_end: end_of(keys),
+            key: Base64Ref(&keys.from),
+            range_end: range_end(keys),
             limit: u64::from(*limit).into(),
             revision: at.map_or(0, |revision| revision.0).into(),
         },
     }
 }
 
-fn end_of(keys: &KeyRange) -> Option<Text<'_>> {
-    keys.to.as_ref().map(|to| Text(to))
+fn range_end(keys: &KeyRange) -> Option<Base64Ref<'_>> {
+    keys.to.as_ref().map(|to| Base64Ref(to))
 }
 
-/// The body of a transaction.
+/// Encodes the request body of a transaction.
 ///
 /// # Errors
-/// None that can happen: what is written are texts and numbers.
+/// None in practice, because the body consists only of strings and numbers.
 pub(super) fn encode(txn: &Txn) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&TxnBody {
         compare: txn.compares.iter().map(compare_body).collect(),
@@ -145,7 +151,7 @@ pub(super) fn encode(txn: &Txn) -> serde_json::Result<Vec<u8>> {
     })
 }
 
-/// What every answer begins with.
+/// The header of every response.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Header {
@@ -172,6 +178,7 @@ impl Envelope {
     }
 }
 
+/// The response to a transaction.
 #[derive(Deserialize)]
 struct AnswerBody {
     header: Header,
@@ -181,6 +188,7 @@ struct AnswerBody {
     responses: Vec<OpAnswer>,
 }
 
+/// The response to one operation of a transaction.
 #[derive(Deserialize)]
 enum OpAnswer {
     #[serde(rename = "response_put")]
@@ -208,24 +216,25 @@ struct Pair {
     value: Base64,
 }
 
-/// Reads the answer to a transaction.
+/// Decodes the response to `txn`.
 ///
 /// # Errors
-/// It is none, or not one to this transaction: nothing may be concluded from it.
+/// The body is malformed, or does not match the transaction's operations. The transaction's result is then unknown.
 pub(super) fn decode(txn: &Txn, body: &[u8]) -> Result<TxnResponse, String> {
     let body: AnswerBody =
-        serde_json::from_slice(body).map_err(|e| format!("cannot parse the transaction response: {e}"))?;
-    let asked = if body.succeeded { &txn.then } else { &txn.otherwise };
-    let results: Vec<_> = body.responses.into_iter().map(result_of).collect();
-    let fits = results.len() == asked.len() && results.iter().zip(asked).all(|(result, op)| belongs(result, op));
-    if !fits || body.header.revision.0 <= 0 {
+        serde_json::from_slice(body).map_err(|error| format!("cannot parse the transaction response: {error}"))?;
+    let ops = if body.succeeded { &txn.then } else { &txn.otherwise };
+    let results: Vec<_> = body.responses.into_iter().map(op_result).collect();
+    let matches_request =
+        results.len() == ops.len() && results.iter().zip(ops).all(|(result, op)| is_result_of(result, op));
+    if !matches_request || body.header.revision.0 <= 0 {
         return Err("the response does not match the transaction".to_owned());
     }
     Ok(TxnResponse { revision: Revision(body.header.revision.as_u64()), succeeded: body.succeeded, results })
 }
 
-fn result_of(answer: OpAnswer) -> OpResult {
-    match answer {
+fn op_result(response: OpAnswer) -> OpResult {
+    match response {
         OpAnswer::Put(_) => OpResult::Put,
         OpAnswer::DeleteRange(_) => OpResult::Deleted,
         OpAnswer::Range(range) => {
@@ -235,7 +244,7 @@ fn result_of(answer: OpAnswer) -> OpResult {
     }
 }
 
-fn belongs(result: &OpResult, op: &Op) -> bool {
+fn is_result_of(result: &OpResult, op: &Op) -> bool {
     matches!(
         (result, op),
         (OpResult::Put, Op::Put { .. }) | (OpResult::Deleted, Op::Delete(_)) | (OpResult::Found(_), Op::Range { .. })
@@ -267,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_written_as_the_gateway_reads_it() {
+    fn transaction_is_encoded_in_the_gateways_format() {
         let body: Value = serde_json::from_slice(&encode(&txn()).unwrap()).unwrap();
         let expected = json!({
             "compare": [
@@ -289,33 +298,33 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_says_nothing_about_what_is_false_or_empty() {
+    fn omitted_response_fields_decode_as_false_or_empty() {
         let range =
             r#"{"response_range":{"header":{"revision":"7"},"kvs":[{"key":"YQ==","version":"1"}],"more":true}}"#;
         let body = format!(
             r#"{{"header":{{"cluster_id":"1","revision":"7"}},"responses":[{{"response_range":{{}}}},{range}]}}"#
         );
-        let answer = decode(&txn(), body.as_bytes()).unwrap();
+        let response = decode(&txn(), body.as_bytes()).unwrap();
         let found = RangeResult { pairs: vec![("a".into(), Bytes::new())], more: true };
         let results = vec![OpResult::Found(RangeResult::default()), OpResult::Found(found)];
-        assert_eq!(answer, TxnResponse { revision: Revision(7), succeeded: false, results });
+        assert_eq!(response, TxnResponse { revision: Revision(7), succeeded: false, results });
     }
 
     #[test]
-    fn what_does_not_fit_the_question_is_no_answer() {
-        let other = Err("the response does not match the transaction".to_owned());
-        let answers = [
+    fn mismatched_or_malformed_response_is_rejected() {
+        let mismatch = Err("the response does not match the transaction".to_owned());
+        let responses = [
             r#"{"header":{"revision":"7"}}"#,
             r#"{"header":{"revision":"7"},"succeeded":true,"responses":[{"response_put":{}}]}"#,
             r#"{"header":{"revision":"7"},"responses":[{"response_put":{}},{"response_put":{}}]}"#,
             r#"{"header":{},"responses":[{"response_range":{}},{"response_range":{}}]}"#,
         ];
-        for answer in answers {
-            assert_eq!(decode(&txn(), answer.as_bytes()), other, "{answer}");
+        for response in responses {
+            assert_eq!(decode(&txn(), response.as_bytes()), mismatch, "{response}");
         }
-        for answer in ["", "{}", "<html>", r#"{"header":{"revision":7}}"#] {
+        for response in ["", "{}", "<html>", r#"{"header":{"revision":7}}"#] {
             assert!(
-                decode(&txn(), answer.as_bytes()).unwrap_err().starts_with("cannot parse the transaction response: ")
+                decode(&txn(), response.as_bytes()).unwrap_err().starts_with("cannot parse the transaction response: ")
             );
         }
     }

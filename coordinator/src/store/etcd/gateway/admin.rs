@@ -1,4 +1,4 @@
-//! Lease and maintenance calls.
+//! The etcd calls other than transactions: leases, history compaction and member status. None of them is retried here.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl MemberStatus {
         DbSize { total: self.db_size.as_u64(), in_use: self.db_size_in_use.as_u64() }
     }
 
-    /// An active alarm, such as `NOSPACE`.
+    /// Returns an active alarm, such as `NOSPACE`.
     pub(crate) fn alarm(&self) -> Option<&str> {
         self.errors.iter().find_map(|error| Some(error.split_once("alarm:")?.1.trim()))
     }
@@ -82,18 +82,19 @@ impl Gateway {
         self.call::<IgnoredAny>("lease/revoke", json!({"ID": Int64(lease.0)})).await.map(drop)
     }
 
-    /// Compacts etcd's history up to this revision.
+    /// Compacts etcd's history up to `revision`.
     ///
     /// # Errors
     /// It was already compacted, the user lacks the permission, or the request failed.
-    pub async fn compact(&self, before: Revision) -> Result<(), EtcdError> {
-        let turn = self.current_cursor();
-        // No compare guards a compaction, so it must not reach another cluster.
-        self.pin.verify(self.member(turn)?).await.inspect_err(|_| self.fail_over_from(turn))?;
-        self.call_at::<IgnoredAny>(turn, "kv/compaction", json!({"revision": Int64::from(before.0)})).await.map(drop)
+    pub async fn compact(&self, revision: Revision) -> Result<(), EtcdError> {
+        let cursor = self.current_cursor();
+        // Unlike a write, a compaction has no compare to stop it on the wrong cluster, so verify the member first.
+        self.pin.verify(self.member(cursor)?).await.inspect_err(|_| self.fail_over_from(cursor))?;
+        let request = json!({"revision": Int64::from(revision.0)});
+        self.call_at::<IgnoredAny>(cursor, "kv/compaction", request).await.map(drop)
     }
 
-    /// The database size of the member currently in use.
+    /// Returns the database size of the member that is currently in use.
     ///
     /// # Errors
     /// The user lacks the permission, or the request failed.
@@ -101,16 +102,20 @@ impl Gateway {
         Ok(self.call::<MemberStatus>("maintenance/status", json!({})).await?.size())
     }
 
-    /// The status of every endpoint. This also readmits an endpoint that has rejoined the cluster.
+    /// Requests the status of every endpoint. As a side effect, an endpoint that was skipped for belonging to another
+    /// cluster becomes usable again if it has rejoined this one.
     pub(crate) async fn member_statuses(&self) -> Vec<(Endpoint, Result<MemberStatus, EtcdError>)> {
         self.call_all_members(|member| {
             let pin = self.pin.clone();
-            async move { Ok(member.parse(&pin.request(&member, "maintenance/status", "{}".into()).await?)?) }
+            async move {
+                let body = pin.request(&member, "maintenance/status", "{}".into()).await?;
+                Ok(member.parse(&body)?)
+            }
         })
         .await
     }
 
-    /// The number of members in the etcd cluster.
+    /// Returns the number of members in the etcd cluster.
     pub(crate) async fn member_count(&self) -> Result<usize, EtcdError> {
         #[derive(Deserialize)]
         struct List {
@@ -123,13 +128,14 @@ impl Gateway {
         self.call_at(self.current_cursor(), path, request).await
     }
 
-    /// One attempt. After an error, the next request goes to the next member.
-    async fn call_at<T: DeserializeOwned>(&self, turn: usize, path: &str, request: Value) -> Result<T, EtcdError> {
-        let member = self.member(turn)?;
+    /// Makes one attempt on the member at `cursor`. After an error, later requests go to the next member, unless the
+    /// error is a missing permission, which every member would report.
+    async fn call_at<T: DeserializeOwned>(&self, cursor: usize, path: &str, request: Value) -> Result<T, EtcdError> {
+        let member = self.member(cursor)?;
         let body = self.pin.request(member, path, request.to_string().into()).await;
-        body.and_then(|body| Ok(member.parse(&body)?)).inspect_err(|fault| {
-            if !fault.is_denied() {
-                self.fail_over_from(turn);
+        body.and_then(|body| Ok(member.parse(&body)?)).inspect_err(|error| {
+            if !error.is_denied() {
+                self.fail_over_from(cursor);
             }
         })
     }

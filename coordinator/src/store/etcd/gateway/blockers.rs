@@ -1,4 +1,7 @@
-//! Conditions that last as long as the request that met them, even if that request is cancelled.
+//! A list of the reasons why etcd requests are currently held up, such as a check for data loss.
+//!
+//! The request that meets a problem adds it and holds a guard. The entry therefore disappears when that request ends,
+//! even if it is cancelled.
 
 use std::time::Duration;
 
@@ -14,11 +17,13 @@ pub(super) struct BlockerGuard<'a> {
 }
 
 impl Blockers {
+    /// Adds a cause, which stays in the list until the guard is dropped.
     pub(super) fn add(&self, cause: String) -> BlockerGuard<'_> {
         self.0.send_modify(|causes| causes.push(cause.clone()));
         BlockerGuard { list: self, cause }
     }
 
+    /// Returns the oldest cause.
     pub(super) fn first(&self) -> Option<String> {
         self.0.borrow().first().cloned()
     }

@@ -1,4 +1,7 @@
 //! Finds the etcd cluster that holds the store, and keeps requests away from any other.
+//!
+//! The configured endpoints may belong to different clusters: a member that was reinstalled and did not rejoin is a
+//! healthy, empty cluster. The client therefore *pins* one cluster ID, and checks every response against it.
 
 use std::{
     sync::{
@@ -31,7 +34,7 @@ use crate::{
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The ID of the etcd cluster in use; 0 until it is known.
+/// The ID of the etcd cluster in use, or 0 until it is known.
 #[derive(Debug, Default)]
 pub(super) struct ClusterPin(AtomicU64);
 
@@ -40,6 +43,7 @@ impl ClusterPin {
         self.0.load(Ordering::SeqCst)
     }
 
+    /// Returns whether the member's latest response came from another cluster.
     pub(super) fn is_foreign(&self, member: &Member) -> bool {
         member.cluster_id().is_some_and(|cluster| cluster != self.get())
     }
@@ -51,21 +55,24 @@ impl ClusterPin {
         }
         match member.request(path, body).await {
             Ok(reply) => self.check(member, reply.cluster_id).map(|()| reply.body),
-            Err(RequestError { fault, .. }) => {
-                // Errors carry no cluster ID, and callers act on the final ones.
-                if !matches!(fault.classify(), ErrorClass::Again | ErrorClass::Login) {
+            Err(RequestError { cause, .. }) => {
+                // An error carries no cluster ID. The caller will not retry a final one, so check where it came from.
+                let is_retryable = matches!(cause.classify(), ErrorClass::Again | ErrorClass::Login);
+                if !is_retryable {
                     self.verify(member).await?;
                 }
-                Err(fault)
+                Err(cause)
             }
         }
     }
 
     /// Checks the member's cluster ID with an empty transaction, which needs neither a permission nor a quorum.
     pub(super) async fn verify(&self, member: &Member) -> Result<(), EtcdError> {
-        self.check(member, member.request("kv/txn", "{}".into()).await?.cluster_id)
+        let reply = member.request("kv/txn", "{}".into()).await?;
+        self.check(member, reply.cluster_id)
     }
 
+    /// Compares the cluster ID that a response carried with the pinned one. Pins it if none is pinned yet.
     fn check(&self, member: &Member, found: Option<u64>) -> Result<(), EtcdError> {
         let Some(found) = found else { return Ok(()) };
         match self.0.compare_exchange(0, found, Ordering::SeqCst, Ordering::SeqCst) {
@@ -93,22 +100,23 @@ impl Gateway {
         Ok(())
     }
 
-    /// Chooses the etcd cluster for the store at `keys`. Writes nothing.
+    /// Polls all endpoints until enough of them agree on a cluster for the store at `keys`, and pins that cluster.
+    /// Writes nothing.
     ///
     /// # Errors
     /// A [`GatewayError`] is permanent. [`MachineError::TimedOut`] means that too few endpoints responded.
-    pub(crate) async fn discover<E>(&self, keys: &Keys, patience: Duration) -> Result<(), E>
+    pub(crate) async fn discover<E>(&self, keys: &Keys, timeout: Duration) -> Result<(), E>
     where
         E: From<GatewayError> + From<MachineError>,
     {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
             let (versions, results) =
-                tokio::join!(self.check_versions(), self.call_all_members(|member| sight(member, keys.clone())));
+                tokio::join!(self.check_versions(), self.call_all_members(|member| observe(member, keys.clone())));
             versions?;
-            let sightings: Vec<_> = results.iter().filter_map(|(_, result)| result.as_ref().ok().copied()).collect();
-            let mut found = results.iter().map(describe).collect::<Vec<_>>().join(" | ");
-            match choose(&sightings, self.members.len()) {
+            let observations: Vec<_> = results.iter().filter_map(|(_, result)| result.as_ref().ok().copied()).collect();
+            let report = results.iter().map(describe).collect::<Vec<_>>().join(" | ");
+            match choose(&observations, self.members.len()) {
                 Choice::Cluster(cluster) => {
                     self.pin.0.store(cluster, Ordering::SeqCst);
                     let first = self.members.iter().position(|member| member.cluster_id() == Some(cluster));
@@ -117,31 +125,33 @@ impl Gateway {
                 }
                 Choice::Conflict => {
                     let problem =
-                        format!("etcd_endpoints names different etcd clusters; list the members of one: {found}");
+                        format!("etcd_endpoints names different etcd clusters; list the members of one: {report}");
                     return Err(GatewayError::Setup(problem).into());
                 }
                 Choice::Undecided => {}
             }
-            if results
+            // Waiting cannot help if every failure is a configuration error.
+            let has_only_setup_errors = results
                 .iter()
                 .filter_map(|(_, result)| result.as_ref().err())
-                .all(|error| error.kind == RequestErrorKind::Setup)
-            {
-                return Err(GatewayError::Setup(found).into());
+                .all(|error| error.kind == RequestErrorKind::Setup);
+            if has_only_setup_errors {
+                return Err(GatewayError::Setup(report).into());
             }
-            if began.elapsed() >= patience {
-                if !sightings.is_empty() {
-                    found =
-                        format!("too few of etcd_endpoints agree on one cluster; start or remove the others: {found}");
-                }
-                return Err(MachineError::TimedOut { patience, last: EtcdError::Unanswered(found) }.into());
+            if started.elapsed() >= timeout {
+                let problem = if observations.is_empty() {
+                    report
+                } else {
+                    format!("too few of etcd_endpoints agree on one cluster; start or remove the others: {report}")
+                };
+                return Err(MachineError::TimedOut { patience: timeout, last: EtcdError::Unanswered(problem) }.into());
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Switches to a cluster that has replaced the pinned one, so that a restore under a new ID is detected and halted
-    /// like any other. The caller must check that it holds the same store.
+    /// Pins a cluster that has replaced the pinned one. Restoring etcd can change its cluster ID, and the coordinator
+    /// must still detect that restore and halt. The caller must check that the new cluster holds the same store.
     pub(crate) fn follow_replacement_cluster(&self) {
         let seen: Vec<_> = self.members.iter().map(|member| member.cluster_id()).collect();
         if let Some(cluster) = successor(self.pin.get(), &seen) {
@@ -158,31 +168,36 @@ impl Gateway {
     {
         let mut tasks = JoinSet::new();
         for (index, member) in self.members.iter().enumerate() {
-            let (endpoint, result) = (member.endpoint.clone(), call(member.clone()));
-            tasks.spawn(async move { (index, (endpoint, result.await)) });
+            let endpoint = member.endpoint.clone();
+            let future = call(member.clone());
+            tasks.spawn(async move { (index, (endpoint, future.await)) });
         }
         let mut results = std::collections::BTreeMap::new();
-        while let Some(result) = tasks.join_next().await {
-            results.extend(result.ok());
+        while let Some(joined) = tasks.join_next().await {
+            // A task that panicked or was cancelled has no result.
+            if let Ok((index, result)) = joined {
+                results.insert(index, result);
+            }
         }
         results.into_values().collect()
     }
 }
 
-async fn sight(member: Arc<Member>, keys: Keys) -> Result<EndpointObservation, RequestError> {
+/// Reads the store's meta key from one member, to learn the member's cluster and whether that cluster has a store.
+async fn observe(member: Arc<Member>, keys: Keys) -> Result<EndpointObservation, RequestError> {
     let endpoint = &member.endpoint;
     let read = Txn { then: vec![Op::get(keys.meta())], ..Txn::default() };
     let body =
         wire::encode(&read).map_err(|error| RequestError::no_response(RequestErrorKind::Other, error.to_string()))?;
     let reply = member.request("kv/txn", body.into()).await.map_err(|error| {
-        if !error.fault.is_denied() {
+        if !error.cause.is_denied() {
             return error;
         }
         let remedy = format!("grant etcd_user readwrite permission on the prefix {}/", keys.prefix());
-        RequestError::no_response(RequestErrorKind::Setup, format!("{endpoint}: {}; {remedy}", error.fault))
+        RequestError::no_response(RequestErrorKind::Setup, format!("{endpoint}: {}; {remedy}", error.cause))
     })?;
-    let answer = wire::decode(&read, &reply.body).map_err(|error| RequestError::malformed(endpoint, error))?;
-    Ok(EndpointObservation { cluster: reply.cluster_id.unwrap_or_default(), has_store: answer.value(0).is_some() })
+    let response = wire::decode(&read, &reply.body).map_err(|error| RequestError::malformed(endpoint, error))?;
+    Ok(EndpointObservation { cluster: reply.cluster_id.unwrap_or_default(), has_store: response.value(0).is_some() })
 }
 
 fn describe((endpoint, result): &(Endpoint, Result<EndpointObservation, RequestError>)) -> String {
@@ -193,6 +208,6 @@ fn describe((endpoint, result): &(Endpoint, Result<EndpointObservation, RequestE
         Ok(EndpointObservation { cluster, has_store: false }) => {
             format!("{endpoint} has cluster_id {cluster:x} and no store")
         }
-        Err(error) => error.fault.to_string(),
+        Err(error) => error.cause.to_string(),
     }
 }

@@ -1,4 +1,8 @@
 //! A client for one etcd cluster, over its JSON gateway: retries, failover between members and rollback detection.
+//!
+//! A *machine* is one step of the cluster protocol, such as a claim or an append. It produces etcd transactions and
+//! consumes their responses, and [`Gateway::drive`] sends them. A *rollback* means that etcd has lost writes, as after
+//! a restore from a snapshot. It shows as a revision that is lower than one seen before.
 
 mod admin;
 mod blockers;
@@ -32,7 +36,7 @@ use crate::{
 
 /// A request that has failed for this long is logged and makes the coordinator unready.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-const CONFIRMING: &str =
+const ROLLBACK_CHECK_MESSAGE: &str =
     "etcd returned an old revision; requests are paused while the coordinator checks for data loss";
 
 /// Connection settings for etcd.
@@ -51,11 +55,11 @@ pub struct GatewayOptions {
 impl GatewayOptions {
     /// Takes the connection settings from the configuration.
     pub(crate) fn from_config(config: &EtcdConfig) -> Self {
-        let login = |password_file| Login { user: config.user.clone(), password_file };
+        let password_file = config.password_file.clone().filter(|_| !config.user.is_empty());
         Self {
             endpoints: config.endpoints.clone(),
             request_timeout: Duration::from_millis(config.request_timeout_ms),
-            login: config.password_file.clone().filter(|_| !config.user.is_empty()).map(login),
+            login: password_file.map(|password_file| Login { user: config.user.clone(), password_file }),
             tls: TlsFiles {
                 ca: config.ca_file.clone(),
                 identity: config.cert_file.clone().zip(config.key_file.clone()),
@@ -73,7 +77,7 @@ pub struct Login {
     pub password_file: PathBuf,
 }
 
-/// etcd cannot be used until its configuration or the coordinator's is corrected.
+/// A configuration error, in etcd or in the coordinator. Retrying does not help.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum GatewayError {
@@ -91,7 +95,7 @@ pub enum GatewayError {
         /// Its version.
         version: EtcdVersion,
     },
-    /// The endpoints reject this coordinator or belong to different clusters. The text gives the cause and the remedy.
+    /// The endpoints reject this coordinator, or belong to different clusters. The text gives the cause and the remedy.
     #[error("cannot use etcd: {0}")]
     Setup(String),
 }
@@ -102,130 +106,152 @@ pub struct Gateway {
     transport: Arc<Transport>,
     members: Vec<Arc<Member>>,
     pin: Arc<ClusterPin>,
-    /// Counts the changes of member; modulo their number, it is the one to try first.
+    /// Increases with each failover. Modulo the number of members, it is the index of the member to try first.
     member_cursor: AtomicUsize,
     highest_revision: AtomicU64,
     /// Set once a rollback is confirmed, so that later writes cannot hide it.
     is_rolled_back: AtomicBool,
-    confirmations: Blockers,
+    /// The running checks for a rollback. Other requests wait, because a write would raise the revision and hide it.
+    rollback_checks: Blockers,
+    /// The errors of the requests that have been failing for [`STALLED_AFTER`].
     stalls: Blockers,
     stale_read_count: AtomicU64,
 }
 
 impl Gateway {
-    /// Creates a client without connecting. It keeps to the etcd cluster that responds first.
+    /// Creates a client without connecting. It will use only the etcd cluster that responds first.
     ///
     /// # Errors
-    /// [`GatewayError::Tls`], [`GatewayError::Client`].
+    /// [`GatewayError::Tls`] or [`GatewayError::Client`].
     pub fn new(options: GatewayOptions) -> Result<Self, GatewayError> {
         let transport = Arc::new(Transport::new(options)?);
         let member = |endpoint: &Endpoint| Arc::new(Member::new(endpoint.clone(), transport.clone()));
         let members = transport.options.endpoints.iter().map(member).collect();
-        Ok(Self::with(transport, members, Arc::default(), 0))
+        Ok(Self::from_parts(transport, members, Arc::default(), 0))
     }
 
-    fn with(transport: Arc<Transport>, members: Vec<Arc<Member>>, pin: Arc<ClusterPin>, turn: usize) -> Self {
+    fn from_parts(transport: Arc<Transport>, members: Vec<Arc<Member>>, pin: Arc<ClusterPin>, cursor: usize) -> Self {
         Self {
             transport,
             members,
             pin,
-            member_cursor: AtomicUsize::new(turn),
+            member_cursor: AtomicUsize::new(cursor),
             highest_revision: AtomicU64::new(0),
             is_rolled_back: AtomicBool::new(false),
-            confirmations: Blockers::default(),
+            rollback_checks: Blockers::default(),
             stalls: Blockers::default(),
             stale_read_count: AtomicU64::new(0),
         }
     }
 
-    /// Runs a machine to completion, retrying each command on one member after another for up to `patience`.
+    /// Runs a machine to completion. Retries each of its transactions on one member after another, for up to `timeout`.
     ///
     /// # Errors
-    /// See [`MachineError`]. After [`MachineError::REVISION_DECREASED`], every call fails until [`forget_known`](Self::forget_known).
-    pub async fn drive<M: Machine>(&self, machine: M, patience: Duration) -> Result<M::Done, MachineError> {
-        let began = Instant::now();
-        let mut exchange = Driver::new(machine, patience);
-        let (mut confirmation, mut stall, mut progressed) = (None, None, began);
+    /// See [`MachineError`]. After [`MachineError::REVISION_DECREASED`], every call fails until
+    /// [`reset_highest_revision`](Self::reset_highest_revision) is called.
+    pub async fn drive<M: Machine>(&self, machine: M, timeout: Duration) -> Result<M::Done, MachineError> {
+        let started = Instant::now();
+        let mut driver = Driver::new(machine, timeout);
+        // This call's entries in `rollback_checks` and `stalls`. Dropping a guard removes its entry.
+        let mut rollback_check = None;
+        let mut stall = None;
+        let mut last_progress = started;
         loop {
-            let may_send = confirmation.is_some()
-                || self.confirmations.wait_until_clear(self.transport.options.request_timeout).await;
+            // Wait while another call checks for a rollback. The call that checks must not wait for itself.
+            let may_send = rollback_check.is_some()
+                || self.rollback_checks.wait_until_clear(self.transport.options.request_timeout).await;
             if self.is_rolled_back.load(Ordering::SeqCst) {
                 return Err(MachineError::REVISION_DECREASED);
             }
-            let txn = exchange.command(began.elapsed(), self.highest_revision());
-            let turn = self.current_cursor();
-            let heard = if may_send {
-                self.txn_at(turn, &txn).await
+            let txn = driver.command(started.elapsed(), self.highest_revision());
+            let cursor = self.current_cursor();
+            let response = if may_send {
+                self.txn_at(cursor, &txn).await
             } else {
-                Err(EtcdError::Unanswered(CONFIRMING.to_owned()))
+                Err(EtcdError::Unanswered(ROLLBACK_CHECK_MESSAGE.to_owned()))
             };
-            match &heard {
-                Ok(_) => (stall, progressed) = (None, Instant::now()),
-                Err(fault) if stall.is_none() && progressed.elapsed() >= STALLED_AFTER => {
-                    tracing::warn!(error = %fault, ?patience, "an etcd request keeps failing; retrying");
-                    stall = Some(self.stalls.add(fault.to_string()));
+
+            match &response {
+                Ok(_) => {
+                    last_progress = Instant::now();
+                    stall = None;
+                }
+                Err(error) if stall.is_none() && last_progress.elapsed() >= STALLED_AFTER => {
+                    tracing::warn!(%error, patience = ?timeout, "an etcd request keeps failing; retrying");
+                    stall = Some(self.stalls.add(error.to_string()));
                 }
                 Err(_) => {}
             }
-            let next = exchange.handle_response(began.elapsed(), heard).inspect_err(|stop| self.stopped(turn, stop))?;
-            if exchange.is_confirming() {
-                confirmation.get_or_insert_with(|| self.confirmations.add(CONFIRMING.to_owned()));
-            } else if confirmation.take().is_some() {
+
+            let next = driver
+                .handle_response(started.elapsed(), response)
+                .inspect_err(|error| self.record_error(cursor, error))?;
+            if driver.is_confirming() {
+                if rollback_check.is_none() {
+                    rollback_check = Some(self.rollback_checks.add(ROLLBACK_CHECK_MESSAGE.to_owned()));
+                }
+            } else if rollback_check.is_some() {
+                // The check has ended without an error, so the old revision came from a stale read.
+                rollback_check = None;
                 self.stale_read_count.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!("discarded a stale read from etcd; no data was lost");
             }
+
             match next {
                 NextAction::Done(done) => return Ok(done),
                 NextAction::Ask => {}
-                // The member has already tried to log in again.
+                // `Member::request` has already tried a new login, so a login failure also moves to the next member.
                 NextAction::AskAnother(pause) | NextAction::Login(pause) => {
-                    self.fail_over_from(turn);
+                    self.fail_over_from(cursor);
                     tokio::time::sleep(pause).await;
                 }
             }
         }
     }
 
-    fn stopped(&self, turn: usize, stop: &MachineError) {
-        if *stop == MachineError::REVISION_DECREASED {
+    /// Applies a machine's final error to later requests: a rollback blocks them, and a timeout moves them to the next
+    /// member.
+    fn record_error(&self, cursor: usize, error: &MachineError) {
+        if *error == MachineError::REVISION_DECREASED {
             self.is_rolled_back.store(true, Ordering::SeqCst);
-        } else if matches!(stop, MachineError::TimedOut { .. }) {
-            self.fail_over_from(turn);
+        } else if matches!(error, MachineError::TimedOut { .. }) {
+            self.fail_over_from(cursor);
         }
     }
 
     /// Executes a transaction at most once, logging in if necessary.
     ///
     /// # Errors
-    /// [`EtcdError::verdict`] says whether it may have been applied.
+    /// [`EtcdError::classify`] shows whether the transaction may have been applied.
     pub async fn txn(&self, txn: &Txn) -> Result<TxnResponse, EtcdError> {
         self.txn_at(self.current_cursor(), txn).await
     }
 
-    async fn txn_at(&self, turn: usize, txn: &Txn) -> Result<TxnResponse, EtcdError> {
-        let member = self.member(turn)?;
-        let body = wire::encode(txn).map_err(|e| EtcdError::Unanswered(e.to_string()))?;
+    async fn txn_at(&self, cursor: usize, txn: &Txn) -> Result<TxnResponse, EtcdError> {
+        let member = self.member(cursor)?;
+        let body = wire::encode(txn).map_err(|error| EtcdError::Unanswered(error.to_string()))?;
         let body = self.pin.request(member, "kv/txn", body.into()).await?;
-        let answer = wire::decode(txn, &body).map_err(|error| RequestError::malformed(&member.endpoint, error))?;
-        self.highest_revision.fetch_max(answer.revision.0, Ordering::SeqCst);
-        Ok(answer)
+        let response = wire::decode(txn, &body).map_err(|error| RequestError::malformed(&member.endpoint, error))?;
+        self.highest_revision.fetch_max(response.revision.0, Ordering::SeqCst);
+        Ok(response)
     }
 
-    /// The highest revision in any response so far.
+    /// Returns the highest revision in any response so far.
     pub fn highest_revision(&self) -> Revision {
         Revision(self.highest_revision.load(Ordering::SeqCst))
     }
 
-    /// Accepts an etcd that the caller knows to have been restored.
+    /// Clears the highest revision and any detected rollback. Call it to accept an etcd that is known to be restored.
     pub fn reset_highest_revision(&self) {
         self.highest_revision.store(0, Ordering::SeqCst);
         self.is_rolled_back.store(false, Ordering::SeqCst);
     }
 
-    /// Blocks this client after a rollback, and returns one that can still write the halt to the same etcd.
+    /// Blocks this client after a rollback. Returns a new client for the same etcd, with which the caller can still
+    /// mark the cluster as halted.
     pub(crate) fn quarantine(&self) -> Self {
         self.is_rolled_back.store(true, Ordering::SeqCst);
-        Self::with(self.transport.clone(), self.members.clone(), self.pin.clone(), self.current_cursor())
+        Self::from_parts(self.transport.clone(), self.members.clone(), self.pin.clone(), self.current_cursor())
     }
 
     /// Reloads the CA, certificate and key files if they have changed. Blocks while it reads them.
@@ -236,9 +262,9 @@ impl Gateway {
         self.transport.reload().map_err(|error| format!("TLS files for etcd: {error}"))
     }
 
-    /// The reason requests are currently held up, if they are.
+    /// Returns why requests are held up, or `None` if they are not.
     pub(crate) fn blocked_reason(&self) -> Option<String> {
-        self.confirmations.first().or_else(|| self.stalls.first())
+        self.rollback_checks.first().or_else(|| self.stalls.first())
     }
 
     pub(crate) fn login_count(&self) -> u64 {
@@ -249,20 +275,20 @@ impl Gateway {
         self.stale_read_count.load(Ordering::Relaxed)
     }
 
-    /// The turn of the member to use now, skipping members of other clusters.
+    /// Returns the cursor of the member to use now. Skips members of other clusters, unless there are only those.
     fn current_cursor(&self) -> usize {
-        let turn = self.member_cursor.load(Ordering::Relaxed);
-        let is_usable = |turn: &usize| self.member(*turn).is_ok_and(|member| !self.pin.is_foreign(member));
-        (turn..turn + self.members.len()).find(is_usable).unwrap_or(turn)
+        let cursor = self.member_cursor.load(Ordering::Relaxed);
+        let is_usable = |cursor: &usize| self.member(*cursor).is_ok_and(|member| !self.pin.is_foreign(member));
+        (cursor..cursor + self.members.len()).find(is_usable).unwrap_or(cursor)
     }
 
-    fn member(&self, turn: usize) -> Result<&Arc<Member>, EtcdError> {
-        let member = self.members.get(turn % self.members.len().max(1));
+    fn member(&self, cursor: usize) -> Result<&Arc<Member>, EtcdError> {
+        let member = self.members.get(cursor % self.members.len().max(1));
         member.ok_or_else(|| EtcdError::Unanswered("no etcd endpoint is configured; set etcd_endpoints".to_owned()))
     }
 
-    /// Moves on to the next member, unless another request has already done so.
-    fn fail_over_from(&self, turn: usize) {
-        self.member_cursor.fetch_max(turn + 1, Ordering::Relaxed);
+    /// Moves to the member after `cursor`, unless another request has already done so.
+    fn fail_over_from(&self, cursor: usize) {
+        self.member_cursor.fetch_max(cursor + 1, Ordering::Relaxed);
     }
 }
