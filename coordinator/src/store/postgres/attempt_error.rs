@@ -1,4 +1,4 @@
-//! Why one attempt failed, and whether another may succeed.
+//! Classifies the failure of one attempt at a PostgreSQL operation, which determines whether it is retried.
 
 use ratified_postgres_connect::{SetupError, describe};
 use tokio_postgres::{Error, error::SqlState};
@@ -6,32 +6,36 @@ use tokio_postgres::{Error, error::SqlState};
 use crate::store::StoreError;
 
 const USE_PRIMARY: &str = "set postgres_url to the primary, with a role that may write";
-const GRANT: &str =
+const GRANT_PRIVILEGES: &str =
     "the role needs USAGE on the schema, and SELECT, INSERT, UPDATE and DELETE on ratifyd_owner and ratifyd_log";
 
 #[derive(Debug)]
 pub(super) enum AttemptError {
     /// A retry may succeed. The statement may have been committed.
     Temporary(String),
-    /// A retry fails until the settings, the role or the server are changed.
+    /// A configuration error: retries fail until the settings, the role or the server are changed.
     Setup(String),
     /// The schema or a table does not exist.
     NoTables,
-    /// The database has responded, and the response ends the operation.
+    /// The database's response rules out a retry, for example because another coordinator owns the store.
     Final(StoreError),
 }
 
 impl AttemptError {
+    /// Creates the error for a read-only standby. It is temporary, because a failover may be in progress.
     pub(super) fn standby() -> Self {
         Self::Temporary(format!("the server is a read-only standby; {USE_PRIMARY}"))
     }
 
-    /// A failed connection attempt. `missing` says why a password file supplied no password.
-    pub(super) fn from_connect_error(error: &Error, missing: Option<&str>) -> Self {
+    /// Classifies a failed connection attempt.
+    ///
+    /// `missing_password_reason` explains why libpq's password file had no password. If the server rejected the
+    /// credentials, it replaces the generic remedy.
+    pub(super) fn from_connect_error(error: &Error, missing_password_reason: Option<&str>) -> Self {
         let text = describe(error);
         match SetupError::find(&text) {
             Some(setup) => {
-                let remedy = missing.filter(|_| setup.is_of_credentials()).unwrap_or(setup.remedy());
+                let remedy = missing_password_reason.filter(|_| setup.is_of_credentials()).unwrap_or(setup.remedy());
                 Self::Setup(format!("{text}; {remedy}"))
             }
             None if text.contains("does not allow writes") => Self::Temporary(format!("{text}; {USE_PRIMARY}")),
@@ -47,7 +51,7 @@ impl From<Error> for AttemptError {
         match error.code() {
             Some(&SqlState::UNDEFINED_TABLE | &SqlState::INVALID_SCHEMA_NAME) => Self::NoTables,
             Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => Self::Temporary(format!("{text}; {USE_PRIMARY}")),
-            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Self::Setup(format!("{text}; {GRANT}")),
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Self::Setup(format!("{text}; {GRANT_PRIVILEGES}")),
             Some(state) if !is_temporary(state) => Self::Setup(text),
             _ => Self::Temporary(text),
         }
@@ -61,9 +65,10 @@ impl From<StoreError> for AttemptError {
 }
 
 fn is_temporary(state: &SqlState) -> bool {
-    // Two first starts may create the tables at once.
-    let races =
+    // These occur when two coordinators create the tables at the same time.
+    let creation_races =
         [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_SCHEMA, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
-    // The classes: connection, rollback, resources, prerequisites, operator intervention, system.
-    races.contains(state) || matches!(state.code().get(..2), Some("08" | "40" | "53" | "55" | "57" | "58"))
+    // The SQLSTATE classes are: connection exception, transaction rollback, insufficient resources, object not in
+    // prerequisite state, operator intervention, and system error.
+    creation_races.contains(state) || matches!(state.code().get(..2), Some("08" | "40" | "53" | "55" | "57" | "58"))
 }

@@ -1,4 +1,4 @@
-//! A blocking connection that reconnects after any failure.
+//! A blocking PostgreSQL connection. It connects on first use, and again after [`Connection::disconnect`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
-/// Does its I/O on the calling thread, so that a write does not wait behind the HTTP server's tasks.
+/// Has its own runtime and does its I/O on the calling thread, so that a write does not wait for the HTTP server's
+/// tasks.
 #[derive(Debug)]
 pub(super) struct Connection {
     options: Arc<PostgresOptions>,
@@ -32,6 +33,7 @@ pub(super) struct Connection {
 #[derive(Debug)]
 struct Session {
     client: Client,
+    /// The task that drives the client's socket.
     task: JoinHandle<()>,
 }
 
@@ -42,7 +44,7 @@ impl Drop for Session {
 }
 
 impl Connection {
-    /// The first call connects.
+    /// Creates the runtime, but does not connect yet.
     pub(super) fn new(options: Arc<PostgresOptions>) -> Result<Self, StoreError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| StoreError::rejected("starting the PostgreSQL client", error))?;
@@ -63,20 +65,25 @@ impl Connection {
     pub(super) fn disconnect(&mut self) {
         self.session = None;
         // The aborted task closes its socket only when the runtime runs.
-        self.runtime.iter().for_each(|runtime| runtime.block_on(tokio::task::yield_now()));
+        if let Some(runtime) = &self.runtime {
+            runtime.block_on(tokio::task::yield_now());
+        }
     }
 
+    /// Connects if necessary and runs `call`. Each of the two steps has the request timeout.
     fn call<T>(&mut self, call: impl AsyncFnOnce(&Client) -> Result<T, Error>) -> Result<T, AttemptError> {
         let runtime = self.runtime.as_ref().ok_or_else(|| AttemptError::Setup("the store is closed".to_owned()))?;
         let limit = self.options.request_timeout;
         runtime.block_on(async {
             let session = match &mut self.session {
                 Some(session) => session,
-                none => none.insert(within(limit, open(&self.options)).await??),
+                no_session => no_session.insert(with_timeout(limit, open(&self.options)).await??),
             };
-            let result = within(limit, call(&session.client)).await;
-            if result.is_err() {
-                // A blocked server process does not notice a closed socket, so retries would use up the connections.
+            let result = with_timeout(limit, call(&session.client)).await;
+            let has_timed_out = result.is_err();
+            if has_timed_out {
+                // Cancel the statement. A blocked server process does not notice a closed socket, so retries would
+                // otherwise use up the server's connections.
                 let cancelling = cancel(&session.client, self.options.tls().ok().flatten());
                 let _best_effort = timeout(CANCEL_TIMEOUT, cancelling).await;
             }
@@ -88,19 +95,22 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         // Dropping a runtime blocks, which panics in an async task.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
 async fn open(options: &PostgresOptions) -> Result<Session, AttemptError> {
-    let (driver, missing) = options.login().map_err(AttemptError::Setup)?;
+    let (driver, missing_password_reason) = options.login().map_err(AttemptError::Setup)?;
     let tls = options.tls().map_err(AttemptError::Setup)?;
     let connected = connect(&driver, tls).await;
-    let (client, task) = connected.map_err(|error| AttemptError::from_connect_error(&error, missing.as_deref()))?;
+    let (client, task) =
+        connected.map_err(|error| AttemptError::from_connect_error(&error, missing_password_reason.as_deref()))?;
     Ok(Session { client, task })
 }
 
-async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, AttemptError> {
+async fn with_timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, AttemptError> {
     timeout(limit, future).await.map_err(|_| {
         let ms = limit.as_millis();
         AttemptError::Temporary(format!(

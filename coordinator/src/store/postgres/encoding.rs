@@ -1,28 +1,34 @@
-//! The changes of a batch as one value: a CRC-32 of the rest, then each key and value after its length. Numbers are four
-//! bytes, little-endian.
+//! Encodes the changes of a batch for the `changes` column of the log table.
 //!
-//! A value length of 2^32 - 1 removes the key.
+//! The value starts with a CRC-32 of the rest. Each change follows as the key's length, the key, the value's length and
+//! the value. Numbers take four bytes, little-endian.
 
 use crate::store::{Change, StoreError};
 
-/// In place of a value's length: the key is removed.
-const REMOVED: u32 = u32::MAX;
+/// The value length that marks a deletion.
+const DELETION: u32 = u32::MAX;
 
-/// A key, and its value unless it is removed.
+/// A key and its new value, or `None` for a deletion.
 pub(super) type ChangeRef<'a> = (&'a [u8], Option<&'a [u8]>);
 
 pub(super) fn encode(changes: &[Change]) -> Result<Vec<u8>, StoreError> {
     let length = |bytes: &[u8]| {
-        let length = u32::try_from(bytes.len()).ok().filter(|length| *length != REMOVED);
+        let length = u32::try_from(bytes.len()).ok().filter(|length| *length != DELETION);
         length.ok_or_else(|| StoreError::rejected("write", "a record exceeds 4 GiB"))
     };
     let mut encoded = Vec::with_capacity(4 + changes.iter().map(|change| change.bytes() + 8).sum::<usize>());
+    // Reserve space for the checksum.
     encoded.extend([0; 4]);
     for Change { key, value } in changes {
         encoded.extend(length(key)?.to_le_bytes());
         encoded.extend(key);
-        encoded.extend(value.as_deref().map_or(Ok(REMOVED), length)?.to_le_bytes());
-        encoded.extend(value.as_deref().unwrap_or_default());
+        match value {
+            Some(value) => {
+                encoded.extend(length(value)?.to_le_bytes());
+                encoded.extend(value);
+            }
+            None => encoded.extend(DELETION.to_le_bytes()),
+        }
     }
     if let Some((checksum, rest)) = encoded.split_first_chunk_mut() {
         *checksum = crc32fast::hash(rest).to_le_bytes();
@@ -30,17 +36,18 @@ pub(super) fn encode(changes: &[Change]) -> Result<Vec<u8>, StoreError> {
     Ok(encoded)
 }
 
-/// `None` if the value is damaged.
+/// Decodes the changes of a batch. Returns `None` if the value is corrupt.
 pub(super) fn decode(mut encoded: &[u8]) -> Option<Vec<ChangeRef<'_>>> {
-    if take_number(&mut encoded)? != crc32fast::hash(encoded) {
+    let checksum = take_u32(&mut encoded)?;
+    if checksum != crc32fast::hash(encoded) {
         return None;
     }
     let mut changes = Vec::new();
     while !encoded.is_empty() {
-        let length = take_number(&mut encoded)?;
+        let length = take_u32(&mut encoded)?;
         let key = encoded.split_off(..length as usize)?;
-        let value = match take_number(&mut encoded)? {
-            REMOVED => None,
+        let value = match take_u32(&mut encoded)? {
+            DELETION => None,
             length => Some(encoded.split_off(..length as usize)?),
         };
         changes.push((key, value));
@@ -48,7 +55,7 @@ pub(super) fn decode(mut encoded: &[u8]) -> Option<Vec<ChangeRef<'_>>> {
     Some(changes)
 }
 
-fn take_number(bytes: &mut &[u8]) -> Option<u32> {
+fn take_u32(bytes: &mut &[u8]) -> Option<u32> {
     bytes.split_off(..4)?.try_into().ok().map(u32::from_le_bytes)
 }
 
@@ -64,11 +71,11 @@ mod tests {
         assert_eq!(encoded[..4], crc32fast::hash(&encoded[4..]).to_le_bytes());
         let expected: [ChangeRef<'_>; 3] = [(b"a", Some(b"xy")), (b"b", None), (b"c", Some(b""))];
         assert_eq!(decode(&encoded).unwrap(), expected);
-        for at in 0..encoded.len() {
+        for offset in 0..encoded.len() {
             let mut flipped = encoded.clone();
-            flipped[at] ^= 1;
+            flipped[offset] ^= 1;
             assert_eq!(decode(&flipped), None);
-            assert_eq!(decode(&encoded[..at]), None);
+            assert_eq!(decode(&encoded[..offset]), None);
         }
     }
 }

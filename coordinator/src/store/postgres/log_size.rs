@@ -1,10 +1,12 @@
-//! Estimates the size of the needed part of the log, by which the writer paces compaction.
+//! Estimates the size of the log without its obsolete batches. The writer schedules compaction by this size.
+//!
+//! To save memory, consecutive batches are counted together in *spans* of about 16 KiB.
 
 use std::collections::VecDeque;
 
-/// The row header, the other columns and the index entry.
-const ROW_BYTES: u64 = 100;
-/// The precision of the estimate.
+/// The approximate size of a row's header, its other columns and its index entry.
+const ROW_OVERHEAD_BYTES: u64 = 100;
+/// The size at which a span is full, and so the precision of the estimate.
 const SPAN_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, Default)]
@@ -13,7 +15,7 @@ pub(super) struct LogSize {
     bytes: u64,
 }
 
-/// Consecutive batches.
+/// A run of consecutive batches, and their total size.
 #[derive(Debug)]
 struct Span {
     last_batch: u64,
@@ -26,7 +28,7 @@ impl LogSize {
     }
 
     pub(super) fn add(&mut self, batch: u64, encoded_bytes: usize) {
-        let bytes = encoded_bytes as u64 + ROW_BYTES;
+        let bytes = encoded_bytes as u64 + ROW_OVERHEAD_BYTES;
         self.bytes += bytes;
         match self.spans.back_mut().filter(|span| span.bytes < SPAN_BYTES) {
             Some(span) => *span = Span { last_batch: batch, bytes: span.bytes + bytes },
@@ -34,6 +36,7 @@ impl LogSize {
         }
     }
 
+    /// Subtracts the spans that end before `batch`.
     pub(super) fn forget_before(&mut self, batch: u64) {
         while let Some(span) = self.spans.pop_front_if(|span| span.last_batch < batch) {
             self.bytes -= span.bytes;
@@ -47,10 +50,10 @@ mod tests {
 
     #[test]
     fn the_estimate_is_at_most_one_span_too_high() {
-        let mut extent = LogSize::default();
-        (1..=1000).for_each(|batch| extent.add(batch, 900));
-        assert_eq!(extent.bytes(), 1_000_000);
-        extent.forget_before(901);
-        assert!((100_000..=100_000 + SPAN_BYTES).contains(&extent.bytes()), "{}", extent.bytes());
+        let mut size = LogSize::default();
+        (1..=1000).for_each(|batch| size.add(batch, 900));
+        assert_eq!(size.bytes(), 1_000_000);
+        size.forget_before(901);
+        assert!((100_000..=100_000 + SPAN_BYTES).contains(&size.bytes()), "{}", size.bytes());
     }
 }

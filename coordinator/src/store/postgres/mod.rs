@@ -1,35 +1,40 @@
 //! The PostgreSQL store: an owner row, and a log with one row per batch.
 //!
-//! A start claims the owner row. A write is one statement that inserts its batch only if the row still holds that claim and
-//! the log ends at the previous batch. The first condition fences older processes, and the second reveals lost writes.
+//! At startup, a coordinator *claims* the store by writing the next load number and a random nonce to the owner row. A
+//! write is one statement that inserts its batch only if the row still holds that claim and the log ends at the
+//! previous batch. The first condition fences older processes, and the second reveals lost writes.
 //!
-//! Every statement is its own transaction and leaves no session state, so a transaction pooler works. Every statement is
-//! also safe to repeat, even if an abandoned attempt arrives much later.
+//! Every statement is its own transaction and leaves no session state, so a transaction pooler works. Every statement
+//! is also safe to repeat, even if an abandoned attempt arrives much later.
 //!
 //! # Tables
 //!
-//! `ratifyd_owner` has one row: the store's id, its state (`ready`, `importing`, `moved`, `halted` or `accepting`), and the
-//! owner's load number and nonce. `ratifyd_log` has one row per batch: its number, the oldest batch still needed, the writer's
-//! nonce, and the changes. A write inserts one row and updates none, so a long query elsewhere in the database does not slow it.
+//! `ratifyd_owner` has one row: the store's id, its state (`ready`, `importing`, `moved`, `halted` or `accepting`), and
+//! the owner's load number and nonce. `ratifyd_log` has one row per batch: its number, the oldest batch still needed,
+//! the writer's nonce, and the changes. A write inserts one row and updates none, so a long query elsewhere in the
+//! database does not slow it.
 //!
-//! The first start creates both tables, and the schema if the role may.
+//! The first start creates both tables. It also creates the schema, if the role has that privilege.
 //!
 //! # Rules
 //!
 //! - **Claim, then read.** A start replaces the owner row by compare-and-swap, and then replays the log in pages.
-//! - **Append** locks the owner row for share, so a new claim waits for a write in progress. A retry also accepts a log that
-//!   ends at its own batch. Commits are synchronous even if the role has `synchronous_commit = off`.
-//! - **Lost writes** show as an older claim, or as a last batch that is missing or has another nonce. The process then halts the
-//!   store.
-//! - **Compaction** works as in the local log. Batches carry live records again, and older rows are deleted, except during a
-//!   backup.
-//! - **Reads** of mutable state wait for a later append or a read of the owner row on a primary. An idle coordinator reads that
-//!   row every second.
+//! - **Append** locks the owner row for share, so a new claim waits for a write in progress. A retry also accepts a log
+//!   that ends at its own batch. Commits are synchronous even if the role has `synchronous_commit = off`.
+//! - **Lost writes** show as an older claim, or as a last batch that is missing or has another nonce. The process then
+//!   halts the store.
+//! - **Compaction** works as in the local log. The writer copies live records into new batches, and the store deletes
+//!   the older rows, except during a backup.
+//! - **Reads** of mutable state wait until a later append, or a read of the owner row on a primary, proves ownership.
+//!   An idle coordinator reads that row every second.
 //!
 //! # Connections
 //!
-//! The store uses one connection, and a second during a backup. A read-only standby counts as an outage. A running coordinator
-//! waits for the database indefinitely. A start waits for `storage_timeout_ms`, then exits with code 3.
+//! The store uses one connection, and a second during a backup. A read-only standby counts as an outage. A running
+//! coordinator waits for the database indefinitely. A start waits for `storage_timeout_ms`, then exits with code 3.
+
+// A write passes through `store.rs`, `encoding.rs`, `tables.rs` (with `retry.rs` and `statements.rs`) and
+// `connection.rs`. `owner.rs` decides whether a failed write means a takeover or lost writes.
 
 mod attempt_error;
 mod connection;

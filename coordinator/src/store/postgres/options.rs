@@ -1,4 +1,4 @@
-//! The settings of a PostgreSQL store.
+//! The settings of a PostgreSQL store. Password and certificate files are read again for each connection.
 
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
@@ -7,27 +7,30 @@ use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 
 use crate::config::{Config, ConfigError};
 
+/// The default of [`PostgresOptions::slack_bytes`].
 const SLACK_BYTES: u64 = 16 << 20;
 
-/// Where a PostgreSQL store is, and its timeouts.
+/// The location, credentials and timeouts of a PostgreSQL store.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct PostgresOptions {
     driver: tokio_postgres::Config,
     tls: TlsFiles,
+    /// A password file in libpq's format, as found when the URL was parsed.
     passfile: Option<PathBuf>,
+    /// `postgres_password_file`, which holds only the password. It takes precedence over `passfile`.
     password_file: Option<PathBuf>,
     pub(super) schema: String,
     /// The timeout of one connection attempt or statement.
     pub request_timeout: Duration,
     /// How long a failed operation is retried.
     pub retry_timeout: Duration,
-    /// The bytes by which the log may exceed four times the live data.
+    /// The bytes by which the log may exceed four times the live data. A larger value makes compaction less frequent.
     pub slack_bytes: u64,
 }
 
 impl PostgresOptions {
-    /// Takes the `postgres_*` keys and `storage_timeout_ms`.
+    /// Reads the configuration keys `postgres_*` and `storage_timeout_ms`.
     ///
     /// # Errors
     /// `postgres_url` is missing or invalid.
@@ -36,7 +39,7 @@ impl PostgresOptions {
         settings.check()?;
         let Parsed { config: mut driver, tls_files, password_file: passfile, .. } = settings.parse_url()?;
         let request_timeout = Duration::from_millis(settings.request_timeout_ms);
-        // Of several hosts, only the primary is of use.
+        // If the URL lists several hosts, connect only to the primary.
         driver.target_session_attrs(TargetSessionAttrs::ReadWrite);
         if driver.get_application_name().is_none() {
             driver.application_name("ratifyd");
@@ -54,7 +57,8 @@ impl PostgresOptions {
         })
     }
 
-    /// The driver's settings with the current password, and the reason if libpq's password file has none.
+    /// Returns the driver's settings with the current password. If libpq's password file yields no password, also
+    /// returns the reason, which the caller shows if the login fails.
     pub(super) fn login(&self) -> Result<(tokio_postgres::Config, Option<String>), String> {
         let mut driver = self.driver.clone();
         if let Some(path) = &self.password_file {
@@ -68,13 +72,13 @@ impl PostgresOptions {
         } else if let Some(path) = &self.passfile {
             match read_passfile(path, &driver) {
                 Ok(password) => driver.password(password),
-                Err(why) => return Ok((driver, Some(why))),
+                Err(reason) => return Ok((driver, Some(reason))),
             };
         }
         Ok((driver, None))
     }
 
-    /// Reads the certificates, unless TLS is disabled.
+    /// Reads the certificates. Returns `None` if TLS is disabled.
     pub(super) fn tls(&self) -> Result<Option<rustls::ClientConfig>, String> {
         (self.driver.get_ssl_mode() != SslMode::Disable).then(|| self.tls.load()).transpose()
     }
@@ -84,7 +88,7 @@ impl PostgresOptions {
     }
 }
 
-/// The store's location, without credentials.
+/// Shows the store's location, without credentials.
 impl fmt::Display for PostgresOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "schema {:?} of PostgreSQL database {}", self.schema, address(&self.driver))

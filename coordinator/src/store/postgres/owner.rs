@@ -1,4 +1,8 @@
-//! The owner row, and the rules that tell a takeover from lost writes.
+//! The owner row, and the rules that distinguish a takeover by another coordinator from writes that PostgreSQL lost.
+//!
+//! Each start of a coordinator is a *load*. It writes its *claim*, the next load number and a random nonce, to the
+//! owner row, and the nonce to each of its batches. A newer claim means a takeover. An older claim or a missing batch
+//! means that PostgreSQL was restored, or failed over to a lagging standby.
 
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -10,17 +14,17 @@ const LOST_WRITES: &str = "PostgreSQL failed over to a lagging standby or was re
 const LOST_STORE: &str = "the PostgreSQL schema no longer holds this store. Switch to a server that has it, or \
      restore a backup";
 
-/// Whether a store may be served.
+/// The state in the owner row. Only a `Ready` store may be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreState {
     Ready,
-    /// A move into this schema is unfinished.
+    /// A migration into this schema is unfinished.
     Importing,
-    /// The store was moved away.
+    /// The store was migrated to a data directory.
     Moved,
     /// Acknowledged writes are missing.
     Halted,
-    /// `accept-restore` is unfinished.
+    /// `ratifyd accept-restore` is unfinished.
     Accepting,
 }
 
@@ -58,6 +62,7 @@ impl StoreState {
 pub(crate) struct Owner {
     pub(crate) store_id: Uuid,
     pub(crate) state: StoreState,
+    /// The load number.
     pub(crate) loads: u64,
     pub(crate) nonce: LoadNonce,
 }
@@ -67,7 +72,7 @@ impl Owner {
         Claim { loads: self.loads, nonce: self.nonce }
     }
 
-    /// The claim of the load that follows `previous`, or of a new store.
+    /// Returns the owner row for the load after `previous`, or for a new store if there is no previous owner.
     pub(crate) fn successor_of(previous: Option<Self>, nonce: LoadNonce) -> Self {
         match previous {
             Some(previous) => Self { loads: previous.loads.saturating_add(1), nonce, ..previous },
@@ -86,19 +91,21 @@ pub(super) struct LogEnd {
     pub(super) nonce: LoadNonce,
 }
 
-/// What a primary showed in one snapshot.
+/// The owner row and the end of the log, as one statement read them from a primary. `None` means that the row is
+/// absent.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Observation {
     pub(super) owner: Option<Owner>,
     pub(super) end: Option<LogEnd>,
-    /// The nonce of the requested batch, if the log has it.
+    /// The nonce of the batch whose number was passed to the query.
     pub(super) requested_nonce: Option<LoadNonce>,
 }
 
-/// What this process knows to be committed.
+/// The owner row and the end of the log that this process knows to be committed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ownership {
     pub(super) owner: Owner,
+    /// `None` if the log is empty, or has not been read yet.
     pub(super) end: Option<LogEnd>,
 }
 
@@ -107,27 +114,34 @@ impl Ownership {
         self.end.map_or(0, |end| end.batch)
     }
 
-    /// Checks that the store is still ours and has lost nothing. `found` must have requested [`Self::last_batch`].
-    pub(super) fn check(&self, found: &Observation) -> Result<(), StoreError> {
+    /// Checks that this process still owns the store, and that none of its writes is lost.
+    ///
+    /// `observed` must have requested the batch [`Self::last_batch`].
+    pub(super) fn check(&self, observed: &Observation) -> Result<(), StoreError> {
         let ours = self.owner;
-        let Some(theirs) = found.owner else { return Err(StoreError::Restored { problem: LOST_STORE }) };
-        let has_lost_claim = theirs.loads <= ours.loads && theirs.nonce != ours.nonce;
-        let superseded = StoreError::LostOwnership { ours: ours.loads, found: theirs.loads };
-        if theirs.store_id != ours.store_id {
+        let Some(stored) = observed.owner else { return Err(StoreError::Restored { problem: LOST_STORE }) };
+        // A successor has a higher load number. Any other claim means that ours was rolled back.
+        let has_lost_claim = stored.loads <= ours.loads && stored.nonce != ours.nonce;
+        let superseded = StoreError::LostOwnership { ours: ours.loads, found: stored.loads };
+        if stored.store_id != ours.store_id {
+            // `accept-restore` gives the store a new ID and a higher load number, which counts as a takeover.
             return Err(if has_lost_claim { StoreError::Restored { problem: LOST_STORE } } else { superseded });
         }
-        if has_lost_claim || self.has_lost_batch(found) || theirs.state == StoreState::Halted {
+        if has_lost_claim || self.has_lost_batch(observed) || stored.state == StoreState::Halted {
             return Err(StoreError::Restored { problem: LOST_WRITES });
         }
-        if theirs == ours { Ok(()) } else { Err(superseded) }
+        if stored == ours { Ok(()) } else { Err(superseded) }
     }
 
-    /// A successor may have written other batches under the same numbers, or compacted ours.
-    fn has_lost_batch(&self, found: &Observation) -> bool {
-        self.end.is_some_and(|ours| match found.requested_nonce {
+    /// Returns whether the log has lost the last batch that this process knows of.
+    fn has_lost_batch(&self, observed: &Observation) -> bool {
+        let Some(ours) = self.end else { return false };
+        match observed.requested_nonce {
+            // After a loss, a successor may have written another batch with the same number.
             Some(nonce) => nonce != ours.nonce,
-            None => found.end.is_none_or(|end| end.needs_from <= ours.batch),
-        })
+            // A missing batch is not lost if a successor's compaction has made it obsolete.
+            None => observed.end.is_none_or(|end| end.needs_from <= ours.batch),
+        }
     }
 }
 
@@ -139,15 +153,16 @@ mod tests {
         LoadNonce::new(Uuid::from_u128(number))
     }
 
-    fn owner(store: u128, loads: u64, by: u128) -> Owner {
-        Owner { store_id: Uuid::from_u128(store), state: StoreState::Ready, loads, nonce: nonce(by) }
+    fn owner(store: u128, loads: u64, nonce_number: u128) -> Owner {
+        Owner { store_id: Uuid::from_u128(store), state: StoreState::Ready, loads, nonce: nonce(nonce_number) }
     }
 
     #[test]
-    fn a_takeover_is_told_from_lost_writes() {
+    fn takeover_is_distinguished_from_lost_writes() {
         let ours = owner(1, 5, 50);
-        let hold = Ownership { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
-        for (case, owner, batch, needs_from, tenth_by, expected) in [
+        let ownership = Ownership { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
+        // Each case has the stored owner, the end of the stored log, and the nonce of batch 10 if that row exists.
+        for (case, owner, batch, needs_from, tenth_batch_nonce, expected) in [
             ("unchanged", Some(ours), 10, 1, Some(50), "ours"),
             ("a write in doubt has landed", Some(ours), 11, 1, Some(50), "ours"),
             ("a batch is lost", Some(ours), 9, 1, None, "restored"),
@@ -163,12 +178,13 @@ mod tests {
             ("no store", None, 10, 1, Some(50), "restored"),
         ] {
             let end = Some(LogEnd { batch, needs_from, nonce: nonce(0) });
-            let verdict = match hold.check(&Observation { owner, end, requested_nonce: tenth_by.map(nonce) }) {
-                Ok(()) => "ours",
-                Err(StoreError::Restored { .. }) => "restored",
-                Err(_) => "superseded",
-            };
-            assert_eq!(verdict, expected, "{case}");
+            let result =
+                match ownership.check(&Observation { owner, end, requested_nonce: tenth_batch_nonce.map(nonce) }) {
+                    Ok(()) => "ours",
+                    Err(StoreError::Restored { .. }) => "restored",
+                    Err(_) => "superseded",
+                };
+            assert_eq!(result, expected, "{case}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! When a failed operation is tried again.
+//! Retry policies for PostgreSQL operations. The first retry is immediate, and later ones back off exponentially.
 
 use std::time::{Duration, Instant};
 
@@ -10,18 +10,19 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How long an operation is retried.
 #[derive(Debug, Clone)]
 pub(super) enum RetryPolicy {
-    /// Once, which replaces a stale connection.
+    /// Retry once, which replaces a stale connection.
     Once,
-    /// For this long, unless the error needs a change of the setup.
+    /// Retry for this long, but fail at once on a configuration error.
     For(Duration),
-    /// After any error, until this long after the coordinator began to stop.
+    /// Retry after any error. The channel turns `true` when the coordinator begins to stop, and the duration is the
+    /// grace period from then on.
     UntilStopped(watch::Receiver<bool>, Duration),
 }
 
-/// The attempts of one operation.
+/// The retry state of one operation.
 #[derive(Debug)]
 pub(super) struct Attempts<'a> {
-    retry: &'a RetryPolicy,
+    policy: &'a RetryPolicy,
     failures: u32,
     deadline: Option<Instant>,
 }
@@ -29,33 +30,36 @@ pub(super) struct Attempts<'a> {
 impl RetryPolicy {
     pub(super) fn begin(&self, now: Instant) -> Attempts<'_> {
         let deadline = if let Self::For(timeout) = self { now.checked_add(*timeout) } else { None };
-        Attempts { retry: self, failures: 0, deadline }
+        Attempts { policy: self, failures: 0, deadline }
     }
 
-    /// A running coordinator also outlasts a rotated password or an expired certificate.
+    /// Returns whether configuration errors are retried. A running coordinator retries them, so that it survives a
+    /// rotated password or an expired certificate.
     pub(super) fn retries_setup_errors(&self) -> bool {
         !matches!(self, Self::For(_))
     }
 }
 
 impl Attempts<'_> {
-    /// Counts a failure and returns the pause before the next attempt, if there is one.
+    /// Counts a failure. Returns the pause before the next attempt, or `None` to give up.
     pub(super) fn record_failure(&mut self, now: Instant) -> Option<Duration> {
         self.failures = self.failures.saturating_add(1);
-        if let RetryPolicy::UntilStopped(stop, grace) = self.retry
+        if let RetryPolicy::UntilStopped(stop, grace) = self.policy
             && *stop.borrow()
         {
+            // The grace period starts at the first failure after the stop signal.
             self.deadline = self.deadline.or(now.checked_add(*grace));
         }
         if self.is_first_failure() {
             return Some(Duration::ZERO);
         }
-        let is_over = matches!(self.retry, RetryPolicy::Once) || self.deadline.is_some_and(|deadline| now >= deadline);
+        let is_exhausted =
+            matches!(self.policy, RetryPolicy::Once) || self.deadline.is_some_and(|deadline| now >= deadline);
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures - 2));
-        (!is_over).then_some(pause.min(LONGEST_PAUSE))
+        (!is_exhausted).then_some(pause.min(LONGEST_PAUSE))
     }
 
-    /// One failure usually means only that an idle connection was closed.
+    /// Returns whether exactly one attempt has failed. That usually means only that an idle connection was closed.
     pub(super) fn is_first_failure(&self) -> bool {
         self.failures == 1
     }
@@ -70,13 +74,13 @@ mod tests {
     #[test]
     fn a_running_coordinator_retries_until_its_grace_period_ends() {
         let (stop, stopped) = watch::channel(false);
-        let retry = RetryPolicy::UntilStopped(stopped, MINUTE);
-        let began = Instant::now();
-        let mut attempts = retry.begin(began);
-        assert_eq!(attempts.record_failure(began), Some(Duration::ZERO));
-        assert!((1..100).all(|minutes| attempts.record_failure(began + MINUTE * minutes).is_some()));
+        let policy = RetryPolicy::UntilStopped(stopped, MINUTE);
+        let started = Instant::now();
+        let mut attempts = policy.begin(started);
+        assert_eq!(attempts.record_failure(started), Some(Duration::ZERO));
+        assert!((1..100).all(|minutes| attempts.record_failure(started + MINUTE * minutes).is_some()));
         stop.send_replace(true);
-        assert_eq!(attempts.record_failure(began + MINUTE * 100), Some(LONGEST_PAUSE));
-        assert_eq!(attempts.record_failure(began + MINUTE * 101), None);
+        assert_eq!(attempts.record_failure(started + MINUTE * 100), Some(LONGEST_PAUSE));
+        assert_eq!(attempts.record_failure(started + MINUTE * 101), None);
     }
 }

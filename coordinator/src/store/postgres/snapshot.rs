@@ -1,4 +1,4 @@
-//! A backup's view of the log. Batches never change, so it needs no long transaction.
+//! A snapshot of the PostgreSQL log for a backup. The log's rows never change, so it needs no long transaction.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -10,8 +10,9 @@ use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
 #[derive(Debug)]
 pub(super) struct LogSnapshot {
-    /// With a connection of its own.
+    /// Has its own connection, so that the backup does not delay writes.
     pub(super) tables: Tables,
+    /// The owner and the end of the log when the snapshot was taken.
     pub(super) ownership: Ownership,
     /// The store deletes no batches while this exists.
     pub(super) _pin: Arc<()>,
@@ -22,13 +23,18 @@ impl Snapshot for LogSnapshot {
         self.ownership.last_batch()
     }
 
-    /// Reads the newest batch first, so that only keys stay in memory.
-    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        let mut seen: HashSet<Box<[u8]>> = HashSet::new();
+    /// Reads the newest batch first. The first change to each key is then its latest, so only keys stay in memory.
+    fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        let mut seen_keys: HashSet<Box<[u8]>> = HashSet::new();
         self.tables.read_log("a backup", &self.ownership, Order::NewestFirst, &mut |_, bytes, changes| {
-            pace(bytes)?;
-            let mut newest = changes.into_iter().filter(|(key, _)| seen.insert((*key).into()));
-            newest.try_for_each(|(key, value)| value.map_or(Ok(()), |value| visit(key, value)))
+            throttle(bytes)?;
+            for (key, value) in changes {
+                let is_latest_change = seen_keys.insert(key.into());
+                if is_latest_change && let Some(value) = value {
+                    visit(key, value)?;
+                }
+            }
+            Ok(())
         })
     }
 }

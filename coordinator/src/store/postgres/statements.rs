@@ -1,39 +1,52 @@
-//! The SQL of one store.
+//! The SQL statements of the PostgreSQL store, for one schema.
+//!
+//! `ratifyd_owner` has one row, which fences writers. `ratifyd_log` has one row per batch, whose `needs_from` is the
+//! oldest batch that a load must replay. Every statement is its own transaction, and is safe to repeat.
 
 use ratified_postgres_connect::{identifier, qualified};
 
 /// The version of the tables and of the encoding of batches.
 pub(super) const FORMAT: i32 = 1;
-/// A page of the log ends with the batch that reaches this size.
+/// The log is read in pages. A page ends with the batch that takes it to this size.
 const PAGE_BYTES: usize = 2 << 20;
+/// The maximum number of batches in a page.
 const PAGE_BATCHES: usize = 2048;
-/// Obsolete batches are deleted a few at a time, because the next write waits.
+/// The maximum number of obsolete batches that one statement deletes. It is small, because the next write waits.
 const TRIM_BATCHES: usize = 256;
 
-/// Makes the transaction's commit wait for the disk and the synchronous standbys, whatever the role's default is.
+/// An expression that makes the commit wait for the disk and the synchronous standbys, whatever the role's default is.
 const DURABLE: &str = "set_config('synchronous_commit', \
      CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, true)";
 
 pub(super) const HAS_SCHEMA: &str = "SELECT FROM pg_catalog.pg_namespace WHERE nspname::text = $1";
 pub(super) const IS_STANDBY: &str = "SELECT WHERE pg_is_in_recovery()";
 
+/// An owner is passed as four parameters: the store's ID, its state, the load number and the nonce.
 #[derive(Debug)]
 pub(super) struct Statements {
     pub(super) create_schema: String,
     pub(super) create_tables: String,
-    /// Takes the batch whose nonce is wanted.
+    /// Returns one row, with nulls for whatever is absent. Its columns are:
+    ///
+    /// - 0: whether the server is a standby
+    /// - 1 to 5: the owner row's format, store ID, state, load number and nonce
+    /// - 6 to 8: the newest batch's number, `needs_from` and nonce
+    /// - 9: the nonce of batch `$1`
     pub(super) observe: String,
-    /// Takes the new owner.
+    /// Inserts the owner `$1`-`$4`. Returns a row on success, also if an earlier attempt inserted it.
     pub(super) first_owner: String,
-    /// Takes the new owner and the expected one.
+    /// Sets the owner to `$1`-`$4` if it is that already, or is `$5`-`$8`. Returns a row on success.
     pub(super) replace_owner: String,
-    /// Takes the store's ID.
+    /// Halts the store with the ID `$1`, if it is ready.
     pub(super) halt: String,
-    /// Takes the owner, the batch's number, the oldest needed batch and the changes.
+    /// Inserts batch `$5` with `needs_from` `$6` and the changes `$7`, if the owner is `$1`-`$4` and the log ends at
+    /// the previous batch. Returns a row on success, also if an earlier attempt inserted it.
     pub(super) append: String,
-    /// These take the first and the last batch of a range.
+    /// Returns a page from the start of the batches `$1` to `$2`, oldest first.
     pub(super) oldest_page: String,
+    /// Returns a page from the end of the batches `$1` to `$2`, newest first.
     pub(super) newest_page: String,
+    /// Deletes the oldest few of the batches `$1` to `$2`, and returns their numbers.
     pub(super) trim: String,
 }
 
@@ -62,8 +75,8 @@ impl Statements {
             halt: format!(
                 "UPDATE {owner} SET state = 'halted' WHERE store_id = $1 AND state = 'ready' RETURNING {DURABLE}"
             ),
-            // The row lock makes a new claim wait for this commit, and leaves no dead row. It also writes WAL, so a retry
-            // that finds its batch already there still waits for the synchronous standbys.
+            // The row lock makes a new owner wait for this commit, and leaves no dead row. It also writes WAL, so a
+            // retry that finds its batch already there still waits for the synchronous standbys.
             append: format!(
                 "WITH held AS (SELECT {DURABLE} FROM {owner} WHERE {claim} = ($1, $2, $3, $4) \
                  AND (SELECT coalesce(max(batch), 0) FROM {log}) IN ($5 - 1, $5) FOR SHARE), \
@@ -72,7 +85,8 @@ impl Statements {
             ),
             oldest_page: page(&log, "ASC"),
             newest_page: page(&log, "DESC"),
-            // The log's own end sets the limit too, so this is safe on a server that has lost the compaction.
+            // The newest row's `needs_from` also bounds the deletion, so it is safe on a server that has lost the
+            // batches of the compaction.
             trim: format!(
                 "DELETE FROM {log} WHERE batch = ANY (ARRAY(SELECT batch FROM {log} WHERE batch BETWEEN $1 AND $2 \
                  AND batch < (SELECT needs_from FROM ({newest}) AS n) ORDER BY batch LIMIT {TRIM_BATCHES})) \
@@ -82,7 +96,7 @@ impl Statements {
     }
 }
 
-/// `EXTERNAL` turns off compression, which would delay every large write.
+/// Returns the DDL of both tables. `EXTERNAL` turns off compression, which would delay every large write.
 fn create_tables(owner: &str, log: &str) -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {owner} (id boolean PRIMARY KEY DEFAULT true CHECK (id), format integer NOT NULL, \
@@ -93,6 +107,7 @@ fn create_tables(owner: &str, log: &str) -> String {
     )
 }
 
+/// Returns the query for a page of the log. `order` is `ASC` or `DESC`.
 fn page(log: &str, order: &str) -> String {
     format!(
         "SELECT batch, changes FROM (SELECT batch, changes, \

@@ -1,4 +1,7 @@
-//! The [`Store`] over the two tables.
+//! The [`Store`] for PostgreSQL: claims the owner row, replays the log table, and appends one row per batch.
+//!
+//! The owner row holds the *claim* of the coordinator that started last, which fences earlier ones. Migrations and
+//! `accept-restore` use the crate-private methods. The [parent module](super) describes the protocol.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,15 +26,16 @@ use crate::store::{Batch, Claim, Snapshot, Store, StoreError, StoreStatus, Visit
 pub struct PostgresStore {
     tables: Tables,
     retry: RetryPolicy,
-    /// Replaces `retry` after the first write.
+    /// Replaces `retry` after the first write, which ends the startup.
     serving_retry: Option<RetryPolicy>,
-    hold: Option<Ownership>,
+    /// `None` before the claim.
+    ownership: Option<Ownership>,
     /// `None` before the load and after a failed write.
-    extent: Option<LogSize>,
-    /// Earlier batches are deleted.
-    trimmed_to: u64,
-    /// Shared with each running backup.
-    pin: Arc<()>,
+    log_size: Option<LogSize>,
+    /// The batches before this one have been deleted.
+    trimmed_before: u64,
+    /// Each running backup holds a clone. While there is one, no batch is deleted.
+    backup_pin: Arc<()>,
 }
 
 impl PostgresStore {
@@ -42,37 +46,50 @@ impl PostgresStore {
     pub fn new(options: PostgresOptions) -> Result<Self, StoreError> {
         let retry = RetryPolicy::For(options.retry_timeout);
         let tables = Tables::new(Arc::new(options))?;
-        Ok(Self { tables, retry, serving_retry: None, hold: None, extent: None, trimmed_to: 0, pin: Arc::default() })
+        Ok(Self {
+            tables,
+            retry,
+            serving_retry: None,
+            ownership: None,
+            log_size: None,
+            trimmed_before: 0,
+            backup_pin: Arc::default(),
+        })
     }
 
-    /// Once loaded, retries writes until `grace` after `stop`. Only this process knows which writes it acknowledged, so
-    /// exiting during an outage could hide their loss.
+    /// Makes the store, once it is serving, retry writes until `grace` after `stop` becomes `true`.
+    ///
+    /// Only this process knows which writes it has acknowledged, so exiting during an outage could hide their loss.
     pub(crate) fn retry_until_stopped(&mut self, stop: watch::Receiver<bool>, grace: Duration) {
         self.serving_retry = Some(RetryPolicy::UntilStopped(stop, grace));
     }
 
-    /// The store's location, without credentials.
+    /// Returns the store's location for messages, without credentials.
     pub(crate) fn location(&self) -> String {
         self.tables.options.to_string()
     }
 
-    /// Reads the owner row. Changes nothing.
+    /// Reads the owner row without changing anything. Returns `None` if the tables or the row do not exist.
     pub(crate) fn read_owner(&mut self) -> Result<Option<Owner>, StoreError> {
-        let found = self.tables.with_retries("reading the owner", &self.retry, |tables| tables.observe(0))?;
-        Ok(found.and_then(|found| found.owner))
+        let observation = self.tables.with_retries("reading the owner", &self.retry, |tables| tables.observe(0))?;
+        Ok(observation.and_then(|observation| observation.owner))
     }
 
-    /// Replaces the owner row with what `decide` makes of it, and starts over if another process changes it first.
+    /// Replaces the owner row with the one that `next_owner` derives from it. Starts over if another process changes
+    /// the row first.
     pub(crate) fn take_ownership<E: From<StoreError>>(
         &mut self,
-        decide: impl Fn(Option<Owner>) -> Result<Owner, E>,
+        next_owner: impl Fn(Option<Owner>) -> Result<Owner, E>,
     ) -> Result<Owner, E> {
         loop {
             let previous = self.prepare_claim()?;
-            let owner = decide(previous)?;
-            if self.tables.with_retries("claim", &self.retry, |tables| tables.swap_owner(previous.as_ref(), &owner))? {
-                self.hold = Some(Ownership { owner, end: None });
-                self.extent = None;
+            let owner = next_owner(previous)?;
+            let is_swapped = self
+                .tables
+                .with_retries("claim", &self.retry, |tables| tables.swap_owner(previous.as_ref(), &owner))?;
+            if is_swapped {
+                self.ownership = Some(Ownership { owner, end: None });
+                self.log_size = None;
                 return Ok(owner);
             }
         }
@@ -80,49 +97,54 @@ impl PostgresStore {
 
     /// Creates missing tables, and reads the owner row.
     fn prepare_claim(&mut self) -> Result<Option<Owner>, StoreError> {
-        let found = self.tables.with_retries("claim", &self.retry, |tables| match tables.observe(0)? {
-            Some(found) => Ok(found),
-            None => tables.create().and_then(|()| tables.observe(0)?.ok_or(AttemptError::NoTables)),
+        let observation = self.tables.with_retries("claim", &self.retry, |tables| {
+            if let Some(observation) = tables.observe(0)? {
+                return Ok(observation);
+            }
+            tables.create()?;
+            tables.observe(0)?.ok_or(AttemptError::NoTables)
         })?;
-        if found.owner.is_none() && found.end.is_some() {
+        if observation.owner.is_none() && observation.end.is_some() {
             return Err(StoreError::damaged(self.location(), "the row of ratifyd_owner is missing; restore a backup"));
         }
-        Ok(found.owner)
+        Ok(observation.owner)
     }
 
-    /// Changes the state of the held store, if it has lost nothing.
+    /// Changes the state in the owner row, after checking that this process still owns the store and no write is lost.
     pub(crate) fn set_state(&mut self, state: StoreState) -> Result<(), StoreError> {
-        let hold = self.held()?;
-        let changed = Ownership { owner: Owner { state, ..hold.owner }, ..hold };
+        let ownership = self.current_ownership()?;
+        let changed = Ownership { owner: Owner { state, ..ownership.owner }, ..ownership };
         self.tables.with_retries("changing the state", &self.retry, |tables| {
-            let found = tables.observe(hold.last_batch())?.unwrap_or_default();
-            // An attempt whose response was lost may have changed it.
-            changed.check(&found).or_else(|_| hold.check(&found))?;
-            match tables.swap_owner(Some(&hold.owner), &changed.owner)? {
-                true => Ok(()),
-                false => Err(AttemptError::Temporary("the owner changed concurrently".to_owned())),
+            let observation = tables.observe(ownership.last_batch())?.unwrap_or_default();
+            // Accept the new state too: an earlier attempt may have succeeded although its response was lost.
+            changed.check(&observation).or_else(|_| ownership.check(&observation))?;
+            if tables.swap_owner(Some(&ownership.owner), &changed.owner)? {
+                Ok(())
+            } else {
+                Err(AttemptError::Temporary("the owner changed concurrently".to_owned()))
             }
         })?;
-        self.hold = Some(changed);
+        self.ownership = Some(changed);
         Ok(())
     }
 
-    /// Instead of a load: the next batches replace the whole log. Returns the number of the last batch.
+    /// Prepares to overwrite the store, instead of loading it: the next batch makes all existing ones obsolete. Returns
+    /// the number of the last existing batch.
     pub(crate) fn discard_log(&mut self) -> Result<u64, StoreError> {
-        let mut hold = self.find_end()?;
-        hold.end = hold.end.map(|end| LogEnd { needs_from: end.batch + 1, ..end });
-        self.hold = Some(hold);
-        self.extent = Some(LogSize::default());
-        Ok(hold.last_batch())
+        let mut ownership = self.read_log_end()?;
+        ownership.end = ownership.end.map(|end| LogEnd { needs_from: end.batch + 1, ..end });
+        self.ownership = Some(ownership);
+        self.log_size = Some(LogSize::default());
+        Ok(ownership.last_batch())
     }
 
-    /// Loads all records.
+    /// Replays the log and returns all live records. The store accepts writes afterwards.
     pub(crate) fn read_records(&mut self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
-        let hold = self.find_end()?;
+        let ownership = self.read_log_end()?;
         let mut records = BTreeMap::new();
-        let mut extent = LogSize::default();
-        let read = self.tables.read_log("load", &hold, Order::OldestFirst, &mut |batch, bytes, changes| {
-            extent.add(batch, bytes);
+        let mut log_size = LogSize::default();
+        let read = self.tables.read_log("load", &ownership, Order::OldestFirst, &mut |batch, bytes, changes| {
+            log_size.add(batch, bytes);
             for (key, value) in changes {
                 match value {
                     Some(value) => records.insert(key.to_vec(), value.to_vec()),
@@ -133,50 +155,60 @@ impl PostgresStore {
         });
         self.halt_if_restored(read)?;
         self.tables.status.set_slack_bytes(self.tables.options.slack_bytes);
-        self.advance(hold, extent);
+        self.record_progress(ownership, log_size);
         Ok(records)
     }
 
-    fn find_end(&mut self) -> Result<Ownership, StoreError> {
-        let hold = self.held()?;
-        let end = self.tables.with_retries("load", &self.retry, |tables| tables.check_ownership(&hold));
-        Ok(Ownership { end: self.halt_if_restored(end)?, ..hold })
+    /// Checks ownership, and returns it together with the current end of the log.
+    fn read_log_end(&mut self) -> Result<Ownership, StoreError> {
+        let ownership = self.current_ownership()?;
+        let end = self.tables.with_retries("load", &self.retry, |tables| tables.check_ownership(&ownership));
+        Ok(Ownership { end: self.halt_if_restored(end)?, ..ownership })
     }
 
-    fn advance(&mut self, hold: Ownership, extent: LogSize) {
-        self.tables.status.set_log_bytes(extent.bytes(), extent.bytes());
-        self.hold = Some(hold);
-        self.extent = Some(extent);
+    /// Stores the new end and size of the log, and publishes the size, by which the writer schedules compaction.
+    fn record_progress(&mut self, ownership: Ownership, log_size: LogSize) {
+        self.tables.status.set_log_bytes(log_size.bytes(), log_size.bytes());
+        self.ownership = Some(ownership);
+        self.log_size = Some(log_size);
     }
 
-    fn held(&self) -> Result<Ownership, StoreError> {
-        self.hold.ok_or_else(|| StoreError::rejected("use of the PostgreSQL store", "the store is not claimed"))
+    fn current_ownership(&self) -> Result<Ownership, StoreError> {
+        self.ownership.ok_or_else(|| StoreError::rejected("use of the PostgreSQL store", "the store is not claimed"))
     }
 
-    fn held_by(&self, claim: Claim) -> Result<Ownership, StoreError> {
-        let hold = self.held()?;
-        let is_same = hold.owner.claim() == claim;
-        is_same.then_some(hold).ok_or(StoreError::LostOwnership { ours: claim.loads, found: hold.owner.loads })
+    /// Returns the ownership, unless it belongs to another claim than the caller's.
+    fn ownership_for(&self, claim: Claim) -> Result<Ownership, StoreError> {
+        let ownership = self.current_ownership()?;
+        if ownership.owner.claim() != claim {
+            return Err(StoreError::LostOwnership { ours: claim.loads, found: ownership.owner.loads });
+        }
+        Ok(ownership)
     }
 
-    /// Records lost writes in the database, because the next start could not detect them.
+    /// Marks the store as halted if `result` reports lost writes, because the next start could not detect the loss.
+    /// Returns `result` unchanged.
     fn halt_if_restored<T>(&mut self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let (Err(StoreError::Restored { .. }), Some(hold)) = (&result, self.hold)
-            && let Err(error) = self.tables.with_retries("halt", &self.retry, |tables| tables.halt(hold.owner.store_id))
-        {
-            tracing::error!(%error, "cannot record the lost writes; run `ratifyd accept-restore` before the next start");
+        let has_lost_writes = matches!(result, Err(StoreError::Restored { .. }));
+        if has_lost_writes && let Some(ownership) = self.ownership {
+            let halted = self.tables.with_retries("halt", &self.retry, |tables| tables.halt(ownership.owner.store_id));
+            if let Err(error) = halted {
+                tracing::error!(%error, "cannot record the lost writes; run `ratifyd accept-restore` before the next start");
+            }
         }
         result
     }
 
-    /// Deletes a few obsolete batches. After a failure, the next write tries again.
+    /// Deletes a few of the obsolete batches before `needs_from`. After a failure, the next write tries again.
     fn trim(&mut self, needs_from: u64) {
-        if self.trimmed_to >= needs_from || Arc::strong_count(&self.pin) > 1 {
+        let is_backup_running = Arc::strong_count(&self.backup_pin) > 1;
+        if self.trimmed_before >= needs_from || is_backup_running {
             return;
         }
-        match self.tables.trim(&(self.trimmed_to..=needs_from - 1)) {
-            Ok(last) => self.trimmed_to = last.map_or(needs_from, |last| last + 1),
-            Err(fault) => tracing::warn!(?fault, "cannot delete obsolete batches from {}", self.location()),
+        match self.tables.trim(&(self.trimmed_before..=needs_from - 1)) {
+            Ok(Some(last_deleted)) => self.trimmed_before = last_deleted + 1,
+            Ok(None) => self.trimmed_before = needs_from,
+            Err(error) => tracing::warn!(fault = ?error, "cannot delete obsolete batches from {}", self.location()),
         }
     }
 }
@@ -191,14 +223,15 @@ impl Store for PostgresStore {
     }
 
     fn cluster_id(&self) -> Option<Uuid> {
-        self.hold.map(|hold| hold.owner.store_id)
+        self.ownership.map(|ownership| ownership.owner.store_id)
     }
 
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
-        let owner = self.take_ownership(|previous| {
-            previous
-                .map_or(Ok(()), |previous| previous.state.check_servable())
-                .map(|()| Owner::successor_of(previous, nonce))
+        let owner = self.take_ownership::<StoreError>(|previous| {
+            if let Some(previous) = previous {
+                previous.state.check_servable()?;
+            }
+            Ok(Owner::successor_of(previous, nonce))
         })?;
         Ok(Some(owner.loads))
     }
@@ -208,21 +241,25 @@ impl Store for PostgresStore {
     }
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        let hold = self.held_by(claim)?;
-        let mut extent = self.extent.take().ok_or_else(|| StoreError::rejected("write", "the store is not loaded"))?;
-        if batch.number != hold.last_batch() + 1 {
-            let problem = format!("batch {} does not follow batch {}", batch.number, hold.last_batch());
+        let ownership = self.ownership_for(claim)?;
+        let mut log_size =
+            self.log_size.take().ok_or_else(|| StoreError::rejected("write", "the store is not loaded"))?;
+        if batch.number != ownership.last_batch() + 1 {
+            let problem = format!("batch {} does not follow batch {}", batch.number, ownership.last_batch());
             return Err(StoreError::rejected("write", problem));
         }
-        let needs_from = batch.rewritten_since.or(hold.end.map(|end| end.needs_from)).unwrap_or(batch.number);
+        // Only a completed compaction advances the oldest needed batch. A new log needs everything from its first.
+        let previous_needs_from = ownership.end.map(|end| end.needs_from);
+        let needs_from = batch.rewritten_since.or(previous_needs_from).unwrap_or(batch.number);
         let end = LogEnd { batch: batch.number, needs_from, nonce: claim.nonce };
         let changes = encode(&batch.changes)?;
         drop(batch);
-        let appended = self.tables.with_retries("write", &self.retry, |tables| tables.append(&hold, &end, &changes));
+        let appended =
+            self.tables.with_retries("write", &self.retry, |tables| tables.append(&ownership, &end, &changes));
         self.halt_if_restored(appended)?;
-        extent.add(end.batch, changes.len());
-        extent.forget_before(needs_from);
-        self.advance(Ownership { end: Some(end), ..hold }, extent);
+        log_size.add(end.batch, changes.len());
+        log_size.forget_before(needs_from);
+        self.record_progress(Ownership { end: Some(end), ..ownership }, log_size);
         self.trim(needs_from);
         if let Some(retry) = self.serving_retry.take() {
             self.retry = retry;
@@ -230,20 +267,21 @@ impl Store for PostgresStore {
         Ok(())
     }
 
-    /// A write is durable when it returns.
+    /// Does nothing, because a write is durable when it returns.
     fn sync(&mut self) -> Result<(), StoreError> {
         Ok(())
     }
 
     fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         let tables = Tables::new(self.tables.options.clone())?;
-        Ok(Box::new(LogSnapshot { tables, ownership: self.held()?, _pin: self.pin.clone() }))
+        Ok(Box::new(LogSnapshot { tables, ownership: self.current_ownership()?, _pin: self.backup_pin.clone() }))
     }
 
     fn confirm(&mut self, claim: Claim) -> Result<(), StoreError> {
-        let hold = self.held_by(claim)?;
-        let checked =
-            self.tables.with_retries("proof of ownership", &RetryPolicy::Once, |tables| tables.check_ownership(&hold));
+        let ownership = self.ownership_for(claim)?;
+        let checked = self
+            .tables
+            .with_retries("proof of ownership", &RetryPolicy::Once, |tables| tables.check_ownership(&ownership));
         self.halt_if_restored(checked).map(drop)
     }
 }

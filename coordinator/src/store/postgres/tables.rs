@@ -1,4 +1,7 @@
-//! The operations on the two tables. Each makes one attempt, and [`Tables::with_retries`] repeats it.
+//! The operations on the two tables: `ratifyd_owner`, whose one row fences writers, and `ratifyd_log`, with one row per
+//! batch.
+//!
+//! An operation that returns [`AttemptError`] makes one attempt. The caller wraps it in [`Tables::with_retries`].
 
 use std::{ops::RangeInclusive, sync::Arc, thread, time::Instant};
 
@@ -25,7 +28,7 @@ pub(super) enum Order {
     NewestFirst,
 }
 
-/// Takes a batch's number, its encoded size and its changes.
+/// A callback that receives a batch's number, its encoded size and its changes.
 pub(super) type VisitBatch<'a> = dyn FnMut(u64, usize, Vec<ChangeRef<'_>>) -> Result<(), StoreError> + 'a;
 
 #[derive(Debug)]
@@ -43,7 +46,8 @@ impl Tables {
         Ok(Self { options, status: Arc::default(), connection, sql })
     }
 
-    /// Repeats an operation, each time on a new connection, and reports outages in the status and the log.
+    /// Runs an operation, and retries it on a new connection as `retry` allows. Reports an outage in the status and the
+    /// log. `action` names the operation in errors.
     pub(super) fn with_retries<T>(
         &mut self,
         action: &'static str,
@@ -69,11 +73,15 @@ impl Tables {
             self.connection.disconnect();
             let problem = format!("{} is unavailable: {problem}", self.options);
             let pause = attempts.record_failure(Instant::now());
-            if !attempts.is_first_failure() && self.status.set_outage(Some(problem.clone())).as_ref() != Some(&problem)
-            {
-                tracing::warn!(action, "{problem}");
+            // A single failure is not an outage: usually an idle connection was closed.
+            if !attempts.is_first_failure() {
+                let previous_problem = self.status.set_outage(Some(problem.clone()));
+                if previous_problem.as_ref() != Some(&problem) {
+                    tracing::warn!(action, "{problem}");
+                }
             }
-            thread::sleep(pause.ok_or_else(|| StoreError::indeterminate(action, problem))?);
+            let Some(pause) = pause else { return Err(StoreError::indeterminate(action, problem)) };
+            thread::sleep(pause);
         }
     }
 
@@ -83,44 +91,53 @@ impl Tables {
         }
     }
 
-    /// Reads the owner row, the end of the log and the nonce of one batch. `None` if the tables do not exist.
+    /// Reads the owner row, the end of the log, and the nonce of `batch`, for which 0 means no batch. Returns `None` if
+    /// the tables do not exist.
     pub(super) fn observe(&mut self, batch: u64) -> Result<Option<Observation>, AttemptError> {
         let rows = match self.connection.query(&self.sql.observe, &[(&batch.cast_signed(), Type::INT8)]) {
-            Err(AttemptError::NoTables) if self.connection.query(IS_STANDBY, &[])?.is_empty() => return Ok(None),
-            Err(AttemptError::NoTables) => return Err(AttemptError::standby()),
+            Err(AttemptError::NoTables) => {
+                // A lagging standby may lack tables that the primary has.
+                let is_standby = !self.connection.query(IS_STANDBY, &[])?.is_empty();
+                return if is_standby { Err(AttemptError::standby()) } else { Ok(None) };
+            }
             rows => rows?,
         };
-        rows.first().map(|row| self.observation(row)).transpose()
+        rows.first().map(|row| self.parse_observation(row)).transpose()
     }
 
-    fn observation(&self, row: &Row) -> Result<Observation, AttemptError> {
+    /// Parses the result of [`Statements::observe`], which lists the columns.
+    fn parse_observation(&self, row: &Row) -> Result<Observation, AttemptError> {
         // A pooler can move a connection to a standby, whose stale rows prove nothing.
-        if row.try_get(0)? {
+        let is_standby: bool = row.try_get(0)?;
+        if is_standby {
             return Err(AttemptError::standby());
         }
-        let number = |column| row.try_get::<_, Option<i64>>(column).map(|n| n.unwrap_or_default().cast_unsigned());
-        let nonce = |column| row.try_get::<_, Option<Uuid>>(column).map(|nonce| nonce.map(LoadNonce::new));
-        let mut found = Observation { requested_nonce: nonce(9)?, ..Observation::default() };
-        if let Some(nonce) = nonce(5)? {
+        let number_at =
+            |column| row.try_get::<_, Option<i64>>(column).map(|number| number.unwrap_or_default().cast_unsigned());
+        let nonce_at = |column| row.try_get::<_, Option<Uuid>>(column).map(|nonce| nonce.map(LoadNonce::new));
+        let mut observation = Observation { requested_nonce: nonce_at(9)?, ..Observation::default() };
+        // A nonce is null only if its row is absent.
+        if let Some(nonce) = nonce_at(5)? {
             let format: i32 = row.try_get(1)?;
             let state: &str = row.try_get(3)?;
             let Some(state) = StoreState::parse(state).filter(|_| format == FORMAT) else {
                 let problem = format!("format {format} in state {state:?} is not supported; upgrade ratifyd");
                 return Err(StoreError::damaged(self.options.to_string(), problem).into());
             };
-            found.owner = Some(Owner { store_id: row.try_get(2)?, state, loads: number(4)?, nonce });
+            observation.owner = Some(Owner { store_id: row.try_get(2)?, state, loads: number_at(4)?, nonce });
         }
-        if let Some(nonce) = nonce(8)? {
-            found.end = Some(LogEnd { batch: number(6)?, needs_from: number(7)?, nonce });
+        if let Some(nonce) = nonce_at(8)? {
+            observation.end = Some(LogEnd { batch: number_at(6)?, needs_from: number_at(7)?, nonce });
         }
-        Ok(found)
+        Ok(observation)
     }
 
-    /// Proves that the store is still ours and has lost nothing, and returns the end of its log.
-    pub(super) fn check_ownership(&mut self, hold: &Ownership) -> Result<Option<LogEnd>, AttemptError> {
-        let found = self.observe(hold.last_batch())?.unwrap_or_default();
-        hold.check(&found)?;
-        Ok(found.end)
+    /// Checks that this process still owns the store and that no write is lost. Returns the end of the log, or `None`
+    /// if the log is empty.
+    pub(super) fn check_ownership(&mut self, ownership: &Ownership) -> Result<Option<LogEnd>, AttemptError> {
+        let observation = self.observe(ownership.last_batch())?.unwrap_or_default();
+        ownership.check(&observation)?;
+        Ok(observation.end)
     }
 
     /// Creates the tables, and the schema if necessary.
@@ -130,23 +147,28 @@ impl Tables {
         let schema = identifier(&self.options.schema);
         let role = self.options.user().map_or_else(|| "<role>".to_owned(), identifier);
         let Statements { create_schema, create_tables, .. } = &self.sql;
-        let (script, remedy) = match has_schema {
-            true => (create_tables.clone(), format!("GRANT USAGE, CREATE ON SCHEMA {schema} TO {role}")),
-            false => (format!("{create_schema}; {create_tables}"), format!("{create_schema} AUTHORIZATION {role}")),
+        let script = if has_schema { create_tables.clone() } else { format!("{create_schema}; {create_tables}") };
+        let remedy = if has_schema {
+            format!("GRANT USAGE, CREATE ON SCHEMA {schema} TO {role}")
+        } else {
+            format!("{create_schema} AUTHORIZATION {role}")
         };
-        self.connection.run(&script).map_err(|fault| match fault {
+        self.connection.run(&script).map_err(|error| match error {
             AttemptError::Setup(problem) => {
+                // Replace the generic remedy, which follows the semicolon.
                 let cause = problem.split(';').next().unwrap_or_default();
                 AttemptError::Setup(format!("cannot create the tables: {cause}; have an administrator run: {remedy}"))
             }
-            fault => fault,
+            error => error,
         })
     }
 
-    /// Writes the owner row if it still is `expected`, or already is `new`. Returns whether it did.
+    /// Sets the owner row to `new` if it equals `expected`, where `None` means no row. Returns whether that succeeded.
+    ///
+    /// A row that already equals `new` counts as success, so that a retry is safe.
     pub(super) fn swap_owner(&mut self, expected: Option<&Owner>, new: &Owner) -> Result<bool, AttemptError> {
-        let new = Columns::of(new);
-        let rows = match expected.map(Columns::of) {
+        let new = OwnerColumns::of(new);
+        let rows = match expected.map(OwnerColumns::of) {
             Some(expected) => {
                 self.connection.query(&self.sql.replace_owner, &[new.parameters(), expected.parameters()].concat())?
             }
@@ -155,17 +177,18 @@ impl Tables {
         Ok(!rows.is_empty())
     }
 
-    /// Keeps every coordinator from serving this store.
+    /// Marks the store as halted, which stops every coordinator from serving it.
     pub(super) fn halt(&mut self, store_id: Uuid) -> Result<(), AttemptError> {
         match self.connection.query(&self.sql.halt, &[(&store_id, Type::UUID)]) {
             Ok(_) | Err(AttemptError::NoTables) => Ok(()),
-            Err(fault) => Err(fault),
+            Err(error) => Err(error),
         }
     }
 
-    /// Durably appends the batch after the held one, unless an earlier attempt has.
-    pub(super) fn append(&mut self, hold: &Ownership, end: &LogEnd, changes: &[u8]) -> Result<(), AttemptError> {
-        let owner = Columns::of(&hold.owner);
+    /// Durably appends the batch `end`, which must follow the last batch of `ownership`. Also succeeds if an earlier
+    /// attempt has appended it.
+    pub(super) fn append(&mut self, ownership: &Ownership, end: &LogEnd, changes: &[u8]) -> Result<(), AttemptError> {
+        let owner = OwnerColumns::of(&ownership.owner);
         let batch = end.batch.cast_signed();
         let needs_from = end.needs_from.cast_signed();
         let mut parameters = owner.parameters().to_vec();
@@ -175,15 +198,16 @@ impl Tables {
         match self.connection.query(&self.sql.append, &parameters) {
             Ok(rows) if !rows.is_empty() => return Ok(()),
             Ok(_) | Err(AttemptError::NoTables) => {}
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
-        match self.check_ownership(hold)? {
+        // The statement's conditions did not hold. A takeover or lost writes make this check fail.
+        match self.check_ownership(ownership)? {
             Some(found) if found.batch > end.batch => Err(self.damaged(found.batch, "ratifyd did not write it").into()),
             _ => Err(AttemptError::Temporary("two statements reached servers with different data".to_owned())),
         }
     }
 
-    /// Deletes the oldest few batches of a range, and returns the last one that it deleted.
+    /// Deletes the oldest few batches of a range. Returns the last one that it deleted, or `None` if there was none.
     pub(super) fn trim(&mut self, range: &RangeInclusive<u64>) -> Result<Option<u64>, AttemptError> {
         let rows = query_range(&mut self.connection, &self.sql.trim, range);
         let rows = rows.inspect_err(|_| self.connection.disconnect())?;
@@ -191,38 +215,45 @@ impl Tables {
         Ok(deleted?.into_iter().max().map(i64::cast_unsigned))
     }
 
-    /// Visits the batches that `hold` needs, one page per statement, and then proves that they were those of `hold`.
+    /// Visits the batches that `ownership` needs, and reads one page of them per statement.
+    ///
+    /// The pages come from separate transactions, so a final ownership check proves that they belong to one log.
     pub(super) fn read_log(
         &mut self,
         action: &'static str,
-        hold: &Ownership,
+        ownership: &Ownership,
         order: Order,
         visit: &mut VisitBatch<'_>,
     ) -> Result<(), StoreError> {
         let retry = RetryPolicy::For(self.options.retry_timeout);
-        let mut unread = hold.end.map_or(1, |end| end.needs_from)..=hold.last_batch();
-        let mut missing = None;
-        while !unread.is_empty() && missing.is_none() {
-            let page = self.with_retries(action, &retry, |tables| tables.page(order, &unread))?;
-            let mut page = page.iter().peekable();
-            while let Some(expected) = order.next(&mut unread) {
-                let Some((batch, encoded)) = page.next_if(|(batch, _)| *batch == expected) else {
-                    missing = Some(expected);
+        let mut unread = ownership.end.map_or(1, |end| end.needs_from)..=ownership.last_batch();
+        let mut missing_batch = None;
+        while !unread.is_empty() && missing_batch.is_none() {
+            let page = self.with_retries(action, &retry, |tables| tables.read_page(order, &unread))?;
+            let mut rows = page.iter().peekable();
+            // Batch numbers have no gaps, so each row must have the next unread number.
+            while let Some(expected) = order.take_next(&mut unread) {
+                let Some((batch, encoded)) = rows.next_if(|(batch, _)| *batch == expected) else {
+                    missing_batch = Some(expected);
                     break;
                 };
                 let changes = decode(encoded).ok_or_else(|| self.damaged(*batch, "the checksum does not match"))?;
                 visit(*batch, encoded.len(), changes)?;
-                if page.peek().is_none() {
+                if rows.peek().is_none() {
                     break;
                 }
             }
         }
-        // A successor's compaction or a failover explains a missing batch.
-        self.with_retries(action, &retry, |tables| tables.check_ownership(hold))?;
-        missing.map_or(Ok(()), |batch| Err(self.damaged(batch, "the row is missing")))
+        // Check ownership first: a successor's compaction or a failover would explain a missing batch.
+        self.with_retries(action, &retry, |tables| tables.check_ownership(ownership))?;
+        match missing_batch {
+            Some(batch) => Err(self.damaged(batch, "the row is missing")),
+            None => Ok(()),
+        }
     }
 
-    fn page(&mut self, order: Order, range: &RangeInclusive<u64>) -> Result<Vec<(u64, Vec<u8>)>, AttemptError> {
+    /// Returns the number and the encoded changes of the first batches of `range`, in the given order.
+    fn read_page(&mut self, order: Order, range: &RangeInclusive<u64>) -> Result<Vec<(u64, Vec<u8>)>, AttemptError> {
         let sql = match order {
             Order::OldestFirst => &self.sql.oldest_page,
             Order::NewestFirst => &self.sql.newest_page,
@@ -237,7 +268,8 @@ impl Tables {
 }
 
 impl Order {
-    fn next(self, range: &mut RangeInclusive<u64>) -> Option<u64> {
+    /// Removes and returns the next batch number from the start or the end of `range`.
+    fn take_next(self, range: &mut RangeInclusive<u64>) -> Option<u64> {
         match self {
             Self::OldestFirst => range.next(),
             Self::NewestFirst => range.next_back(),
@@ -249,15 +281,15 @@ fn query_range(connection: &mut Connection, sql: &str, range: &RangeInclusive<u6
     connection.query(sql, &[(&range.start().cast_signed(), Type::INT8), (&range.end().cast_signed(), Type::INT8)])
 }
 
-/// An [`Owner`] in the types of its columns.
-struct Columns {
+/// An [`Owner`] converted to the SQL types of its columns.
+struct OwnerColumns {
     store_id: Uuid,
     state: &'static str,
     loads: i64,
     nonce: Uuid,
 }
 
-impl Columns {
+impl OwnerColumns {
     fn of(owner: &Owner) -> Self {
         let nonce = Uuid::from_bytes(*owner.nonce.as_bytes());
         Self { store_id: owner.store_id, state: owner.state.as_str(), loads: owner.loads.cast_signed(), nonce }
