@@ -1,10 +1,10 @@
-//! The encoding of keys and values.
+//! Encodes the state machine's records as the keys and values of a store, and decodes them.
 //!
 //! | Record | Key | Value |
 //! |---|---|---|
-//! | meta | name | Layout version, cluster id, load count, last batch, uptime, the last 1,024 loads and nonces, restores |
+//! | meta | name | Format version, cluster id, load count, last batch, uptime, last 1,024 loads and nonces, restores |
 //! | client | client | Epoch, last 16 incarnations, owners, generation, eviction watermark, newest id, last commit |
-//! | transaction | client, id | State, epoch, timeouts, checkpoint, labels, participants, decision, check-back settings |
+//! | transaction | client, id | State, epoch, timeouts, checkpoint, labels, participants, decision, check-back |
 //! | ack | client, id, participant | Empty |
 //! | payload | client, id | Up to 64 KiB. Deleted with the transaction, except for the client's last commit |
 //! | outcome | client, id | Outcome, reason, checkpoint, end time |
@@ -13,16 +13,19 @@
 //!
 //! A client's stored newest id may lag. Loading raises it to the greatest id that has a record.
 //!
+//! A *load* is one start of a coordinator on the store. A *check-back* is the coordinator's request to a producer group
+//! for the outcome of an undecided transaction. The record types of `ratified_core` explain the other fields.
+//!
 //! # Keys
 //!
-//! A key is a tag byte followed by a name. If an id follows, a zero byte ends the name, and the id takes sixteen bytes. An
-//! acknowledgement's key ends with the participant. An audit record's key has its number, big-endian. In key order, the meta
-//! records come first, then clients, participants, outcomes, and transactions with their dependent records.
+//! A key is a tag byte followed by a name. If an id follows, a zero byte ends the name, and the id takes sixteen bytes.
+//! An acknowledgement's key ends with the participant. An audit record's key has its number, big-endian. In key order,
+//! the meta records come first, then clients, participants, outcomes, and transactions with their dependent records.
 //!
 //! # Values
 //!
-//! A value is a version byte followed by a postcard record. A record is written in the lowest version that can hold it, and
-//! every version is read. An unknown tag or version is an error and is never skipped.
+//! A value is a version byte followed by a postcard record. A record is written in the lowest version that can hold it,
+//! so that older releases can read it. Every version is read. An unknown tag or version is an error, never skipped.
 //!
 //! | Record | Version | Content |
 //! |---|---|---|
@@ -43,9 +46,10 @@ use uuid::Uuid;
 
 use super::{Change, StoreError};
 
-/// The version of the layout as a whole, in the `format` record.
+/// The version of the whole encoding, which is stored in the `format` meta record.
 pub const FORMAT: u64 = 1;
 
+// The tags: the first byte of a key.
 const META: u8 = 1;
 const CLIENT: u8 = 2;
 const PARTICIPANT: u8 = 3;
@@ -55,48 +59,49 @@ const ACK: u8 = 6;
 const PAYLOAD: u8 = 7;
 const AUDIT: u8 = 8;
 
-const VERSION: u8 = 1;
-/// Of a client that was opened with a generation.
-const WITH_GENERATION: u8 = 2;
-/// Of a client of which is known who opened it.
-const WITH_OPENED_BY: u8 = 3;
-/// Of a client that a backup told of.
-const WITH_ORIGIN: u8 = 4;
-/// Of a client whose last commit was decided by a check.
-const COMMITTED_BY_CHECK: u8 = 5;
-/// Of a transaction whose group is asked for the outcome.
-const WITH_CHECK_BACK: u8 = 2;
-/// Of an outcome that was decided by a check.
-const DECIDED_BY_CHECK: u8 = 2;
+// The versions: the first byte of a value.
+const VERSION_1: u8 = 1;
+/// A client that was opened with a generation.
+const CLIENT_WITH_GENERATION: u8 = 2;
+/// A client whose record names the caller that opened it.
+const CLIENT_WITH_OPENED_BY: u8 = 3;
+/// A client that was restored from a backup.
+const CLIENT_WITH_ORIGIN: u8 = 4;
+/// A client whose last commit was decided by a check-back.
+const CLIENT_COMMITTED_BY_CHECK_BACK: u8 = 5;
+/// A transaction with check-back settings.
+const TRANSACTION_WITH_CHECK_BACK: u8 = 2;
+/// An outcome that was decided by a check-back.
+const OUTCOME_BY_CHECK_BACK: u8 = 2;
 
-/// Most values are no longer: they are written without being moved.
-const USUAL_BYTES: usize = 128;
+/// The initial capacity of a value's buffer. Most values fit, and so need no reallocation.
+const TYPICAL_VALUE_BYTES: usize = 128;
 
 /// A record about the store itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Meta {
-    /// The version of the layout.
+    /// The version of the whole encoding; see [`FORMAT`].
     Format(u64),
-    /// Drawn once, when the store is made.
+    /// The store's ID, which is generated when the store is created.
     ClusterId(Uuid),
-    /// How often the store has been loaded.
+    /// The number of times that the store has been loaded.
     Loads(u64),
     /// The number of the last batch.
     Batch(u64),
-    /// The uptime of the last batch.
+    /// The coordinator's cumulative uptime at the last batch.
     Uptime(Uptime),
-    /// The newest loads, oldest first, each with the nonce that was drawn for it.
+    /// The number and the random nonce of each recent load, oldest first.
     History(Vec<(u64, LoadNonce)>),
-    /// The stores that this one was restored from; absent without one.
+    /// The stores that this one was restored from. A store that was never restored has no such record.
     Lineage(Lineage),
 }
 
-/// What a key and its value hold.
+/// A decoded key and value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Entry {
-    /// Something about the store itself.
+    /// A record about the store itself.
     Meta(Meta),
-    /// Something the state machine wrote.
+    /// A record of the state machine.
     Record(Record),
 }
 
@@ -114,29 +119,29 @@ impl Meta {
     }
 }
 
-/// The change that writes a meta record.
+/// Encodes a meta record as a put.
 ///
 /// # Errors
-/// A value cannot be written down; a defect.
+/// The value cannot be serialized, which is a bug.
 pub fn encode_meta(meta: &Meta) -> Result<Change, StoreError> {
     let key = [&[META], meta.name().as_bytes()].concat();
     let value = match meta {
-        Meta::ClusterId(id) => versioned(&key, id.as_bytes())?,
-        Meta::Format(n) | Meta::Loads(n) | Meta::Batch(n) => versioned(&key, n)?,
-        Meta::Uptime(uptime) => versioned(&key, uptime)?,
+        Meta::ClusterId(id) => encode_v1(&key, id.as_bytes())?,
+        Meta::Format(number) | Meta::Loads(number) | Meta::Batch(number) => encode_v1(&key, number)?,
+        Meta::Uptime(uptime) => encode_v1(&key, uptime)?,
         Meta::History(loads) => {
-            let loads: Vec<_> = loads.iter().map(|(loads, nonce)| (*loads, *nonce.as_bytes())).collect();
-            versioned(&key, &loads)?
+            let loads: Vec<_> = loads.iter().map(|(number, nonce)| (*number, *nonce.as_bytes())).collect();
+            encode_v1(&key, &loads)?
         }
-        Meta::Lineage(lineage) => versioned(&key, &(lineage.stores(), lineage.used_through()))?,
+        Meta::Lineage(lineage) => encode_v1(&key, &(lineage.stores(), lineage.used_through()))?,
     };
     Ok(Change { key, value: Some(value) })
 }
 
-/// The change on disk that a change of the state machine is.
+/// Encodes one of the state machine's puts or deletions.
 ///
 /// # Errors
-/// A record cannot be written down; a defect.
+/// The record cannot be serialized, which is a bug.
 pub fn encode_write(write: &Write) -> Result<Change, StoreError> {
     match write {
         Write::Delete(key) => Ok(Change { key: encode_key(key), value: None }),
@@ -145,21 +150,21 @@ pub fn encode_write(write: &Write) -> Result<Change, StoreError> {
             let value = match record {
                 Record::Client(_, body) => encode_client(&key, body)?,
                 Record::Transaction(_, _, body) => encode_transaction(&key, body)?,
-                Record::Outcome(_, _, body) if is_by_check(body.end_reason) => {
-                    in_version(DECIDED_BY_CHECK, &key, body)?
+                Record::Outcome(_, _, body) if is_check_back_reason(body.end_reason) => {
+                    encode_versioned(OUTCOME_BY_CHECK_BACK, &key, body)?
                 }
-                Record::Outcome(_, _, body) => versioned(&key, body)?,
-                Record::Participant(_, body) => versioned(&key, body)?,
-                Record::Audit(_, body) => versioned(&key, body)?,
-                Record::Ack(..) => vec![VERSION],
-                Record::Payload(_, _, bytes) => [&[VERSION], bytes.as_ref()].concat(),
+                Record::Outcome(_, _, body) => encode_v1(&key, body)?,
+                Record::Participant(_, body) => encode_v1(&key, body)?,
+                Record::Audit(_, body) => encode_v1(&key, body)?,
+                Record::Ack(..) => vec![VERSION_1],
+                Record::Payload(_, _, bytes) => [&[VERSION_1], bytes.as_ref()].concat(),
             };
             Ok(Change { key, value: Some(value) })
         }
     }
 }
 
-/// Where a record lies.
+/// Encodes the key of a record.
 pub fn encode_key(key: &Key) -> Vec<u8> {
     let (tag, name, id, participant) = match key {
         Key::Client(client) => (CLIENT, client.as_str(), None, ""),
@@ -181,35 +186,43 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
     bytes
 }
 
-/// Where records belong in a cluster: to a client's partition, and what is small and changes with the client's record to
-/// its cell.
-pub const LAYOUT: Layout = Layout(home);
+/// Determines where a cluster stores each record in etcd.
+///
+/// All records of a client belong to the client's partition. The client record and the outcomes, which are small and
+/// change together, share one etcd value: the client's *cell*.
+pub const LAYOUT: Layout = Layout(placement);
 
-fn home(key: &[u8]) -> Placement<'_> {
-    let name = |rest: &'_ [u8]| rest.iter().position(|b| *b == 0).unwrap_or(rest.len());
+fn placement(key: &[u8]) -> Placement<'_> {
     match key.split_first() {
-        Some((&(CLIENT | OUTCOME), rest)) => Placement::Cell(rest.get(..name(rest)).unwrap_or(rest)),
-        Some((&(TRANSACTION | ACK | PAYLOAD), rest)) => Placement::Client(rest.get(..name(rest)).unwrap_or(rest)),
+        Some((&(CLIENT | OUTCOME), rest)) => Placement::Cell(split_name(rest).0),
+        Some((&(TRANSACTION | ACK | PAYLOAD), rest)) => Placement::Client(split_name(rest).0),
         _ => Placement::Partition,
     }
 }
 
-/// Reads an entry back.
+/// Splits a key without its tag into the name and the suffix. A non-empty suffix starts with the zero byte.
+fn split_name(untagged: &[u8]) -> (&[u8], &[u8]) {
+    let name_length = untagged.iter().position(|byte| *byte == 0).unwrap_or(untagged.len());
+    untagged.split_at(name_length)
+}
+
+/// Decodes a key and its value.
 ///
 /// # Errors
-/// An unknown tag or version, or bytes that are not what was written; the caller must refuse to start.
+/// The tag or version is unknown, or the bytes are invalid. The caller must not start on this store.
 pub fn decode(key: &[u8], value: &[u8]) -> Result<Entry, StoreError> {
     Decoder::default().decode(key, value)
 }
 
-/// Reads entries back. Those that follow each other are often of one client, whose name they share then.
+/// Decodes a sequence of entries. Consecutive entries often belong to one client, and then share one allocation of its
+/// name.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    last: Option<ClientName>,
+    last_client: Option<ClientName>,
 }
 
 impl Decoder {
-    /// Reads an entry back.
+    /// Decodes a key and its value.
     ///
     /// # Errors
     /// See [`decode`].
@@ -217,30 +230,30 @@ impl Decoder {
         let (tag, rest) = key.split_first().ok_or_else(|| damaged(key, "the key is empty"))?;
         let record = match *tag {
             META => return decode_meta(key, rest, value).map(Entry::Meta),
-            CLIENT => Record::Client(self.client(key, rest)?, decode_client(key, value)?),
-            PARTICIPANT => Record::Participant(name(key, rest)?, body(key, value)?),
+            CLIENT => Record::Client(self.parse_client(key, rest)?, decode_client(key, value)?),
+            PARTICIPANT => Record::Participant(parse_name(key, rest)?, decode_v1(key, value)?),
             OUTCOME => {
-                let (client, id) = self.client_and_id(key, rest)?;
+                let (client, id) = self.parse_client_and_id(key, rest)?;
                 Record::Outcome(client, id, decode_outcome(key, value)?)
             }
             TRANSACTION => {
-                let (client, id) = self.client_and_id(key, rest)?;
+                let (client, id) = self.parse_client_and_id(key, rest)?;
                 Record::Transaction(client, id, decode_transaction(key, value)?)
             }
             PAYLOAD => {
-                let (client, id) = self.client_and_id(key, rest)?;
-                Record::Payload(client, id, bytes::Bytes::copy_from_slice(unversioned(key, value)?))
+                let (client, id) = self.parse_client_and_id(key, rest)?;
+                Record::Payload(client, id, bytes::Bytes::copy_from_slice(strip_v1(key, value)?))
             }
             ACK => {
-                let (client, id, participant) = self.split(key, rest)?;
-                if !unversioned(key, value)?.is_empty() {
+                let (client, id, participant) = self.parse_id_key(key, rest)?;
+                if !strip_v1(key, value)?.is_empty() {
                     return Err(damaged(key, "an acknowledgement must have an empty value"));
                 }
-                Record::Ack(client, id, name::<ParticipantName>(key, participant)?)
+                Record::Ack(client, id, parse_name::<ParticipantName>(key, participant)?)
             }
             AUDIT => {
                 let number = rest.try_into().map_err(|_| damaged(key, "the audit number must have eight bytes"))?;
-                Record::Audit(u64::from_be_bytes(number), body(key, value)?)
+                Record::Audit(u64::from_be_bytes(number), decode_v1(key, value)?)
             }
             other => {
                 return Err(damaged(key, format!("unknown tag {other}; if a newer release wrote it, upgrade ratifyd")));
@@ -249,128 +262,143 @@ impl Decoder {
         Ok(Entry::Record(record))
     }
 
-    fn client(&mut self, key: &[u8], bytes: &[u8]) -> Result<ClientName, StoreError> {
-        if let Some(last) = self.last.as_ref().filter(|last| last.as_str().as_bytes() == bytes) {
+    /// Parses a client's name, or reuses the previous one. Here and below, `key` is used only in error messages.
+    fn parse_client(&mut self, key: &[u8], bytes: &[u8]) -> Result<ClientName, StoreError> {
+        if let Some(last) = &self.last_client
+            && last.as_str().as_bytes() == bytes
+        {
             return Ok(last.clone());
         }
-        let client: ClientName = name(key, bytes)?;
-        self.last = Some(client.clone());
+        let client: ClientName = parse_name(key, bytes)?;
+        self.last_client = Some(client.clone());
         Ok(client)
     }
 
-    fn client_and_id(&mut self, key: &[u8], rest: &[u8]) -> Result<(ClientName, TxnId), StoreError> {
-        match self.split(key, rest)? {
+    /// Parses a key that ends with the transaction id. `rest` is the key without its tag.
+    fn parse_client_and_id(&mut self, key: &[u8], rest: &[u8]) -> Result<(ClientName, TxnId), StoreError> {
+        match self.parse_id_key(key, rest)? {
             (client, id, []) => Ok((client, id)),
             _ => Err(damaged(key, "the key has extra bytes after the id")),
         }
     }
 
-    fn split<'a>(&mut self, key: &[u8], rest: &'a [u8]) -> Result<(ClientName, TxnId, &'a [u8]), StoreError> {
-        let end = rest.iter().position(|b| *b == 0).ok_or_else(|| damaged(key, "the name has no terminator"))?;
-        let (client, rest) = rest.split_at(end);
-        let id = rest.get(1..).and_then(<[u8]>::split_first_chunk::<16>);
-        let (id, rest) = id.ok_or_else(|| damaged(key, "the id is short"))?;
-        let id = TxnId::from_bytes(*id).map_err(|e| damaged(key, format!("the id {e}")))?;
-        Ok((self.client(key, client)?, id, rest))
+    /// Returns the client, the transaction id, and the bytes after the id. `rest` is the key without its tag.
+    fn parse_id_key<'a>(&mut self, key: &[u8], rest: &'a [u8]) -> Result<(ClientName, TxnId, &'a [u8]), StoreError> {
+        let (client, suffix) = split_name(rest);
+        let after_name = suffix.get(1..).ok_or_else(|| damaged(key, "the name has no terminator"))?;
+        let (id, after_id) = after_name.split_first_chunk::<16>().ok_or_else(|| damaged(key, "the id is short"))?;
+        let id = TxnId::from_bytes(*id).map_err(|error| damaged(key, format!("the id {error}")))?;
+        Ok((self.parse_client(key, client)?, id, after_id))
     }
 }
 
 fn decode_meta(key: &[u8], name: &[u8], value: &[u8]) -> Result<Meta, StoreError> {
     match name {
-        b"format" => body(key, value).map(Meta::Format),
-        b"clusterId" => body(key, value).map(|id| Meta::ClusterId(Uuid::from_bytes(id))),
-        b"loads" => body(key, value).map(Meta::Loads),
-        b"batch" => body(key, value).map(Meta::Batch),
-        b"uptime" => body(key, value).map(Meta::Uptime),
+        b"format" => decode_v1(key, value).map(Meta::Format),
+        b"clusterId" => decode_v1(key, value).map(|id| Meta::ClusterId(Uuid::from_bytes(id))),
+        b"loads" => decode_v1(key, value).map(Meta::Loads),
+        b"batch" => decode_v1(key, value).map(Meta::Batch),
+        b"uptime" => decode_v1(key, value).map(Meta::Uptime),
         b"history" => {
-            let loads: Vec<(u64, [u8; 16])> = body(key, value)?;
-            let nonce = |(loads, bytes)| (loads, LoadNonce::new(Uuid::from_bytes(bytes)));
-            Ok(Meta::History(loads.into_iter().map(nonce).collect()))
+            let loads: Vec<(u64, [u8; 16])> = decode_v1(key, value)?;
+            let decode_load = |(number, nonce)| (number, LoadNonce::new(Uuid::from_bytes(nonce)));
+            Ok(Meta::History(loads.into_iter().map(decode_load).collect()))
         }
         b"lineage" => {
-            let (stores, used_through): (Vec<StoreId>, Option<TxnId>) = body(key, value)?;
+            let (stores, used_through): (Vec<StoreId>, Option<TxnId>) = decode_v1(key, value)?;
             Ok(Meta::Lineage(Lineage::new(stores, used_through)))
         }
         _ => Err(damaged(key, "unknown meta record; if a newer release wrote it, upgrade ratifyd")),
     }
 }
 
-/// Whether older programs do not know the reason.
-const fn is_by_check(reason: EndReason) -> bool {
+/// Returns whether a check-back decided the transaction. Older releases do not know these reasons, so a record that
+/// contains one needs a higher version.
+const fn is_check_back_reason(reason: EndReason) -> bool {
     matches!(reason, EndReason::CheckBack | EndReason::ChecksExhausted)
 }
 
-fn encode_transaction(key: &[u8], header: &TransactionRecord) -> Result<Vec<u8>, StoreError> {
-    match &header.check_back {
-        Some(asked) => in_version(WITH_CHECK_BACK, key, &(header, asked)),
-        None => versioned(key, header),
+fn encode_transaction(key: &[u8], transaction: &TransactionRecord) -> Result<Vec<u8>, StoreError> {
+    match &transaction.check_back {
+        Some(check_back) => encode_versioned(TRANSACTION_WITH_CHECK_BACK, key, &(transaction, check_back)),
+        None => encode_v1(key, transaction),
     }
 }
 
 fn decode_transaction(key: &[u8], value: &[u8]) -> Result<TransactionRecord, StoreError> {
     match value.split_first() {
-        Some((&WITH_CHECK_BACK, bytes)) => {
-            let (header, asked): (TransactionRecord, CheckBackRecord) = whole(key, bytes)?;
-            Ok(TransactionRecord { check_back: Some(Box::new(asked)), ..header })
+        Some((&TRANSACTION_WITH_CHECK_BACK, bytes)) => {
+            let (transaction, check_back): (TransactionRecord, CheckBackRecord) = decode_exact(key, bytes)?;
+            Ok(TransactionRecord { check_back: Some(Box::new(check_back)), ..transaction })
         }
-        _ => body(key, value),
+        _ => decode_v1(key, value),
     }
 }
 
 fn decode_outcome(key: &[u8], value: &[u8]) -> Result<OutcomeRecord, StoreError> {
     match value.split_first() {
-        Some((&DECIDED_BY_CHECK, bytes)) => whole(key, bytes),
-        _ => body(key, value),
+        Some((&OUTCOME_BY_CHECK_BACK, bytes)) => decode_exact(key, bytes),
+        _ => decode_v1(key, value),
     }
 }
 
+/// Encodes a client in the lowest version that can hold it. Serializing a `ClientRecord` omits the fields that later
+/// versions added, so they follow it in a tuple.
 fn encode_client(key: &[u8], client: &ClientRecord) -> Result<Vec<u8>, StoreError> {
-    if client.last_committed.is_some_and(|last| is_by_check(last.end_reason)) {
+    if client.last_committed.is_some_and(|last| is_check_back_reason(last.end_reason)) {
         let ClientRecord { generation, opened_by, origin, .. } = client;
-        return in_version(COMMITTED_BY_CHECK, key, &(client, generation, opened_by, origin));
+        return encode_versioned(CLIENT_COMMITTED_BY_CHECK_BACK, key, &(client, generation, opened_by, origin));
     }
     match (client.origin, &client.opened_by, client.generation) {
-        (Origin::Opened, None, None) => versioned(key, client),
-        (Origin::Opened, None, Some(generation)) => in_version(WITH_GENERATION, key, &(client, generation)),
-        (Origin::Opened, Some(by), generation) => in_version(WITH_OPENED_BY, key, &(client, generation, by)),
-        (origin, by, generation) => in_version(WITH_ORIGIN, key, &(client, generation, by, origin)),
+        (Origin::Opened, None, None) => encode_v1(key, client),
+        (Origin::Opened, None, Some(generation)) => {
+            encode_versioned(CLIENT_WITH_GENERATION, key, &(client, generation))
+        }
+        (Origin::Opened, Some(opened_by), generation) => {
+            encode_versioned(CLIENT_WITH_OPENED_BY, key, &(client, generation, opened_by))
+        }
+        (origin, opened_by, generation) => {
+            encode_versioned(CLIENT_WITH_ORIGIN, key, &(client, generation, opened_by, origin))
+        }
     }
 }
 
-/// A client that a backup told of.
-type FromElsewhere = (ClientRecord, Option<Generation>, Option<ShortText>, Origin);
+/// The content of versions 4 and 5: the version 1 record, the generation, the opener and the restore state.
+type ClientWithOrigin = (ClientRecord, Option<Generation>, Option<ShortText>, Origin);
 
 fn decode_client(key: &[u8], value: &[u8]) -> Result<ClientRecord, StoreError> {
     match value.split_first() {
-        Some((&WITH_GENERATION, bytes)) => {
-            let (client, generation): (ClientRecord, Generation) = whole(key, bytes)?;
+        Some((&CLIENT_WITH_GENERATION, bytes)) => {
+            let (client, generation): (ClientRecord, Generation) = decode_exact(key, bytes)?;
             Ok(ClientRecord { generation: Some(generation), ..client })
         }
-        Some((&WITH_OPENED_BY, bytes)) => {
-            let (client, generation, by): (ClientRecord, Option<Generation>, ShortText) = whole(key, bytes)?;
-            Ok(ClientRecord { generation, opened_by: Some(by), ..client })
+        Some((&CLIENT_WITH_OPENED_BY, bytes)) => {
+            let (client, generation, opened_by): (ClientRecord, Option<Generation>, ShortText) =
+                decode_exact(key, bytes)?;
+            Ok(ClientRecord { generation, opened_by: Some(opened_by), ..client })
         }
-        Some((&(WITH_ORIGIN | COMMITTED_BY_CHECK), bytes)) => {
-            let (client, generation, opened_by, origin): FromElsewhere = whole(key, bytes)?;
+        Some((&(CLIENT_WITH_ORIGIN | CLIENT_COMMITTED_BY_CHECK_BACK), bytes)) => {
+            let (client, generation, opened_by, origin): ClientWithOrigin = decode_exact(key, bytes)?;
             Ok(ClientRecord { generation, opened_by, origin, ..client })
         }
-        _ => body(key, value),
+        _ => decode_v1(key, value),
     }
 }
 
-fn versioned<T: Serialize>(key: &[u8], body: &T) -> Result<Vec<u8>, StoreError> {
-    in_version(VERSION, key, body)
+fn encode_v1<T: Serialize>(key: &[u8], body: &T) -> Result<Vec<u8>, StoreError> {
+    encode_versioned(VERSION_1, key, body)
 }
 
-fn in_version<T: Serialize>(version: u8, key: &[u8], body: &T) -> Result<Vec<u8>, StoreError> {
-    let mut value = Vec::with_capacity(USUAL_BYTES);
+fn encode_versioned<T: Serialize>(version: u8, key: &[u8], body: &T) -> Result<Vec<u8>, StoreError> {
+    let mut value = Vec::with_capacity(TYPICAL_VALUE_BYTES);
     value.push(version);
-    postcard::to_extend(body, value).map_err(|e| damaged(key, format!("cannot be encoded: {e}")))
+    postcard::to_extend(body, value).map_err(|error| damaged(key, format!("cannot be encoded: {error}")))
 }
 
-fn unversioned<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
+/// Checks that a value has version 1, and returns the bytes after the version byte.
+fn strip_v1<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match value.split_first() {
-        Some((&VERSION, body)) => Ok(body),
+        Some((&VERSION_1, body)) => Ok(body),
         Some((version, _)) => Err(damaged(
             key,
             format!("unknown version {version} of this record; if a newer release wrote it, upgrade ratifyd"),
@@ -379,25 +407,27 @@ fn unversioned<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> 
     }
 }
 
-fn body<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
-    whole(key, unversioned(key, value)?)
+fn decode_v1<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
+    decode_exact(key, strip_v1(key, value)?)
 }
 
-fn whole<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<T, StoreError> {
-    let (body, rest) = postcard::take_from_bytes(bytes).map_err(|e| damaged(key, e.to_string()))?;
+/// Decodes a postcard record that must use all of `bytes`.
+fn decode_exact<T: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<T, StoreError> {
+    let (body, rest) = postcard::take_from_bytes(bytes).map_err(|error| damaged(key, error.to_string()))?;
     if rest.is_empty() { Ok(body) } else { Err(damaged(key, format!("{} bytes too many", rest.len()))) }
 }
 
-fn name<T: std::str::FromStr<Err: std::fmt::Display>>(key: &[u8], bytes: &[u8]) -> Result<T, StoreError> {
-    let text = std::str::from_utf8(bytes).map_err(|e| damaged(key, e.to_string()))?;
-    text.parse().map_err(|e| damaged(key, format!("the name {e}")))
+fn parse_name<T: std::str::FromStr<Err: std::fmt::Display>>(key: &[u8], bytes: &[u8]) -> Result<T, StoreError> {
+    let text = std::str::from_utf8(bytes).map_err(|error| damaged(key, error.to_string()))?;
+    text.parse().map_err(|error| damaged(key, format!("the name {error}")))
 }
 
 fn damaged(key: &[u8], problem: impl Into<String>) -> StoreError {
     StoreError::damaged(describe_key(key), problem)
 }
 
-/// A key for people: tag, name, id, participant; hexadecimal where it is none of these.
+/// Formats a key for messages: its kind, name, id and participant. Bytes that cannot be parsed are shown in
+/// hexadecimal.
 pub fn describe_key(key: &[u8]) -> String {
     let Some((tag, rest)) = key.split_first() else {
         return "key (empty)".to_owned();
@@ -416,24 +446,21 @@ pub fn describe_key(key: &[u8]) -> String {
         }
         _ => return format!("key 0x{}", hex(key)),
     };
-    let (name, after) = match rest.iter().position(|b| *b == 0) {
-        Some(end) => rest.split_at(end),
-        None => (rest, &[][..]),
-    };
-    let mut place = format!("{kind} {}", String::from_utf8_lossy(name));
-    if let Some((id, participant)) = after.get(1..).and_then(<[u8]>::split_first_chunk::<16>) {
-        place.push_str(&format!(" {}", Uuid::from_bytes(*id).hyphenated()));
+    let (name, suffix) = split_name(rest);
+    let mut description = format!("{kind} {}", String::from_utf8_lossy(name));
+    if let Some((id, participant)) = suffix.get(1..).and_then(<[u8]>::split_first_chunk::<16>) {
+        description.push_str(&format!(" {}", Uuid::from_bytes(*id).hyphenated()));
         if !participant.is_empty() {
-            place.push_str(&format!(" {}", String::from_utf8_lossy(participant)));
+            description.push_str(&format!(" {}", String::from_utf8_lossy(participant)));
         }
-    } else if !after.is_empty() {
-        place.push_str(&format!(" 0x{}", hex(after)));
+    } else if !suffix.is_empty() {
+        description.push_str(&format!(" 0x{}", hex(suffix)));
     }
-    place
+    description
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

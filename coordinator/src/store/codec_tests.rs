@@ -1,3 +1,5 @@
+//! Pins the stored bytes of every record in every version, and the errors for invalid ones.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -23,7 +25,7 @@ fn id() -> TxnId {
     ID.parse().unwrap()
 }
 
-fn text(text: &str) -> ShortText {
+fn short_text(text: &str) -> ShortText {
     text.to_owned().try_into().unwrap()
 }
 
@@ -33,7 +35,7 @@ fn client_record() -> Record {
         ClientRecord {
             epoch: Epoch::new(300),
             incarnations: vec![Incarnation::new(UUID.parse().unwrap())],
-            owner: Some(text("me")),
+            owner: Some(short_text("me")),
             previous_owner: None,
             evicted_through: Some(id()),
             newest_txn_id: None,
@@ -75,23 +77,24 @@ fn transaction_record() -> Record {
     )
 }
 
-/// The same transaction, whose group is asked for the outcome.
+/// Returns `transaction_record` with check-back settings.
 fn transaction_record_with_check_back() -> Record {
     let Record::Transaction(client, id, record) = transaction_record() else { unreachable!() };
-    let mut asked = CheckBackRecord::new(&CheckBack::new("g".parse().unwrap()));
-    (asked.max_checks, asked.unknown_answers) = (300.try_into().ok(), 2);
+    let mut check_back = CheckBackRecord::new(&CheckBack::new("g".parse().unwrap()));
+    check_back.max_checks = 300.try_into().ok();
+    check_back.unknown_answers = 2;
     let decision = Some(DecisionRecord { reason: EndReason::ChecksExhausted, number: 4 });
-    Record::Transaction(client, id, TransactionRecord { decision, check_back: Some(Box::new(asked)), ..record })
+    Record::Transaction(client, id, TransactionRecord { decision, check_back: Some(Box::new(check_back)), ..record })
 }
 
-/// The same outcome, decided by a check.
-fn outcome_record_by_check() -> Record {
+/// Returns `outcome_record` as decided by a check-back.
+fn outcome_record_by_check_back() -> Record {
     let Record::Outcome(client, id, record) = outcome_record() else { unreachable!() };
     Record::Outcome(client, id, OutcomeRecord { end_reason: EndReason::ChecksExhausted, ..record })
 }
 
-/// The same client, whose last commit was decided by a check.
-fn client_record_by_check() -> Record {
+/// Returns `client_record` with a last commit that a check-back decided.
+fn client_record_by_check_back() -> Record {
     let Record::Client(name, record) = client_record() else { unreachable!() };
     let last_committed =
         record.last_committed.map(|last| LastCommittedRecord { end_reason: EndReason::CheckBack, ..last });
@@ -113,41 +116,46 @@ fn outcome_record() -> Record {
     )
 }
 
-/// The same client, from elsewhere or opened with a generation.
-fn client_record_of(origin: Origin, generation: Option<u64>) -> Record {
+/// Returns `client_record` with the given origin and generation.
+fn client_record_with_origin(origin: Origin, generation: Option<u64>) -> Record {
     let Record::Client(name, record) = client_record() else { unreachable!() };
     Record::Client(name, ClientRecord { generation: generation.map(Generation::new), origin, ..record })
 }
 
-/// The same client, of which is known who opened it, with and without a generation.
+/// Returns `client_record` with the caller that opened it, and the given generation.
 fn client_record_with_opened_by(generation: Option<u64>) -> Record {
     let Record::Client(name, record) = client_record() else { unreachable!() };
     let generation = generation.map(Generation::new);
-    Record::Client(name, ClientRecord { generation, opened_by: Some(text("job@::1")), ..record })
+    Record::Client(name, ClientRecord { generation, opened_by: Some(short_text("job@::1")), ..record })
 }
 
 fn audit_record() -> Record {
-    let act = AuditRecord {
+    let record = AuditRecord {
         time: WallTime::from_unix_millis(3000),
         at: Uptime::from_millis(30),
         act: OperatorActionKind::Resolve,
         subject: SubjectRecord::Transaction(client(), id()),
-        by: ByRecord { name: Some(text("ops")), actor: Some(text("mk")), address: Some(text("::1")), trace: None },
-        reason: Some(text("gone")),
+        by: ByRecord {
+            name: Some(short_text("ops")),
+            actor: Some(short_text("mk")),
+            address: Some(short_text("::1")),
+            trace: None,
+        },
+        reason: Some(short_text("gone")),
         before: SubjectState::Prepared,
         after: SubjectState::Aborting,
         affected: 1,
     };
-    Record::Audit(300, act)
+    Record::Audit(300, record)
 }
 
-/// Every kind of record in every version with its key and its value, byte for byte: a change of one of these is a new
-/// version.
-fn golden() -> Vec<(Record, &'static str, &'static str)> {
-    let participant = ParticipantRecord { retired: true, reason: Some(text("gone")) };
+/// Returns every kind of record in every version, with its key and value in hexadecimal. These bytes must never change:
+/// a different encoding needs a new version.
+fn golden_records() -> Vec<(Record, &'static str, &'static str)> {
+    let participant = ParticipantRecord { retired: true, reason: Some(short_text("gone")) };
     vec![
         (
-            client_record_of(Origin::Opened, Some(300)),
+            client_record_with_origin(Origin::Opened, Some(300)),
             "02632e31",
             "02ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101ac02",
@@ -176,26 +184,26 @@ fn golden() -> Vec<(Record, &'static str, &'static str)> {
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101",
         ),
         (
-            client_record_of(Origin::Restored, None),
+            client_record_with_origin(Origin::Restored, None),
             "02632e31",
             "04ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101000001",
         ),
         (
-            client_record_of(Origin::Accepted, Some(300)),
+            client_record_with_origin(Origin::Accepted, Some(300)),
             "02632e31",
             "04ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c0401810101ac020002",
         ),
         (
-            client_record_by_check(),
+            client_record_by_check_back(),
             "02632e31",
             "05ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c05018101000000",
         ),
         (Record::Participant("p".parse().unwrap(), participant), "0370", "01010104676f6e65"),
         (outcome_record(), "04632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f", "01010100b8171e05"),
-        (outcome_record_by_check(), "04632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f", "02010600b8171e05"),
+        (outcome_record_by_check_back(), "04632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f", "02010600b8171e05"),
         (
             transaction_record(),
             "05632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f",
@@ -215,24 +223,25 @@ fn golden() -> Vec<(Record, &'static str, &'static str)> {
     ]
 }
 
-fn written(change: &Change) -> (String, String) {
+/// Returns the key and the value in hexadecimal.
+fn to_hex(change: &Change) -> (String, String) {
     (hex(&change.key), hex(change.value.as_deref().unwrap_or_default()))
 }
 
 #[test]
-fn every_record_is_written_as_it_always_was() {
-    for (record, key, value) in golden() {
+fn every_record_version_keeps_its_stored_bytes() {
+    for (record, key, value) in golden_records() {
         let change = encode_write(&Write::Put(record.clone())).unwrap();
-        assert_eq!(written(&change), (key.to_owned(), value.replace(' ', "")), "{record:?}");
-        let read = decode(&change.key, change.value.as_deref().unwrap()).unwrap();
-        assert_eq!(read, Entry::Record(record.clone()));
+        assert_eq!(to_hex(&change), (key.to_owned(), value.replace(' ', "")), "{record:?}");
+        let decoded = decode(&change.key, change.value.as_deref().unwrap()).unwrap();
+        assert_eq!(decoded, Entry::Record(record.clone()));
         let delete = encode_write(&Write::Delete(record.key())).unwrap();
         assert_eq!(delete, Change { key: change.key, value: None });
     }
 }
 
 #[test]
-fn every_meta_record_is_written_as_it_always_was() {
+fn every_meta_record_keeps_its_stored_bytes() {
     for (meta, key, value) in [
         (Meta::Format(1), "01666f726d6174", "0101"),
         (Meta::ClusterId(UUID.parse().unwrap()), "01636c75737465724964", "016ba7b8109dad41d180b400c04fd430c8"),
@@ -252,40 +261,42 @@ fn every_meta_record_is_written_as_it_always_was() {
         ),
     ] {
         let change = encode_meta(&meta).unwrap();
-        assert_eq!(written(&change), (key.to_owned(), value.to_owned()), "{meta:?}");
+        assert_eq!(to_hex(&change), (key.to_owned(), value.to_owned()), "{meta:?}");
         assert_eq!(decode(&change.key, change.value.as_deref().unwrap()).unwrap(), Entry::Meta(meta));
     }
 }
 
 #[test]
-fn records_of_one_client_share_its_name_and_no_other() {
+fn consecutive_records_of_a_client_share_one_allocation_of_its_name() {
     let mut decoder = Decoder::default();
-    let mut name = |text: &str| {
+    let mut decode_name = |text: &str| {
         let key = Key::Outcome(
             text.parse().unwrap(),
             TxnId::from_bytes(*b"\x01\x90\xf2\xc4\x7a\x61\x7c\x3e\x9d\x0a\x0d\x0f\x6b\x1c\x2e\x00").unwrap(),
         );
-        let Ok((client, _)) = decoder.client_and_id(&[], &encode_key(&key)[1..]) else { panic!("{text} is a name") };
+        let Ok((client, _)) = decoder.parse_client_and_id(&[], &encode_key(&key)[1..]) else {
+            panic!("cannot decode the key of client {text}")
+        };
         assert_eq!(client.as_str(), text);
         client
     };
-    let [first, second, other] = ["orders.1", "orders.1", "orders.10"].map(&mut name);
+    let [first, second, other] = ["orders.1", "orders.1", "orders.10"].map(&mut decode_name);
     assert!(std::ptr::eq(first.as_str(), second.as_str()));
     assert!(!std::ptr::eq(first.as_str(), other.as_str()));
 }
 
 #[test]
-fn meta_records_are_read_before_all_others() {
+fn meta_records_sort_before_all_others() {
     let meta = encode_meta(&Meta::Uptime(Uptime::default())).unwrap().key;
-    for (record, ..) in golden() {
+    for (record, ..) in golden_records() {
         assert!(meta < encode_key(&record.key()), "{record:?}");
     }
 }
 
 #[test]
-fn what_was_not_written_here_is_refused_with_its_place() {
-    let header = encode_key(&Key::Transaction(client(), id()));
-    let ack = encode_key(&Key::Ack(client(), id(), "p".parse().unwrap()));
+fn invalid_entries_are_rejected_with_their_key_and_the_problem() {
+    let transaction_key = encode_key(&Key::Transaction(client(), id()));
+    let ack_key = encode_key(&Key::Ack(client(), id(), "p".parse().unwrap()));
     for (key, value, message) in [
         (vec![], vec![1], "key (empty): the key is empty"),
         (vec![99, 1], vec![1], "key 0x6301: unknown tag 99"),
@@ -304,29 +315,29 @@ fn what_was_not_written_here_is_refused_with_its_place() {
         (b"\x01loads".to_vec(), vec![1, 5, 5], "meta loads: 1 bytes too many"),
         (b"\x05c\x00short".to_vec(), vec![1], "transaction c 0x0073686f7274: the id is short"),
         (b"\x05c".to_vec(), vec![1], "transaction c: the name has no terminator"),
-        ([header.as_slice(), b"x"].concat(), vec![1], &format!("transaction c.1 {ID} x: the key has extra")),
-        (ack, vec![1, 1], &format!("ack c.1 {ID} p: an acknowledgement must have an empty value")),
-        (header, vec![1], &format!("transaction c.1 {ID}: ")),
+        ([transaction_key.as_slice(), b"x"].concat(), vec![1], &format!("transaction c.1 {ID} x: the key has extra")),
+        (ack_key, vec![1, 1], &format!("ack c.1 {ID} p: an acknowledgement must have an empty value")),
+        (transaction_key, vec![1], &format!("transaction c.1 {ID}: ")),
     ] {
-        let refusal = decode(&key, &value).unwrap_err().to_string();
+        let error = decode(&key, &value).unwrap_err().to_string();
         let expected = format!("damaged or unknown data at {message}");
-        assert!(refusal.starts_with(&expected), "{key:?} {value:?}: {refusal}");
+        assert!(error.starts_with(&expected), "{key:?} {value:?}: {error}");
     }
 }
 
 #[test]
-fn a_client_and_its_outcomes_share_a_cell_and_all_of_a_client_is_its_partitions() {
-    let home = |key: &[u8]| match LAYOUT.placement(key) {
+fn records_are_placed_by_client_and_outcomes_share_the_clients_cell() {
+    let describe_placement = |key: &[u8]| match LAYOUT.placement(key) {
         Placement::Cell(name) => format!("cell {}", String::from_utf8_lossy(name)),
         Placement::Client(name) => format!("client {}", String::from_utf8_lossy(name)),
         Placement::Partition => "partition".to_owned(),
     };
-    let of = |key: &Key| home(&encode_key(key));
-    assert_eq!(of(&Key::Client(client())), "cell c.1");
-    assert_eq!(of(&Key::Outcome(client(), id())), "cell c.1");
-    assert_eq!(of(&Key::Transaction(client(), id())), "client c.1");
-    assert_eq!(of(&Key::Payload(client(), id())), "client c.1");
-    assert_eq!(of(&Key::Ack(client(), id(), "p".parse().unwrap())), "client c.1");
-    assert_eq!(of(&Key::Participant("p".parse().unwrap())), "partition");
-    assert_eq!(home(&encode_meta(&Meta::Loads(1)).unwrap().key), "partition");
+    let placement_of = |key: &Key| describe_placement(&encode_key(key));
+    assert_eq!(placement_of(&Key::Client(client())), "cell c.1");
+    assert_eq!(placement_of(&Key::Outcome(client(), id())), "cell c.1");
+    assert_eq!(placement_of(&Key::Transaction(client(), id())), "client c.1");
+    assert_eq!(placement_of(&Key::Payload(client(), id())), "client c.1");
+    assert_eq!(placement_of(&Key::Ack(client(), id(), "p".parse().unwrap())), "client c.1");
+    assert_eq!(placement_of(&Key::Participant("p".parse().unwrap())), "partition");
+    assert_eq!(describe_placement(&encode_meta(&Meta::Loads(1)).unwrap().key), "partition");
 }

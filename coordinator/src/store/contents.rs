@@ -1,4 +1,7 @@
-//! What a store holds, taken apart: for whoever makes another store of it.
+//! The decoded contents of a whole store. Restores and migrations read a store into this form, change it, and write it
+//! to another store.
+//!
+//! A *load* is one start of a coordinator on a store, and has a number and a random nonce.
 
 use std::collections::BTreeMap;
 
@@ -11,49 +14,56 @@ use super::{
     codec::{self, Decoder, Entry, FORMAT, Meta},
 };
 
-/// See the module.
+/// All records of a store, or of one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct StoreContents {
-    /// Which store it is, and its newest load.
+    /// The store's ID and its latest load number.
     pub(crate) store: StoreId,
-    /// The number of its last batch.
+    /// The number of the last batch.
     pub(crate) batch: u64,
-    /// Its newest loads, oldest first.
+    /// The number and nonce of each recent load, oldest first.
     pub(crate) history: Vec<(u64, LoadNonce)>,
+    /// The stores that this one was restored from.
     pub(crate) lineage: Lineage,
-    /// Its clock, and the records.
+    /// The state machine's records, and the uptime by which their deadlines are measured.
     pub(crate) part: StorePart,
 }
 
-/// What a restore does to clients.
+/// The effects of a restore, which are reported to the operator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct RestoreCounts {
-    /// Clients that wait for an operator to accept them.
+    /// The clients that are read-only until an operator accepts them.
     pub(crate) clients: u64,
-    /// Transactions that were OPEN, and are no longer known.
+    /// The `OPEN` transactions that were dropped, because they may have been committed after the backup.
     pub(crate) dropped: u64,
 }
 
 impl StoreContents {
-    /// Takes what a load visits.
+    /// Decodes all keys and values of a store.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`]: it cannot be what a coordinator wrote.
+    /// [`StoreError::Damaged`] if a record is invalid, a meta record is missing, or the format is unsupported.
     pub(crate) fn decode<K, V>(entries: impl IntoIterator<Item = (K, V)>) -> Result<Self, StoreError>
     where
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        let (mut cluster_id, mut loads, mut batch, mut uptime, mut history) = (None, None, None, None, None);
-        let (mut lineage, mut decoder, mut records) = (Lineage::default(), Decoder::default(), Vec::new());
+        let mut cluster_id = None;
+        let mut loads = None;
+        let mut batch = None;
+        let mut uptime = None;
+        let mut history = None;
+        let mut lineage = Lineage::default();
+        let mut decoder = Decoder::default();
+        let mut records = Vec::new();
         for (key, value) in entries {
             match decoder.decode(key.as_ref(), value.as_ref())? {
                 Entry::Record(record) => records.push(record),
                 Entry::Meta(Meta::ClusterId(id)) => cluster_id = Some(id),
-                Entry::Meta(Meta::Loads(n)) => loads = Some(n),
-                Entry::Meta(Meta::Batch(n)) => batch = Some(n),
-                Entry::Meta(Meta::Uptime(at)) => uptime = Some(at),
-                Entry::Meta(Meta::History(loads)) => history = Some(loads),
+                Entry::Meta(Meta::Loads(count)) => loads = Some(count),
+                Entry::Meta(Meta::Batch(number)) => batch = Some(number),
+                Entry::Meta(Meta::Uptime(stored)) => uptime = Some(stored),
+                Entry::Meta(Meta::History(recent_loads)) => history = Some(recent_loads),
                 Entry::Meta(Meta::Lineage(stores)) => lineage = stores,
                 Entry::Meta(Meta::Format(FORMAT)) => {}
                 Entry::Meta(Meta::Format(other)) => {
@@ -74,41 +84,50 @@ impl StoreContents {
         })
     }
 
-    /// The same as another store, which is loaded with this nonce, after a restore, which is on record there.
-    pub(crate) fn into_restored(self, by: &Restoration, store: StoreId, nonce: LoadNonce) -> (Self, RestoreCounts) {
-        let before = self.part.records.len();
-        let records: Vec<_> = self.part.records.into_iter().filter_map(|record| by.restore(record)).collect();
-        let dropped = (before - records.len()) as u64;
-        let (part, history) = (StorePart { records, ..self.part }, vec![(store.max_load_count(), nonce)]);
-        let mut restored = Self { store, history, lineage: by.lineage().clone(), part, ..self };
-        let held = RestoreCounts { clients: restored.blocked_clients(), dropped };
-        let act = by.audit_record(restored.part.uptime, held.clients);
-        restored.part.records.push(Record::Audit(restored.next_act(), act));
-        (restored, held)
+    /// Turns the contents of a backup into those of the restored store, and adds an audit record of the restore.
+    ///
+    /// `store` is the new store's ID, and `nonce` identifies its first load.
+    pub(crate) fn into_restored(
+        self,
+        restoration: &Restoration,
+        store: StoreId,
+        nonce: LoadNonce,
+    ) -> (Self, RestoreCounts) {
+        let original_count = self.part.records.len();
+        let records: Vec<_> = self.part.records.into_iter().filter_map(|record| restoration.restore(record)).collect();
+        let dropped = (original_count - records.len()) as u64;
+        let part = StorePart { records, ..self.part };
+        let history = vec![(store.max_load_count(), nonce)];
+        let mut restored = Self { store, history, lineage: restoration.lineage().clone(), part, ..self };
+
+        let counts = RestoreCounts { clients: restored.blocked_clients(), dropped };
+        let audit_record = restoration.audit_record(restored.part.uptime, counts.clients);
+        let audit_number = restored.next_audit_number();
+        restored.part.records.push(Record::Audit(audit_number, audit_record));
+        (restored, counts)
     }
 
-    fn next_act(&self) -> u64 {
+    fn next_audit_number(&self) -> u64 {
         let number = |record: &Record| if let Record::Audit(number, _) = record { Some(*number) } else { None };
         self.part.records.iter().filter_map(number).max().unwrap_or_default() + 1
     }
 
-    /// How many clients wait for an operator to accept them.
+    /// Counts the restored clients that an operator has not yet accepted.
     pub(crate) fn blocked_clients(&self) -> u64 {
-        let is_held =
+        let is_blocked =
             |record: &&Record| matches!(record, Record::Client(_, client) if client.origin == Origin::Restored);
-        self.part.records.iter().filter(is_held).count() as u64
+        self.part.records.iter().filter(is_blocked).count() as u64
     }
 
-    /// Everything as it lies in a store.
+    /// Encodes every record, including the batch number and the uptime.
     pub(crate) fn into_records(self) -> Result<BTreeMap<Bytes, Bytes>, StoreError> {
-        let stamps = [Meta::Batch(self.batch), Meta::Uptime(self.part.uptime)];
-        let changes = self.into_changes().chain(stamps.iter().map(codec::encode_meta));
-        changes
-            .map(|change| change.map(|change| (change.key.into(), change.value.unwrap_or_default().into())))
-            .collect()
+        let batch_meta = [Meta::Batch(self.batch), Meta::Uptime(self.part.uptime)];
+        let changes = self.into_changes().chain(batch_meta.iter().map(codec::encode_meta));
+        let into_entry = |change: Change| (Bytes::from(change.key), Bytes::from(change.value.unwrap_or_default()));
+        changes.map(|change| change.map(into_entry)).collect()
     }
 
-    /// Everything as it is written, but for the clock and the number of the batch, which are part of each batch.
+    /// Encodes every record except the batch number and the uptime, which the caller adds to each batch.
     pub(crate) fn into_changes(self) -> impl Iterator<Item = Result<Change, StoreError>> {
         let Self { store, history, lineage, part, .. } = self;
         let mut meta = vec![

@@ -1,4 +1,4 @@
-//! Storage errors, and what each says about the operation that failed.
+//! Storage errors. Each has an [`ErrorKind`], which shows whether the failed operation may have taken effect.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Another load owns the store. Stop using it.
+    /// Another coordinator has taken over the store. Stop using it.
     LostOwnership,
     /// The operation did not happen. Fix the cause before retrying.
     Refused,
@@ -29,9 +29,9 @@ pub enum StoreError {
     /// The stored data is corrupt or has an unknown format.
     #[error("damaged or unknown data at {place}: {problem}")]
     Damaged {
-        /// Where: a file and offset, or a key.
+        /// The location: a file and an offset, or a key.
         place: String,
-        /// What is wrong there.
+        /// A description of the damage.
         problem: String,
     },
     /// The directory is neither empty nor a store. It was not modified.
@@ -46,7 +46,7 @@ pub enum StoreError {
         /// An unexpected entry in it.
         found: PathBuf,
     },
-    /// The store was moved away, or a move into this directory is unfinished.
+    /// The store was migrated elsewhere, or a migration into this directory is unfinished.
     #[error("{} must not be served: {notice}", path.display())]
     Moved {
         /// The data directory.
@@ -60,23 +60,23 @@ pub enum StoreError {
          nothing was changed"
     )]
     Missing {
-        /// The last batch that is there.
+        /// The last batch in the store.
         stored: u64,
-        /// The last batch that is known to have been synced.
+        /// The last batch that is known to have been synced, according to the `MARK` file.
         marked: u64,
     },
     /// The store was rolled back. It must not be served until an operator has dealt with the loss.
     #[error("the store has lost acknowledged writes, as after a restore from an older snapshot: {problem}")]
     Restored {
-        /// The evidence.
+        /// How the rollback was detected, and the remedy.
         problem: &'static str,
     },
     /// Another coordinator has taken over the store.
     #[error("another coordinator has taken over the store: load {found} supersedes load {ours}")]
     LostOwnership {
-        /// Our load.
+        /// The load number of this coordinator. Each start of a coordinator on the store gets a higher one.
         ours: u64,
-        /// The load found.
+        /// The load number of the store's new owner.
         found: u64,
     },
     /// The store rejected the operation.
@@ -97,7 +97,7 @@ pub enum StoreError {
         /// The cause.
         source: std::io::Error,
     },
-    /// A write or sync failed: indeterminate, it may or may not have reached the disk.
+    /// A write or sync failed, and may or may not have reached the disk.
     #[error("{action} failed and may or may not be durable: {problem}")]
     Indeterminate {
         /// The operation.
@@ -108,27 +108,27 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Damage at a place.
+    /// Creates a [`StoreError::Damaged`].
     pub fn damaged(place: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Damaged { place: place.into(), problem: problem.into() }
     }
 
-    /// A write or sync that failed.
+    /// Creates a [`StoreError::Indeterminate`], for an operation that may have taken effect.
     pub fn indeterminate(action: &'static str, problem: impl ToString) -> Self {
         Self::Indeterminate { action, problem: problem.to_string() }
     }
 
-    /// A rejected operation.
+    /// Creates a [`StoreError::Refused`], for an operation that did not take effect.
     pub fn rejected(action: &'static str, problem: impl ToString) -> Self {
         Self::Refused { action, problem: problem.to_string() }
     }
 
-    /// Whether the cause is an I/O failure rather than the stored data.
+    /// Returns whether the cause is an I/O failure rather than the stored data.
     pub fn is_io_error(&self) -> bool {
         matches!(self, Self::File { .. } | Self::Indeterminate { .. })
     }
 
-    /// What the caller must do.
+    /// Returns the kind of the error, which determines what the caller must do.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::LostOwnership { .. } => ErrorKind::LostOwnership,

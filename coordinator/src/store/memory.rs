@@ -1,39 +1,39 @@
-//! A store that forgets when the process ends.
+//! An in-memory store, whose contents are lost when the process ends.
 
 use std::collections::BTreeMap;
 
 use super::{Batch, Claim, Snapshot, Store, StoreError, Throttle, Visit};
 
-/// Everything in memory: for embedders that need no durability, and for tests.
+/// A [`Store`] without durability, for tests and for applications that embed a coordinator and need none.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryStore {
-    map: BTreeMap<Vec<u8>, Vec<u8>>,
-    last: u64,
+    records: BTreeMap<Vec<u8>, Vec<u8>>,
+    last_batch: u64,
 }
 
 impl MemoryStore {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Everything in it, in order of keys.
+    /// Returns every key and its value, in key order.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.map.iter().map(|(k, v)| (k.as_slice(), v.as_slice()))
+        self.records.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))
     }
 }
 
 impl Store for MemoryStore {
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        self.map.iter().try_for_each(|(key, value)| visit(key, value))
+        self.records.iter().try_for_each(|(key, value)| visit(key, value))
     }
 
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
-        self.last = batch.number;
+        self.last_batch = batch.number;
         for change in batch.changes {
             match change.value {
-                Some(value) => self.map.insert(change.key, value),
-                None => self.map.remove(&change.key),
+                Some(value) => self.records.insert(change.key, value),
+                None => self.records.remove(&change.key),
             };
         }
         Ok(())
@@ -48,15 +48,15 @@ impl Store for MemoryStore {
     }
 }
 
-/// A copy does not change.
+/// A snapshot is a clone of the store, so later writes do not affect it.
 impl Snapshot for MemoryStore {
     fn batch(&self) -> u64 {
-        self.last
+        self.last_batch
     }
 
-    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        for (key, value) in &self.map {
-            pace(key.len() + value.len())?;
+    fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        for (key, value) in &self.records {
+            throttle(key.len() + value.len())?;
             visit(key, value)?;
         }
         Ok(())

@@ -1,10 +1,13 @@
 //! Durable storage: an ordered key-value map with atomic batches.
 //!
-//! The coordinator keeps its state in memory and persists each change to a [`Store`]: a local log, etcd or PostgreSQL. A store
-//! holds bytes, which [`codec`] interprets. One thread uses it at a time. Stores in the same process fail independently.
+//! The coordinator keeps its state in memory and persists each change to a [`Store`]: a local log, etcd or PostgreSQL.
+//! A store holds bytes, which [`codec`] interprets. One thread uses a store at a time. Stores in the same process fail
+//! independently.
 //!
-//! Errors distinguish lost ownership, a definite rejection and an unknown result. A request that exceeds the store's batch
-//! limits gets 413.
+//! A *load* is one start of a coordinator on a store. Each load has a number and a random nonce, which together form
+//! its [`Claim`]. The claim is a fencing token: a store accepts writes only from its newest load.
+//!
+//! Errors distinguish lost ownership, a definite rejection and an unknown result.
 
 // The writer uses a store in this order: `claim` fences earlier owners, `load` reads every record, and then `write`
 // and `sync` make one batch durable at a time. `confirm` checks ownership when there is nothing to write.
@@ -42,54 +45,59 @@ pub use snapshot::{Snapshot, Throttle};
 pub use status::StoreStatus;
 use uuid::Uuid;
 
-/// One change of the map.
+/// A put or a deletion of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The key.
     pub key: Vec<u8>,
-    /// The new value; `None` removes the key, harmless when it is absent.
+    /// The new value, or `None` to delete the key. Deleting an absent key has no effect.
     pub value: Option<Vec<u8>>,
 }
 
 impl Change {
-    /// How many bytes the key and the value have.
+    /// Returns the size of the key and the value in bytes.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Vec::len)
     }
 }
 
-/// Changes that become durable together or not at all; each key at most once.
+/// Changes that become durable together or not at all. Each key appears at most once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The number of this batch; each is one greater than the one before.
+    /// The batch's sequence number, which is one greater than that of the previous batch.
     pub number: u64,
     /// The changes.
     pub changes: Vec<Change>,
-    /// If set, the batches from this number on contain every live record, so a log may delete earlier ones.
+    /// Set on the batch that completes a compaction. The batches from this number on contain every live record, so a
+    /// log may delete earlier ones.
     pub rewritten_since: Option<u64>,
 }
 
 impl Batch {
-    /// Keeps only the last change to each key, because changes within a batch have no order.
+    /// Keeps only the last change to each key, because a store may apply the changes of a batch in any order.
     pub fn keep_last_of_each_key(&mut self) {
+        // The sort is stable, so the changes to one key stay in their order.
         self.changes.sort_by(|a, b| a.key.cmp(&b.key));
         self.changes.dedup_by(|later, kept| {
-            let is_void = later.key == kept.key;
-            if is_void {
+            let is_same_key = later.key == kept.key;
+            if is_same_key {
+                // `dedup_by` removes the later of the two elements, so move its change to the one that stays.
                 std::mem::swap(later, kept);
             }
-            is_void
+            is_same_key
         });
     }
 
-    /// How many bytes the keys and values have in all.
+    /// Returns the total size of the keys and values in bytes.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum()
     }
 }
 
-/// Size limits of a batch. A request is never split, so the last one may exceed a limit. A request that exceeds one by
-/// itself is rejected.
+/// Size limits of a batch.
+///
+/// A request is never split, so the last request of a batch may take it over a limit. A request that exceeds a limit by
+/// itself is rejected with HTTP 413.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLimits {
     /// The number of changes.
@@ -103,49 +111,54 @@ impl BatchLimits {
     pub const NONE: Self = Self { changes: usize::MAX, bytes: usize::MAX };
 }
 
-/// Identifies the load that owns a store. It is unique, even across copies of the store.
+/// The fencing token of the load that owns a store. It is unique, even across copies of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
-    /// The number of the load.
+    /// The load number, which increases with each load of the store.
     pub loads: u64,
     /// The load's random nonce.
     pub nonce: LoadNonce,
 }
 
-/// Takes one key and its value during a load; an error ends the load.
+/// A callback that receives each key and its value. An error from it stops the read.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError> + 'a;
 
-/// A durable map. Simulations and other engines implement this trait; the calls come in the order [`Store::claim`] and
-/// [`Store::load`] once, then [`Store::write`] and [`Store::sync`] in turn, and [`Store::confirm`] between them.
+/// A durable map. Simulations and other storage engines can implement this trait.
+///
+/// The caller calls [`Store::claim`] and [`Store::load`] once. It then alternates [`Store::write`] and [`Store::sync`],
+/// and may call [`Store::confirm`] between batches.
 pub trait Store: Send {
-    /// How much a batch may hold.
+    /// Returns the size limits of a batch.
     fn limits(&self) -> BatchLimits {
         BatchLimits::NONE
     }
 
-    /// Status that other threads can read.
+    /// Returns the store's size and health, which other threads can read.
     fn status(&self) -> Arc<StoreStatus> {
         Arc::default()
     }
 
-    /// Whether another process can take over unnoticed. If so, reads are returned only after [`Store::confirm`] or a
-    /// later write proves ownership.
+    /// Returns whether another process can take over the store unnoticed. If so, the coordinator responds to a read
+    /// only after [`Store::confirm`] or a later write has proved ownership.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// The store's ID, if the engine keeps it. Otherwise it is read from the records, or generated for a new store.
+    /// Returns the store's ID, if the engine keeps one. Otherwise the caller reads the ID from the records, or
+    /// generates one for a new store.
     fn cluster_id(&self) -> Option<Uuid> {
         None
     }
 
-    /// The partition number; `None` for an unpartitioned store.
+    /// Returns the partition number, or `None` for an unpartitioned store.
     fn partition(&self) -> Option<u16> {
         None
     }
 
-    /// Fences other writers before the load, which could otherwise miss their writes. Returns the load number if the
-    /// engine assigns it; otherwise the stored number is incremented. A store protected by a lock needs no claim.
+    /// Fences other writers before the load, which could otherwise miss their writes. A store that is protected by a
+    /// lock needs no claim.
+    ///
+    /// Returns the load number if the engine assigns it. With `None`, the caller increments the stored number.
     ///
     /// # Errors
     /// The caller must not load.
@@ -163,14 +176,15 @@ pub trait Store: Send {
     /// Writes a batch atomically if the claim still owns the store. It is durable after the next [`Store::sync`].
     ///
     /// # Errors
-    /// The caller must not write again, because memory is ahead of the store. The [`ErrorKind`] says whether the batch
-    /// may have been written.
+    /// The caller must not write again, because memory is ahead of the store. The [`ErrorKind`] shows whether the
+    /// batch may have been written.
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError>;
 
     /// Makes every written batch durable.
     ///
     /// # Errors
-    /// Always indeterminate; the caller must stop and never sync again: pages may look clean after a failed sync.
+    /// The result is always unknown. The caller must stop and never sync again, because the kernel may have marked
+    /// unwritten pages as clean.
     fn sync(&mut self) -> Result<(), StoreError>;
 
     /// Returns a snapshot of the last synced batch that later writes do not affect. Call it between a sync and the next
@@ -202,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_change_of_a_key_is_the_one_that_counts() {
+    fn only_the_last_change_to_each_key_is_kept() {
         let change = |key: u8, value: Option<u8>| Change { key: vec![key], value: value.map(|value| vec![value]) };
         let changes =
             vec![change(2, Some(1)), change(1, Some(2)), change(2, None), change(3, None), change(2, Some(3))];

@@ -1,4 +1,4 @@
-//! A store as it was at one synced batch.
+//! A consistent view of a store, which a backup reads while the writer continues.
 
 use super::{StoreError, Visit};
 
@@ -7,12 +7,12 @@ pub type Throttle<'a> = dyn FnMut(usize) -> Result<(), StoreError> + 'a;
 
 /// A snapshot of a store at one synced batch. Later writes do not change it.
 pub trait Snapshot: std::fmt::Debug + Send {
-    /// The number of that batch.
+    /// Returns the number of the last batch that the snapshot includes.
     fn batch(&self) -> u64;
 
     /// Visits each key once, in no particular order.
     ///
     /// # Errors
     /// Reading or a callback failed. The records visited so far are incomplete.
-    fn visit(&mut self, pace: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
+    fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError>;
 }

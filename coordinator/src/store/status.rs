@@ -1,14 +1,15 @@
-//! What a store tells of itself while another thread uses it.
+//! A store's size and health. Other threads read them without waiting for a write or sync in progress.
 
 use std::sync::{
     Mutex, PoisonError,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-/// Statistics that a store updates and the writer reads.
+/// Statistics that a store updates. The writer uses them to schedule compaction and to reject requests when space is
+/// low.
 #[derive(Debug, Default)]
 pub struct StoreStatus {
-    is_short: AtomicBool,
+    is_low_on_space: AtomicBool,
     log_bytes: AtomicU64,
     old_bytes: AtomicU64,
     slack_bytes: AtomicU64,
@@ -16,17 +17,17 @@ pub struct StoreStatus {
 }
 
 impl StoreStatus {
-    /// Whether the store is low on space, so that only requests that finish transactions should be accepted.
+    /// Returns whether the store is low on space. If so, only requests that finish transactions should be accepted.
     pub fn is_low_on_space(&self) -> bool {
-        self.is_short.load(Ordering::Relaxed)
+        self.is_low_on_space.load(Ordering::Relaxed)
     }
 
     /// Sets the low-space flag and returns its previous value.
-    pub fn set_low_on_space(&self, is_short: bool) -> bool {
-        self.is_short.swap(is_short, Ordering::Relaxed)
+    pub fn set_low_on_space(&self, is_low_on_space: bool) -> bool {
+        self.is_low_on_space.swap(is_low_on_space, Ordering::Relaxed)
     }
 
-    /// Why the store cannot be reached, while that lasts.
+    /// Returns why the store is unreachable, or `None` if there is no outage.
     pub fn outage(&self) -> Option<String> {
         self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -36,12 +37,12 @@ impl StoreStatus {
         std::mem::replace(&mut self.outage.lock().unwrap_or_else(PoisonError::into_inner), cause)
     }
 
-    /// The size of the log in bytes.
+    /// Returns the size of the log in bytes.
     pub fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// The bytes by which the log may exceed four times the live data; 0 if the store needs no compaction.
+    /// Returns the bytes by which the log may exceed four times the live data, or 0 if the writer need not compact it.
     pub fn slack_bytes(&self) -> u64 {
         self.slack_bytes.load(Ordering::Relaxed)
     }
@@ -51,7 +52,7 @@ impl StoreStatus {
         self.slack_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The bytes that a compaction started now would free.
+    /// Returns the bytes that a compaction would free if it started now.
     pub fn old_bytes(&self) -> u64 {
         self.old_bytes.load(Ordering::Relaxed)
     }
