@@ -1,10 +1,20 @@
-//! A backup of a store as a stream, `RBK1`: what a coordinator sends, what is kept in a file, and what a restore reads.
+//! The backup format `RBK1`, with a streaming writer and reader. The coordinator sends it, and a restore reads it.
 //!
-//! All numbers are little endian. The four bytes `RBK1`; then blocks, each its length (u32, at most 65,536), as many bytes, and
-//! the CRC-32 of both; then a length of 0, the number of records (u64), and the SHA-256 of everything before it. The bytes of the
-//! blocks, one behind the other, are the header (length of the store id (u32), the store id as text, number of the batch
-//! (u64), Unix time in milliseconds (u64)) and the records: length of the key (u32), length of the value (u32), key, value.
-//! What the keys and values mean is the coordinator's; each key is there once, in no order.
+//! ```text
+//! backup   "RBK1", block*, trailer
+//! block    length u32 (1 to 65,536), that many bytes, CRC-32 of the length and the bytes
+//! trailer  0 u32, number of records u64, SHA-256 of everything before the digest
+//! ```
+//!
+//! The bytes of all blocks, concatenated, are the *content*. A record can therefore span blocks.
+//!
+//! ```text
+//! content  header, record*
+//! header   length of the store id u32, store id as text, batch number u64, Unix time in milliseconds u64
+//! record   key length u32, value length u32, key, value
+//! ```
+//!
+//! All numbers are little-endian. Only the coordinator interprets keys and values. Keys are unique and unordered.
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
@@ -16,16 +26,18 @@ pub const BACKUP_MEDIA_TYPE: &str = "application/vnd.ratified.backup";
 
 const MAGIC: &[u8; 4] = b"RBK1";
 const MAX_BLOCK_BYTES: usize = 64 * 1024;
-/// No record of a coordinator comes near it.
+/// The maximum size of a key, and of a value. The coordinator's records are far smaller.
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 const DIGEST_BYTES: usize = 32;
+/// The size of the zero length, the record count and the digest.
+const TRAILER_BYTES: usize = 4 + 8 + DIGEST_BYTES;
 
 /// Identifies the source of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHeader {
-    /// The store and its load count.
+    /// The store, and the number of times it had been loaded.
     pub store: StoreId,
-    /// The number of the last batch included.
+    /// The number of the last write batch of the store that the backup includes.
     pub batch: u64,
     /// When the backup started.
     pub time: WallTime,
@@ -56,8 +68,11 @@ pub struct BackupProblem {
 /// A streaming backup encoder. Drain its output with [`BackupWriter::take`].
 #[derive(Debug)]
 pub struct BackupWriter {
+    /// Encoded output that the caller has not taken yet.
     ready: Vec<u8>,
+    /// The content of the block that is being filled.
     block: Vec<u8>,
+    /// The hash of all output so far.
     hash: Sha256,
     records: u64,
 }
@@ -69,18 +84,18 @@ impl BackupWriter {
         let mut writer = Self { ready: Vec::new(), block, hash: Sha256::new(), records: 0 };
         writer.emit(MAGIC);
         let store = header.store.to_string();
-        writer.push(&length(store.as_bytes()));
-        writer.push(store.as_bytes());
-        writer.push(&header.batch.to_le_bytes());
-        writer.push(&header.time.as_unix_millis().to_le_bytes());
+        writer.push_content(&length_prefix(store.as_bytes()));
+        writer.push_content(store.as_bytes());
+        writer.push_content(&header.batch.to_le_bytes());
+        writer.push_content(&header.time.as_unix_millis().to_le_bytes());
         writer
     }
 
     /// Adds a record. The caller must keep keys and values below 4 GiB.
     pub fn record(&mut self, key: &[u8], value: &[u8]) {
         self.records += 1;
-        for part in [&length(key), &length(value), key, value] {
-            self.push(part);
+        for part in [&length_prefix(key), &length_prefix(value), key, value] {
+            self.push_content(part);
         }
     }
 
@@ -89,7 +104,7 @@ impl BackupWriter {
         std::mem::take(&mut self.ready)
     }
 
-    /// The number of bytes that [`Self::take`] would return.
+    /// Returns the number of bytes that [`Self::take`] would return.
     pub fn ready_bytes(&self) -> usize {
         self.ready.len()
     }
@@ -104,42 +119,46 @@ impl BackupWriter {
         self.ready
     }
 
-    fn push(&mut self, mut bytes: &[u8]) {
+    /// Appends content to the current block, and emits each block that becomes full.
+    fn push_content(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let room = MAX_BLOCK_BYTES - self.block.len();
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
-            self.block.extend_from_slice(now);
-            bytes = later;
+            let free_bytes = MAX_BLOCK_BYTES - self.block.len();
+            let (fitting, rest) = bytes.split_at(free_bytes.min(bytes.len()));
+            self.block.extend_from_slice(fitting);
+            bytes = rest;
             if self.block.len() == MAX_BLOCK_BYTES {
                 self.end_block();
             }
         }
     }
 
+    /// Emits the current block with its length and checksum.
     fn end_block(&mut self) {
+        // A length of 0 would be read as the start of the trailer.
         if self.block.is_empty() {
             return;
         }
         let block = std::mem::replace(&mut self.block, Vec::with_capacity(MAX_BLOCK_BYTES));
-        let head = length(&block);
-        self.emit(&head);
+        let prefix = length_prefix(&block);
+        self.emit(&prefix);
         self.emit(&block);
-        self.emit(&check(head, &block).to_le_bytes());
+        self.emit(&block_checksum(prefix, &block).to_le_bytes());
     }
 
+    /// Appends bytes to the output and to its hash.
     fn emit(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.ready.extend_from_slice(bytes);
     }
 }
 
-fn length(bytes: &[u8]) -> [u8; 4] {
+fn length_prefix(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-fn check(head: [u8; 4], block: &[u8]) -> u32 {
+fn block_checksum(prefix: [u8; 4], block: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
-    crc.update(&head);
+    crc.update(&prefix);
     crc.update(block);
     crc.finalize()
 }
@@ -150,23 +169,29 @@ pub type VisitRecord<'a> = dyn FnMut(&[u8], &[u8]) + 'a;
 /// A streaming backup decoder. A backup is verified only once [`BackupReader::finish`] succeeds.
 #[derive(Debug, Default)]
 pub struct BackupReader {
-    /// Bytes of a block that is not whole yet.
+    /// Input that does not form a complete frame yet.
     input: Vec<u8>,
-    /// Of the blocks, what is not a whole record yet.
+    /// Content of verified blocks that does not form a complete record yet.
     content: Vec<u8>,
+    /// The hash of the first `verified_bytes` bytes.
     hash: Sha256,
     header: Option<BackupHeader>,
     records: u64,
-    /// How many bytes were taken and found right.
-    at: u64,
+    /// The total size of the frames that have been read and verified.
+    verified_bytes: u64,
+    /// Whether the trailer has been read and verified.
     has_ended: bool,
 }
 
-/// A part of the stream, without what surrounds it.
-enum Part<'a> {
+/// A top-level element of the stream.
+enum Frame<'a> {
     Magic,
+    /// A block's content, without its length and checksum.
     Block(&'a [u8]),
-    End { count: u64, digest: &'a [u8; DIGEST_BYTES] },
+    Trailer {
+        record_count: u64,
+        digest: &'a [u8; DIGEST_BYTES],
+    },
 }
 
 impl BackupReader {
@@ -183,24 +208,25 @@ impl BackupReader {
         let mut input = std::mem::take(&mut self.input);
         input.extend_from_slice(bytes);
         let mut rest = input.as_slice();
-        while let Some((part, length)) = self.next_part(rest)? {
-            let (whole, later) = rest.split_at(length.min(rest.len()));
-            match part {
-                Part::Magic => {}
-                Part::Block(block) => {
+        while let Some((frame, length)) = self.next_frame(rest)? {
+            let (frame_bytes, after_frame) = rest.split_at(length.min(rest.len()));
+            match frame {
+                Frame::Magic => {}
+                Frame::Block(block) => {
                     self.content.extend_from_slice(block);
                     self.read_content(visit)?;
                 }
-                Part::End { count, digest } => self.end(whole, count, digest)?,
+                Frame::Trailer { record_count, digest } => self.verify_trailer(frame_bytes, record_count, digest)?,
             }
-            self.hash.update(whole);
-            (rest, self.at) = (later, self.at + whole.len() as u64);
+            self.hash.update(frame_bytes);
+            self.verified_bytes += frame_bytes.len() as u64;
+            rest = after_frame;
         }
         self.input = rest.to_vec();
         Ok(())
     }
 
-    /// The header, once it has been decoded.
+    /// Returns the header, or `None` if it has not been decoded yet.
     pub fn header(&self) -> Option<&BackupHeader> {
         self.header.as_ref()
     }
@@ -210,92 +236,105 @@ impl BackupReader {
     /// # Errors
     /// The backup is truncated.
     pub fn finish(self) -> Result<BackupSummary, BackupProblem> {
-        let cut = self.wrong("the backup is truncated");
+        let truncated = self.problem("the backup is truncated");
         match self.header {
-            Some(header) if self.has_ended => Ok(BackupSummary { header, records: self.records, bytes: self.at }),
-            _ => Err(cut),
+            Some(header) if self.has_ended => {
+                Ok(BackupSummary { header, records: self.records, bytes: self.verified_bytes })
+            }
+            _ => Err(truncated),
         }
     }
 
-    fn wrong(&self, problem: &'static str) -> BackupProblem {
-        BackupProblem { at: self.at, problem }
+    fn problem(&self, problem: &'static str) -> BackupProblem {
+        BackupProblem { at: self.verified_bytes, problem }
     }
 
-    /// The part that begins here, and how many bytes it takes; nothing if it is not all there yet.
-    fn next_part<'a>(&self, rest: &'a [u8]) -> Result<Option<(Part<'a>, usize)>, BackupProblem> {
+    /// Returns the frame at the start of `input` and its size in bytes, or `None` if the frame is still incomplete.
+    fn next_frame<'a>(&self, input: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, BackupProblem> {
         if self.has_ended {
-            return if rest.is_empty() {
-                Ok(None)
-            } else {
-                Err(self.wrong("unexpected data after the end of the backup"))
-            };
+            if !input.is_empty() {
+                return Err(self.problem("unexpected data after the end of the backup"));
+            }
+            return Ok(None);
         }
-        let Some((head, body)) = rest.split_first_chunk::<4>() else { return Ok(None) };
-        if self.at == 0 {
-            let is_backup = head == MAGIC;
-            return if is_backup { Ok(Some((Part::Magic, 4))) } else { Err(self.wrong("not a Ratified backup")) };
+        // The first four bytes of a frame are the magic, a block's length, or 0 for the trailer.
+        let Some((prefix, rest)) = input.split_first_chunk::<4>() else { return Ok(None) };
+        if self.verified_bytes == 0 {
+            if prefix != MAGIC {
+                return Err(self.problem("not a Ratified backup"));
+            }
+            return Ok(Some((Frame::Magic, 4)));
         }
-        let bytes = u32::from_le_bytes(*head) as usize;
-        if bytes == 0 {
-            let end = body.split_first_chunk::<8>().and_then(|(count, rest)| Some((count, rest.first_chunk()?)));
-            let end = end.map(|(count, digest)| Part::End { count: u64::from_le_bytes(*count), digest });
-            return Ok(end.map(|end| (end, END_BYTES)));
+        let block_length = u32::from_le_bytes(*prefix) as usize;
+        if block_length == 0 {
+            let Some((record_count, rest)) = rest.split_first_chunk::<8>() else { return Ok(None) };
+            let Some(digest) = rest.first_chunk() else { return Ok(None) };
+            let trailer = Frame::Trailer { record_count: u64::from_le_bytes(*record_count), digest };
+            return Ok(Some((trailer, TRAILER_BYTES)));
         }
-        if bytes > MAX_BLOCK_BYTES {
-            return Err(self.wrong("block length exceeds the 64 KiB limit"));
+        if block_length > MAX_BLOCK_BYTES {
+            return Err(self.problem("block length exceeds the 64 KiB limit"));
         }
-        let whole = body.split_at_checked(bytes).and_then(|(block, rest)| Some((block, rest.first_chunk::<4>()?)));
-        let Some((block, crc)) = whole else { return Ok(None) };
-        if u32::from_le_bytes(*crc) != check(*head, block) {
-            return Err(self.wrong("block checksum mismatch"));
+        let Some((block, rest)) = rest.split_at_checked(block_length) else { return Ok(None) };
+        let Some(crc) = rest.first_chunk::<4>() else { return Ok(None) };
+        if u32::from_le_bytes(*crc) != block_checksum(*prefix, block) {
+            return Err(self.problem("block checksum mismatch"));
         }
-        Ok(Some((Part::Block(block), 4 + bytes + 4)))
+        Ok(Some((Frame::Block(block), 4 + block_length + 4)))
     }
 
-    fn end(&mut self, whole: &[u8], count: u64, digest: &[u8; DIGEST_BYTES]) -> Result<(), BackupProblem> {
+    /// Compares the trailer's digest and record count with the data that was read.
+    fn verify_trailer(
+        &mut self,
+        trailer: &[u8],
+        record_count: u64,
+        digest: &[u8; DIGEST_BYTES],
+    ) -> Result<(), BackupProblem> {
+        // The digest also covers the part of the trailer that precedes it.
         let mut hash = self.hash.clone();
-        hash.update(whole.get(..END_BYTES - DIGEST_BYTES).unwrap_or_default());
+        hash.update(trailer.get(..TRAILER_BYTES - DIGEST_BYTES).unwrap_or_default());
         if hash.finalize().as_slice() != digest {
-            return Err(self.wrong("SHA-256 mismatch"));
+            return Err(self.problem("SHA-256 mismatch"));
         }
-        if count != self.records || !self.content.is_empty() {
-            return Err(self.wrong("the record count does not match the trailer"));
+        if record_count != self.records || !self.content.is_empty() {
+            return Err(self.problem("the record count does not match the trailer"));
         }
         self.has_ended = true;
         Ok(())
     }
 
-    /// Gives out the whole records among what was read of the blocks.
+    /// Visits each complete record in the buffered content, and keeps the remainder for the next block.
     fn read_content(&mut self, visit: &mut VisitRecord<'_>) -> Result<(), BackupProblem> {
         let content = std::mem::take(&mut self.content);
         let mut rest = content.as_slice();
         if self.header.is_none() {
-            let Some((header, later)) = read_header(rest) else {
-                // It is shorter than any block but the last one.
-                return Err(self.wrong("unreadable header; a newer release may have written it"));
+            let Some((header, after_header)) = read_header(rest) else {
+                // The header always fits in the first block, so more input would not help.
+                return Err(self.problem("unreadable header; a newer release may have written it"));
             };
-            (self.header, rest) = (Some(header), later);
+            self.header = Some(header);
+            rest = after_header;
         }
-        while let Some((keys, later)) = rest.split_first_chunk::<4>() {
-            let Some((values, later)) = later.split_first_chunk::<4>() else { break };
-            let lengths = [u32::from_le_bytes(*keys) as usize, u32::from_le_bytes(*values) as usize];
-            if lengths.iter().any(|length| *length > MAX_RECORD_BYTES) {
-                return Err(self.wrong("record length exceeds the 64 MiB limit"));
+        // `rest` advances only past complete records.
+        while let Some((key_length, unread)) = rest.split_first_chunk::<4>() {
+            let Some((value_length, unread)) = unread.split_first_chunk::<4>() else { break };
+            let key_length = u32::from_le_bytes(*key_length) as usize;
+            let value_length = u32::from_le_bytes(*value_length) as usize;
+            if key_length > MAX_RECORD_BYTES || value_length > MAX_RECORD_BYTES {
+                return Err(self.problem("record length exceeds the 64 MiB limit"));
             }
-            let Some((key, later)) = later.split_at_checked(lengths[0]) else { break };
-            let Some((value, later)) = later.split_at_checked(lengths[1]) else { break };
+            let Some((key, unread)) = unread.split_at_checked(key_length) else { break };
+            let Some((value, unread)) = unread.split_at_checked(value_length) else { break };
             visit(key, value);
             self.records += 1;
-            rest = later;
+            rest = unread;
         }
         self.content = rest.to_vec();
         Ok(())
     }
 }
 
-/// Bytes of the end of a backup.
-const END_BYTES: usize = 4 + 8 + DIGEST_BYTES;
-
+/// Returns the header and the content that follows it, or `None` if the header is truncated or malformed.
 fn read_header(content: &[u8]) -> Option<(BackupHeader, &[u8])> {
     let (length, rest) = content.split_first_chunk::<4>()?;
     let (store, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -315,7 +354,7 @@ mod tests {
         BackupHeader { store, batch: 300, time: WallTime::from_unix_millis(1_517_363_399_650) }
     }
 
-    fn written(records: &[(&[u8], &[u8])]) -> Vec<u8> {
+    fn write_backup(records: &[(&[u8], &[u8])]) -> Vec<u8> {
         let mut writer = BackupWriter::new(&header());
         let mut bytes = Vec::new();
         for (key, value) in records {
@@ -328,47 +367,48 @@ mod tests {
 
     type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
-    fn read(bytes: &[u8], pieces: usize) -> Result<(BackupSummary, Records), BackupProblem> {
-        let (mut reader, mut records) = (BackupReader::new(), Records::new());
-        for piece in bytes.chunks(pieces) {
-            reader.feed(piece, &mut |key, value| records.push((key.to_vec(), value.to_vec())))?;
+    fn read_backup(bytes: &[u8], chunk_size: usize) -> Result<(BackupSummary, Records), BackupProblem> {
+        let mut reader = BackupReader::new();
+        let mut records = Records::new();
+        for chunk in bytes.chunks(chunk_size) {
+            reader.feed(chunk, &mut |key, value| records.push((key.to_vec(), value.to_vec())))?;
         }
         Ok((reader.finish()?, records))
     }
 
     #[test]
-    fn a_backup_is_read_as_it_was_written_however_it_is_cut() {
+    fn backup_round_trips_in_chunks_of_any_size() {
         let long = vec![7; 3 * MAX_BLOCK_BYTES + 5];
         let records: [(&[u8], &[u8]); 3] = [(b"a", b""), (b"b", &long), (b"", b"c")];
-        let bytes = written(&records);
-        for pieces in [1, 3, 65_536, bytes.len()] {
-            let (summary, read) = read(&bytes, pieces).unwrap();
+        let bytes = write_backup(&records);
+        for chunk_size in [1, 3, 65_536, bytes.len()] {
+            let (summary, decoded) = read_backup(&bytes, chunk_size).unwrap();
             assert_eq!(summary, BackupSummary { header: header(), records: 3, bytes: bytes.len() as u64 });
-            assert!(read.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).eq(records));
+            assert!(decoded.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).eq(records));
         }
     }
 
     #[test]
-    fn a_backup_is_written_as_it_always_was() {
-        let hex: String = written(&[(b"k", b"v")]).iter().map(|byte| format!("{byte:02x}")).collect();
+    fn encoded_bytes_match_the_released_format() {
+        let hex: String = write_backup(&[(b"k", b"v")]).iter().map(|byte| format!("{byte:02x}")).collect();
         let store: String = header().store.to_string().bytes().map(|byte| format!("{byte:02x}")).collect();
         let content = format!("27000000{store}2c01000000000000e20be8496101000001000000010000006b76");
         assert!(hex.starts_with(&format!("52424b3145000000{content}")), "{hex}");
-        assert_eq!(hex.len() / 2, 4 + 4 + 69 + 4 + END_BYTES);
+        assert_eq!(hex.len() / 2, 4 + 4 + 69 + 4 + TRAILER_BYTES);
     }
 
     #[test]
-    fn no_byte_can_be_changed_lost_or_added_unnoticed() {
-        let bytes = written(&[(b"key", b"value"), (b"other", b"")]);
+    fn changed_missing_or_extra_bytes_are_detected() {
+        let bytes = write_backup(&[(b"key", b"value"), (b"other", b"")]);
         for at in 0..bytes.len() {
-            let mut wrong = bytes.clone();
-            wrong[at] ^= 1;
-            assert!(read(&wrong, 7).is_err(), "byte {at}");
-            assert!(read(&bytes[..at], 7).is_err(), "cut at {at}");
+            let mut corrupted = bytes.clone();
+            corrupted[at] ^= 1;
+            assert!(read_backup(&corrupted, 7).is_err(), "byte {at}");
+            assert!(read_backup(&bytes[..at], 7).is_err(), "truncated at {at}");
         }
         let longer = [bytes.as_slice(), b"x"].concat();
         let problem = "unexpected data after the end of the backup";
-        assert_eq!(read(&longer, 7), Err(BackupProblem { at: bytes.len() as u64, problem }));
-        assert_eq!(read(b"RBK2....", 8), Err(BackupProblem { at: 0, problem: "not a Ratified backup" }));
+        assert_eq!(read_backup(&longer, 7), Err(BackupProblem { at: bytes.len() as u64, problem }));
+        assert_eq!(read_backup(b"RBK2....", 8), Err(BackupProblem { at: 0, problem: "not a Ratified backup" }));
     }
 }

@@ -1,4 +1,4 @@
-//! Check-back (PIP-31): the settings and results that requests and responses share.
+//! Check-back (Pulsar's PIP-31): the settings and results that requests and responses share.
 //!
 //! If a transaction stays PREPARED, its owner may have died. The coordinator then offers a check to a named group, and
 //! any member of that group can report the outcome.
@@ -19,7 +19,7 @@ pub const MAX_CHECKS: u64 = 10_000;
 pub struct CheckCount(u64);
 
 impl CheckCount {
-    /// The number.
+    /// Returns the count as a number.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
@@ -43,13 +43,13 @@ impl From<CheckCount> for u64 {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CheckBack {
-    /// The group that receives checks. Group names share the participant namespace.
+    /// The group that receives checks. Groups and participants share one namespace.
     pub group: ParticipantName,
     /// How long after `prepare`, and after each start of the coordinator, the first check is due; 6000 when absent.
-    #[serde(default = "after_ms", deserialize_with = "after_unless_given")]
+    #[serde(default = "default_after_ms", deserialize_with = "after_ms_or_default")]
     pub after_ms: TimeoutMs,
     /// The interval before a delivered check is due again; 30000 when absent.
-    #[serde(default = "every_ms", deserialize_with = "every_unless_given")]
+    #[serde(default = "default_every_ms", deserialize_with = "every_ms_or_default")]
     pub every_ms: TimeoutMs,
     /// The number of UNKNOWN verdicts that abort the transaction; unlimited when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,42 +57,45 @@ pub struct CheckBack {
 }
 
 impl CheckBack {
-    /// Checks with this group at the default intervals until the transaction is decided.
+    /// Creates settings with the default intervals, and no limit on the number of checks.
     pub const fn new(group: ParticipantName) -> Self {
-        Self { group, after_ms: after_ms(), every_ms: every_ms(), max_checks: None }
+        Self { group, after_ms: default_after_ms(), every_ms: default_every_ms(), max_checks: None }
     }
 }
 
-const fn after_ms() -> TimeoutMs {
+const fn default_after_ms() -> TimeoutMs {
     TimeoutMs::DEFAULT_CHECK_DELAY
 }
 
-const fn every_ms() -> TimeoutMs {
+const fn default_every_ms() -> TimeoutMs {
     TimeoutMs::DEFAULT_CHECK_INTERVAL
 }
 
-fn after_unless_given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {
-    Option::deserialize(deserializer).map(|given| given.unwrap_or(after_ms()))
+/// Deserializes `afterMs`. Serde's `default` covers an absent field, but not `null`.
+fn after_ms_or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {
+    Option::deserialize(deserializer).map(|given| given.unwrap_or(default_after_ms()))
 }
 
-fn every_unless_given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {
-    Option::deserialize(deserializer).map(|given| given.unwrap_or(every_ms()))
+/// Deserializes `everyMs`, and treats `null` as the default.
+fn every_ms_or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeoutMs, D::Error> {
+    Option::deserialize(deserializer).map(|given| given.unwrap_or(default_every_ms()))
 }
 
-/// The outcome of a local transaction, reported in response to a check.
+/// The result of a check: the outcome of the sender's local transaction, such as one in its own database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Verdict {
-    /// It was committed.
+    /// The local transaction committed.
     Commit,
-    /// It was rolled back and can never commit. Finding no trace of it is not enough: it may still be running.
+    /// The local transaction was rolled back and can never commit. Finding no trace of it is not enough, because it may
+    /// still be running.
     Abort,
-    /// It may still be running, or cannot be looked up now.
+    /// The local transaction may still be running, or its outcome cannot be looked up at the moment.
     Unknown,
 }
 
 impl Verdict {
-    /// The verdict's wire name.
+    /// Returns the verdict's wire name.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Commit => "COMMIT",
@@ -107,25 +110,29 @@ mod tests {
     use super::*;
     use crate::{CheckRequest, PrepareRequest, decode_body};
 
-    fn terms(check_back: &str) -> Result<CheckBack, String> {
+    /// Parses the `checkBack` field of a `prepare` request. The error is the problem's detail.
+    fn parse_settings(check_back: &str) -> Result<CheckBack, String> {
         let body = format!(r#"{{"checkBack":{check_back}}}"#);
         decode_body::<PrepareRequest>(body.as_bytes()).map(|body| body.check_back.unwrap()).map_err(|p| p.detail)
     }
 
     #[test]
-    fn what_is_left_out_or_null_is_as_usual() {
-        let usual = CheckBack::new("g".parse().unwrap());
-        assert_eq!((usual.after_ms.as_millis(), usual.every_ms.as_millis(), usual.max_checks), (6000, 30_000, None));
+    fn absent_or_null_settings_use_the_defaults() {
+        let defaults = CheckBack::new("g".parse().unwrap());
+        assert_eq!(
+            (defaults.after_ms.as_millis(), defaults.every_ms.as_millis(), defaults.max_checks),
+            (6000, 30_000, None)
+        );
         for text in [r#"{"group":"g"}"#, r#"{"group":"g","afterMs":null,"everyMs":null,"maxChecks":null}"#] {
-            assert_eq!(terms(text).as_ref(), Ok(&usual));
+            assert_eq!(parse_settings(text).as_ref(), Ok(&defaults));
         }
-        let given = terms(r#"{"group":"g","afterMs":1,"everyMs":604800000,"maxChecks":10000}"#).unwrap();
+        let given = parse_settings(r#"{"group":"g","afterMs":1,"everyMs":604800000,"maxChecks":10000}"#).unwrap();
         let given = (given.after_ms.as_millis(), given.every_ms.as_millis(), given.max_checks.map(u64::from));
         assert_eq!(given, (1, 604_800_000, Some(10_000)));
     }
 
     #[test]
-    fn a_refusal_names_the_field_and_its_bounds() {
+    fn error_names_the_field_and_its_limits() {
         for (text, detail) in [
             ("{}", "checkBack: missing field `group`"),
             (r#"{"group":"a b"}"#, "checkBack.group: must be 1..=200"),
@@ -135,17 +142,17 @@ mod tests {
             (r#"{"group":"g","maxChecks":10001}"#, "checkBack.maxChecks: must be 1..=10000"),
             (r#"{"group":"g","often":true}"#, "checkBack.often: unknown field"),
         ] {
-            let refused = terms(text).unwrap_err();
-            assert!(refused.starts_with(detail), "{text}: {refused}");
+            let error = parse_settings(text).unwrap_err();
+            assert!(error.starts_with(detail), "{text}: {error}");
         }
     }
 
     #[test]
-    fn an_unknown_answer_says_which_check_it_answers() {
-        let read = |body: &str| decode_body::<CheckRequest>(body.as_bytes()).map_err(|problem| problem.detail);
-        assert!(read(r#"{"group":"g","answer":"COMMIT"}"#).is_ok());
-        assert!(read(r#"{"group":"g","answer":"UNKNOWN","number":1,"by":"host:7"}"#).is_ok());
-        assert!(read(r#"{"group":"g","answer":"UNKNOWN"}"#).unwrap_err().starts_with("number: missing"));
-        assert!(read(r#"{"group":"g","answer":"PERHAPS"}"#).unwrap_err().starts_with("answer: unknown variant"));
+    fn unknown_result_requires_the_check_number() {
+        let parse = |body: &str| decode_body::<CheckRequest>(body.as_bytes()).map_err(|problem| problem.detail);
+        assert!(parse(r#"{"group":"g","answer":"COMMIT"}"#).is_ok());
+        assert!(parse(r#"{"group":"g","answer":"UNKNOWN","number":1,"by":"host:7"}"#).is_ok());
+        assert!(parse(r#"{"group":"g","answer":"UNKNOWN"}"#).unwrap_err().starts_with("number: missing"));
+        assert!(parse(r#"{"group":"g","answer":"PERHAPS"}"#).unwrap_err().starts_with("answer: unknown variant"));
     }
 }

@@ -1,4 +1,4 @@
-//! Text of others, to be shown.
+//! Escapes untrusted text, so that it cannot forge a log line or control a terminal.
 
 use std::fmt::{self, Write as _};
 
@@ -9,13 +9,18 @@ pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0
-            .chars()
-            .try_for_each(|c| if needs_escaping(c) { write!(f, "{}", c.escape_default()) } else { f.write_char(c) })
+        for c in self.0.chars() {
+            if needs_escaping(c) {
+                write!(f, "{}", c.escape_default())?;
+            } else {
+                f.write_char(c)?;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Whether `c` is a control, invisible or bidirectional formatting character.
+/// Returns whether `c` is a control, invisible or bidirectional formatting character.
 pub fn needs_escaping(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{feff}')
@@ -27,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_steers_is_written_out_and_nothing_else() {
+    fn only_control_and_invisible_characters_are_escaped() {
         let text = "host:7 \"ä\"\n2026-01-01 ERROR\u{1b}[2J\u{202e}\u{e0041}";
         assert_eq!(Escaped(text).to_string(), "host:7 \"ä\"\\n2026-01-01 ERROR\\u{1b}[2J\\u{202e}\\u{e0041}");
     }

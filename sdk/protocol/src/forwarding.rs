@@ -1,11 +1,15 @@
-//! The HTTP headers with which coordinators of a cluster forward a request to the owner of its partition.
+//! The HTTP headers with which the coordinators of a cluster forward a request to the owner of its partition.
 //!
-//! A coordinator forwards a request at most once, with `Ratified-Hops`, `Ratified-Partition` and `Ratified-Caller`. A
-//! recipient that does not own the partition returns 503 with `Ratified-Not-Owner`. `GET /v1/cluster` shows the owners.
+//! Each client belongs to one partition, and one coordinator at a time owns that partition. `GET /v1/cluster` lists the
+//! owners.
 //!
-//! A request that finds no owner returns 503 `COORDINATOR_LOADING` and was not applied. After 503
-//! `STORAGE_UNAVAILABLE`, it may have been applied. The audit feed merges the partitions' records of one action into
-//! one row.
+//! 1. A coordinator that is not the owner forwards the request, with `Ratified-Hops`, `Ratified-Partition` and
+//!    `Ratified-Caller`. A request is forwarded at most once.
+//! 2. If the recipient does not own the partition either, it returns 503 with `Ratified-Not-Owner`.
+//! 3. If no owner is found, the caller gets 503 `COORDINATOR_LOADING`, and the request was not applied. After 503
+//!    `STORAGE_UNAVAILABLE`, it may have been applied.
+//!
+//! An operator action can reach several partitions. The audit feed merges their records of it into one row.
 
 /// Response header: the URL of the coordinator that owns the client's partition. Later requests may go there directly.
 pub const OWNER_HEADER: &str = "ratified-owner";

@@ -1,4 +1,6 @@
-//! Identifiers. Each is parsed once at the edge and carried as its own type from there on.
+//! Identifiers: names, transaction ids, epochs and the other numbers that requests carry.
+//!
+//! A name or id is validated once, when it is parsed. Code that holds one of these types need not check it again.
 
 use std::{
     borrow::Borrow,
@@ -15,7 +17,7 @@ use uuid::{Uuid, Variant};
 
 use crate::json::deserialize_from_str;
 
-/// Longest client or participant name, in characters (all ASCII).
+/// The maximum length of a client or participant name, in characters (all ASCII).
 pub const MAX_NAME_CHARS: usize = 200;
 
 /// An identifier failed to parse.
@@ -46,22 +48,23 @@ pub enum IdError {
 }
 
 fn parse_name(text: &str) -> Result<Arc<str>, IdError> {
-    let legal = |b: u8| b.is_ascii_alphanumeric() || b"._:@~-".contains(&b);
-    let starts_well = text.as_bytes().first().is_some_and(u8::is_ascii_alphanumeric);
-    if starts_well && text.len() <= MAX_NAME_CHARS && text.bytes().all(legal) {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:@~-".contains(&byte);
+    let starts_alphanumeric = text.as_bytes().first().is_some_and(u8::is_ascii_alphanumeric);
+    if starts_alphanumeric && text.len() <= MAX_NAME_CHARS && text.bytes().all(is_allowed) {
         Ok(Arc::from(text))
     } else {
         Err(IdError::Name)
     }
 }
 
+/// Defines a validated name that is cheap to clone.
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone)]
         pub struct $name(Arc<str>);
 
-        // By its text. One that is held in several places is the same text there, and need not be read.
+        // Names compare by their text. Clones share one allocation, so equal pointers save the string comparison.
         impl PartialEq for $name {
             fn eq(&self, other: &Self) -> bool {
                 Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
@@ -89,13 +92,13 @@ macro_rules! name_type {
         }
 
         impl $name {
-            /// The name as text.
+            /// Returns the name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
         }
 
-        // Ordered like its text, so that a range of names can be asked for by prefix.
+        // A name sorts like its text, so a sorted map of names can be searched with a `&str` prefix.
         impl Borrow<str> for $name {
             fn borrow(&self) -> &str {
                 &self.0
@@ -149,22 +152,24 @@ macro_rules! name_type {
 }
 
 name_type! {
-    /// The stable name of a job's sink: the same across restarts, hosts and job ids (PIP-255 `clientName`).
+    /// The stable name of a writer, such as a job's sink, like Kafka's transactional id. It stays the same across
+    /// restarts, hosts and job ids (PIP-255 `clientName`).
     ClientName
 }
 
 name_type! {
-    /// A resource that applies outcomes and acknowledges them. The SDK's own sink is one, named as its client.
+    /// The name of a participant: a resource that applies outcomes and acknowledges them. A sink that the SDK runs is
+    /// a participant with the same name as its client.
     ParticipantName
 }
 
 name_type! {
-    /// A caller's name in the token file.
+    /// The name of an authenticated caller, as listed in the coordinator's token file.
     CallerName
 }
 
 impl ClientName {
-    /// The name that sorts first.
+    /// Returns the name that sorts first.
     pub fn first() -> Self {
         Self(Arc::from("0"))
     }
@@ -182,28 +187,29 @@ impl From<&ClientName> for ParticipantName {
 pub struct TxnId(Uuid);
 
 impl TxnId {
-    /// The id that sorts first.
+    /// The id that sorts first. Only its version and variant bits are set.
     pub const FIRST: Self = Self(Uuid::from_u128(0x7000 << 64 | 0x8000 << 48));
 
-    /// The sixteen bytes by which ids are ordered.
+    /// Returns the sixteen bytes by which ids are ordered.
     pub fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
 
-    /// The id in these sixteen bytes. Fails with [`IdError::TxnId`] if they are not a UUIDv7.
+    /// Creates an id from sixteen bytes. Fails with [`IdError::TxnId`] if they are not a UUIDv7.
     pub fn from_bytes(bytes: [u8; 16]) -> Result<Self, IdError> {
         Self::try_from(Uuid::from_bytes(bytes))
     }
 
-    /// The id as a UUID.
+    /// Returns the id as a UUID.
     pub fn as_uuid(&self) -> Uuid {
         self.0
     }
 
-    /// The greatest id with this Unix timestamp in milliseconds.
+    /// Returns the greatest id with this Unix timestamp in milliseconds.
     pub fn last_of(unix_ms: u64) -> Self {
-        const LAST_MS: u64 = (1 << 48) - 1;
-        let time = u128::from(unix_ms.min(LAST_MS)) << TIME_SHIFT;
+        const MAX_UNIX_MS: u64 = (1 << 48) - 1;
+        let time = u128::from(unix_ms.min(MAX_UNIX_MS)) << TIME_SHIFT;
+        // Every bit after the timestamp is set, as far as version 7 and the RFC 4122 variant allow.
         Self(Uuid::from_u128(time | 0x7fff << 64 | 0xbfff_ffff_ffff_ffff))
     }
 
@@ -211,13 +217,13 @@ impl TxnId {
     #[must_use]
     pub fn plus_millis(self, millis: u64) -> Self {
         let last = Self::last_of(u64::MAX);
-        let room = (last.0.as_u128() - self.0.as_u128()) >> TIME_SHIFT;
+        let max_millis = (last.0.as_u128() - self.0.as_u128()) >> TIME_SHIFT;
         let millis = u128::from(millis);
-        if millis > room { last } else { Self(Uuid::from_u128(self.0.as_u128() + (millis << TIME_SHIFT))) }
+        if millis > max_millis { last } else { Self(Uuid::from_u128(self.0.as_u128() + (millis << TIME_SHIFT))) }
     }
 }
 
-/// Below the milliseconds of a `UUIDv7`.
+/// The number of bits that follow the 48-bit timestamp of a `UUIDv7`.
 const TIME_SHIFT: u32 = 80;
 
 impl TryFrom<Uuid> for TxnId {
@@ -232,7 +238,7 @@ impl FromStr for TxnId {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
         let uuid = Uuid::try_parse(text).map_err(|_| IdError::TxnId)?;
-        // `try_parse` also takes braces, URNs, capitals and bare hex; one id must have one spelling.
+        // `try_parse` also accepts braces, URNs, upper case and missing hyphens, but an id must have only one spelling.
         if uuid.hyphenated().encode_lower(&mut Uuid::encode_buffer()) != text {
             return Err(IdError::TxnId);
         }
@@ -240,7 +246,7 @@ impl FromStr for TxnId {
     }
 }
 
-// Text on the wire, sixteen bytes on disk.
+// An id is text in JSON, and sixteen bytes in the store's binary format.
 impl Serialize for TxnId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -278,7 +284,7 @@ impl fmt::Debug for TxnId {
 pub struct Epoch(u64);
 
 impl Epoch {
-    /// The epoch that the first `open` of a client is given.
+    /// The epoch that a client's first `open` returns.
     pub const FIRST: Self = Self(1);
 
     /// Creates an epoch. Zero is never assigned and sorts before every real epoch.
@@ -286,12 +292,12 @@ impl Epoch {
         Self(number)
     }
 
-    /// The epoch as a number.
+    /// Returns the epoch as a number.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
 
-    /// The next epoch, or `None` on overflow.
+    /// Returns the next epoch, or `None` on overflow.
     pub const fn next(self) -> Option<Self> {
         match self.0.checked_add(1) {
             Some(number) => Some(Self(number)),
@@ -306,18 +312,18 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// The number of a checkpoint of the job.
+/// The number of one of a job's checkpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CheckpointId(u64);
 
 impl CheckpointId {
-    /// A checkpoint from its number.
+    /// Creates a checkpoint id.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The checkpoint as a number.
+    /// Returns the checkpoint as a number.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
@@ -329,19 +335,19 @@ impl fmt::Display for CheckpointId {
     }
 }
 
-/// An engine's own optional fencing token, such as an attempt number or consumer group generation. A greater value
-/// identifies a newer owner.
+/// An optional fencing token that a stream engine supplies itself, such as an attempt number or a consumer group's
+/// generation. A greater value identifies a newer owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);
 
 impl Generation {
-    /// A generation from its number.
+    /// Creates a generation.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The generation as a number.
+    /// Returns the generation as a number.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
@@ -358,7 +364,8 @@ impl fmt::Display for Generation {
 #[serde(transparent)]
 pub struct Incarnation {
     uuid: Uuid,
-    /// Sent as the query parameter `ifEpoch`, and never stored. It is here because `OpenRequest` cannot gain a field.
+    /// Sent as the query parameter `ifEpoch`, and never stored. It is here because users build `OpenRequest` with
+    /// struct literals, which a new field would break.
     #[serde(skip)]
     required_epoch: Option<Epoch>,
 }
@@ -369,20 +376,20 @@ impl Incarnation {
         Self { uuid, required_epoch: None }
     }
 
-    /// The incarnation as a UUID.
+    /// Returns the incarnation as a UUID.
     pub const fn as_uuid(self) -> Uuid {
         self.uuid
     }
 
-    /// Makes the `open` fail with [`Code::Fenced`](crate::Code::Fenced) unless the client has this epoch. Epoch 0 stands
-    /// for an unknown or forgotten client. Retries of an `open` that took effect still succeed.
+    /// Makes the `open` fail with [`Code::Fenced`](crate::Code::Fenced) unless the client has this epoch. Epoch 0
+    /// stands for an unknown or forgotten client. Retries of an `open` that took effect still succeed.
     #[must_use]
     pub const fn if_epoch(mut self, epoch: Option<Epoch>) -> Self {
         self.required_epoch = epoch;
         self
     }
 
-    /// The condition set by [`if_epoch`](Self::if_epoch).
+    /// Returns the condition set by [`if_epoch`](Self::if_epoch).
     pub const fn required_epoch(self) -> Option<Epoch> {
         self.required_epoch
     }
@@ -399,7 +406,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_the_protocol_form_are_taken() {
+    fn valid_names_are_accepted() {
         let longest = "a".repeat(200);
         for name in ["a", "0", "orders-job.sink.3", "A._:@~-z", longest.as_str()] {
             assert_eq!(name.parse::<ClientName>().map(|n| n.to_string()), Ok(name.to_owned()));
@@ -408,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_any_other_form_are_refused() {
+    fn invalid_names_are_rejected() {
         let too_long = "a".repeat(201);
         for name in ["", ".a", "-a", "a/b", "a b", "a%2Fb", "ä", "a\n", too_long.as_str()] {
             assert_eq!(name.parse::<ClientName>(), Err(IdError::Name), "{name:?}");
@@ -416,10 +423,10 @@ mod tests {
     }
 
     #[test]
-    fn a_txn_id_has_one_spelling() {
+    fn txn_id_accepts_only_a_lower_case_hyphenated_uuid_v7() {
         let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
         assert_eq!(id.parse::<TxnId>().map(|i| i.to_string()), Ok(id.to_owned()));
-        for wrong in [
+        for invalid in [
             "0190F2C4-7A61-7C3E-9D0A-0D0F6B1C2E3F",
             "0190f2c47a617c3e9d0a0d0f6b1c2e3f",
             "{0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f}",
@@ -428,7 +435,7 @@ mod tests {
             "0190f2c4-7a61-7c3e-1d0a-0d0f6b1c2e3f",
             "",
         ] {
-            assert_eq!(wrong.parse::<TxnId>(), Err(IdError::TxnId), "{wrong}");
+            assert_eq!(invalid.parse::<TxnId>(), Err(IdError::TxnId), "{invalid}");
         }
     }
 

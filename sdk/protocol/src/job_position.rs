@@ -1,38 +1,93 @@
-//! Renders the source position in a job's commit payload for operators. No rule depends on the result.
+//! Reads the payload that a job commits, to show its source position (such as Kafka offsets) to operators.
 //!
-//! The SDK defines these formats. Any other payload has no position.
+//! The coordinator otherwise treats payloads as opaque, and none of its rules depends on the result. The runtime
+//! defines these formats in `commit/payload.rs` and `connector/position/`. Any other payload has no position.
+//!
+//! ```text
+//! payload   version u8, kind u8, slot u32, [name of the deciding sink], [handle], position
+//! position  version u8, then JSON (1), a value (2), or a description and a nested position (3 and 4)
+//! value     tag u8, then the data of that tag
+//! ```
+//!
+//! The name, the handle, the position and the description each start with their length as a little-endian u32. The
+//! handle identifies the sink's staged data, and is skipped here.
 
 use std::fmt::Write as _;
 
-/// Also bounds the work and the recursion, since every value adds to the text.
+/// The length at which the text is truncated. It also bounds the work and the recursion depth, because each nested or
+/// further value adds to the text.
 const MAX_TEXT_BYTES: usize = 256;
-const SOME: u8 = 13;
-const END: u8 = 16;
 
-/// The position in a payload that a job committed, as text of about 256 bytes at most.
+/// The size of a payload's version, kind and slot.
+const PAYLOAD_HEADER_BYTES: usize = 6;
+const PAYLOAD_VERSION: u8 = 1;
+const PAYLOAD_VERSION_DIRECT_COMMIT: u8 = 2;
+const KIND_HANDLE_AND_POSITION: u8 = 2;
+const KIND_POSITION_ONLY: u8 = 3;
+
+// The versions of a position.
+const POSITION_JSON: u8 = 1;
+const POSITION_BINARY: u8 = 2;
+const POSITION_DESCRIBED: u8 = 3;
+const POSITION_DESCRIBED_WITH_COUNTS: u8 = 4;
+
+/// The first byte of a binary value. These match the runtime's `connector/position/tag.rs`.
+mod tag {
+    pub(super) const UNIT: u8 = 0;
+    pub(super) const FALSE: u8 = 1;
+    pub(super) const TRUE: u8 = 2;
+    pub(super) const UNSIGNED: u8 = 3;
+    pub(super) const SIGNED: u8 = 4;
+    pub(super) const U128: u8 = 5;
+    pub(super) const I128: u8 = 6;
+    pub(super) const F32: u8 = 7;
+    pub(super) const F64: u8 = 8;
+    pub(super) const CHAR: u8 = 9;
+    pub(super) const TEXT: u8 = 10;
+    pub(super) const BYTES: u8 = 11;
+    pub(super) const NONE: u8 = 12;
+    pub(super) const SOME: u8 = 13;
+    pub(super) const SEQUENCE: u8 = 14;
+    pub(super) const MAP: u8 = 15;
+    /// Ends a sequence or a map.
+    pub(super) const END: u8 = 16;
+}
+
+/// Returns the source position in a job's commit payload, as text of about 256 bytes at most. Returns `None` if the
+/// payload has no position, or an unknown format.
 pub fn describe_position(payload: &[u8]) -> Option<String> {
-    let (&[version @ (1 | 2), kind @ (2 | 3), ..], rest) = payload.split_first_chunk::<6>()? else { return None };
-    let mut envelope = Reader(rest);
-    if version == 2 {
-        envelope.counted()?;
+    let (&[version, kind, ..], rest) = payload.split_first_chunk::<PAYLOAD_HEADER_BYTES>()?;
+    let is_known_version = matches!(version, PAYLOAD_VERSION | PAYLOAD_VERSION_DIRECT_COMMIT);
+    let has_position = matches!(kind, KIND_HANDLE_AND_POSITION | KIND_POSITION_ONLY);
+    if !is_known_version || !has_position {
+        return None;
     }
-    if kind == 2 {
-        envelope.counted()?;
+    let mut fields = Reader(rest);
+    if version == PAYLOAD_VERSION_DIRECT_COMMIT {
+        let _deciding_sink = fields.length_prefixed()?;
     }
+    if kind == KIND_HANDLE_AND_POSITION {
+        let _handle = fields.length_prefixed()?;
+    }
+    let (&position_version, position) = fields.length_prefixed()?.split_first()?;
     let mut text = String::new();
-    match envelope.counted()?.split_first()? {
-        (1, json) => push_text(&mut text, json),
-        (2, value) => Reader(value).value(&mut text)?,
-        (3 | 4, parts) => {
-            let mut parts = Reader(parts);
-            match parts.counted()? {
-                [] => Reader(parts.counted()?.strip_prefix(&[2])?).value(&mut text)?,
-                description => push_text(&mut text, description),
+    match position_version {
+        POSITION_JSON => push_text(&mut text, position),
+        POSITION_BINARY => Reader(position).render_value(&mut text)?,
+        POSITION_DESCRIBED | POSITION_DESCRIBED_WITH_COUNTS => {
+            let mut parts = Reader(position);
+            let description = parts.length_prefixed()?;
+            if description.is_empty() {
+                let value = parts.length_prefixed()?.strip_prefix(&[POSITION_BINARY])?;
+                Reader(value).render_value(&mut text)?;
+            } else {
+                push_text(&mut text, description);
             }
         }
         _ => return None,
     }
     if text.len() > MAX_TEXT_BYTES {
+        // `truncate` would panic inside a multi-byte character.
         while text.len() > MAX_TEXT_BYTES {
             text.pop();
         }
@@ -41,18 +96,28 @@ pub fn describe_position(payload: &[u8]) -> Option<String> {
     Some(text)
 }
 
-/// The name of the sink that decides a job's transaction by committing directly. `None` for any other payload.
+/// Returns the name of the deciding sink if the payload is that of a direct commit, and otherwise `None`. In a direct
+/// commit, that sink's own commit decides the transaction, and the coordinator records the outcome afterwards.
 pub fn deciding_sink(payload: &[u8]) -> Option<&str> {
-    let (&[2, 2, ..], rest) = payload.split_first_chunk::<6>()? else { return None };
-    let mut envelope = Reader(rest);
-    let (name, _handle, _position) = (envelope.counted()?, envelope.counted()?, envelope.counted()?);
+    let (&[version, kind, ..], rest) = payload.split_first_chunk::<PAYLOAD_HEADER_BYTES>()?;
+    if version != PAYLOAD_VERSION_DIRECT_COMMIT || kind != KIND_HANDLE_AND_POSITION {
+        return None;
+    }
+    let mut fields = Reader(rest);
+    let name = fields.length_prefixed()?;
+    // A payload that lacks the other two fields is not a direct commit's.
+    let _handle = fields.length_prefixed()?;
+    let _position = fields.length_prefixed()?;
     str::from_utf8(name).ok()
 }
 
+/// Appends `bytes` as text. It keeps one byte more than the limit, so that `describe_position` marks the truncation.
 fn push_text(text: &mut String, bytes: &[u8]) {
-    text.push_str(&String::from_utf8_lossy(bytes.get(..=MAX_TEXT_BYTES).unwrap_or(bytes)));
+    let kept = bytes.get(..=MAX_TEXT_BYTES).unwrap_or(bytes);
+    text.push_str(&String::from_utf8_lossy(kept));
 }
 
+/// The unread input. Each method returns `None` if the input is truncated or malformed.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -66,11 +131,19 @@ impl<'a> Reader<'a> {
         self.take(N as u64)?.try_into().ok()
     }
 
-    fn counted(&mut self) -> Option<&'a [u8]> {
+    /// Reads a u32 length, and then that many bytes.
+    fn length_prefixed(&mut self) -> Option<&'a [u8]> {
         let length = u32::from_le_bytes(self.array()?);
         self.take(length.into())
     }
 
+    /// Reads a varint length, and then that many bytes.
+    fn varint_prefixed(&mut self) -> Option<&'a [u8]> {
+        let length = self.varint()?;
+        self.take(length)
+    }
+
+    /// Reads an unsigned LEB128 integer.
     fn varint(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
@@ -83,46 +156,61 @@ impl<'a> Reader<'a> {
         None
     }
 
-    fn value(&mut self, text: &mut String) -> Option<()> {
-        let wrappers = self.0.iter().take(8).take_while(|tag| **tag == SOME).count();
-        self.take(wrappers as u64)?;
-        let [tag] = self.array()?;
-        let written = match tag {
-            0 | 12 => write!(text, "null"),
-            1 | 2 => write!(text, "{}", tag == 2),
-            3 => write!(text, "{}", self.varint()?),
-            4 => write!(text, "{}", self.varint().map(|n| (n >> 1).cast_signed() ^ -(n & 1).cast_signed())?),
-            5 => write!(text, "{}", u128::from_le_bytes(self.array()?)),
-            6 => write!(text, "{}", i128::from_le_bytes(self.array()?)),
-            7 => write!(text, "{:?}", f32::from_le_bytes(self.array()?)),
-            8 => write!(text, "{:?}", f64::from_le_bytes(self.array()?)),
-            9 => write!(text, "{}", char::from_u32(self.varint()?.try_into().ok()?)?),
-            10 => return self.varint().and_then(|length| self.take(length)).map(|bytes| push_text(text, bytes)),
-            11 => {
-                let bytes = self.varint().and_then(|length| self.take(length))?;
+    /// Reads a zigzag-encoded signed integer.
+    fn signed_varint(&mut self) -> Option<i64> {
+        let zigzag = self.varint()?;
+        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    }
+
+    /// Reads one binary value and appends it to `text`.
+    fn render_value(&mut self, text: &mut String) -> Option<()> {
+        // `Some(x)` is rendered as `x`. These tags add no text, so their number needs a limit of its own.
+        let some_tags = self.0.iter().take(8).take_while(|byte| **byte == tag::SOME).count();
+        self.take(some_tags as u64)?;
+        let [value_tag] = self.array()?;
+        let written = match value_tag {
+            tag::UNIT | tag::NONE => write!(text, "null"),
+            tag::FALSE | tag::TRUE => write!(text, "{}", value_tag == tag::TRUE),
+            tag::UNSIGNED => write!(text, "{}", self.varint()?),
+            tag::SIGNED => write!(text, "{}", self.signed_varint()?),
+            tag::U128 => write!(text, "{}", u128::from_le_bytes(self.array()?)),
+            tag::I128 => write!(text, "{}", i128::from_le_bytes(self.array()?)),
+            tag::F32 => write!(text, "{:?}", f32::from_le_bytes(self.array()?)),
+            tag::F64 => write!(text, "{:?}", f64::from_le_bytes(self.array()?)),
+            tag::CHAR => write!(text, "{}", char::from_u32(self.varint()?.try_into().ok()?)?),
+            tag::TEXT => {
+                push_text(text, self.varint_prefixed()?);
+                Ok(())
+            }
+            tag::BYTES => {
+                let bytes = self.varint_prefixed()?;
                 bytes.iter().take(MAX_TEXT_BYTES).try_for_each(|byte| write!(text, "{byte:02x}"))
             }
-            14 => return self.elements(text, ['[', ']'], [", ", ", "]),
-            15 => return self.elements(text, ['{', '}'], [": ", ", "]),
+            tag::SEQUENCE => return self.render_elements(text, ['[', ']'], [", ", ", "]),
+            tag::MAP => return self.render_elements(text, ['{', '}'], [": ", ", "]),
             _ => return None,
         };
         written.ok()
     }
 
-    fn elements(&mut self, text: &mut String, [open, close]: [char; 2], separators: [&str; 2]) -> Option<()> {
+    /// Renders the values up to the next `END` tag between `open` and `close`. The two `separators` alternate, because
+    /// a map is stored as key, value, key, value.
+    fn render_elements(&mut self, text: &mut String, [open, close]: [char; 2], separators: [&str; 2]) -> Option<()> {
         text.push(open);
         for separator in std::iter::once("").chain(separators.into_iter().cycle()) {
             if text.len() > MAX_TEXT_BYTES {
+                // The rest would be truncated anyway.
                 return Some(());
             }
-            if self.0.first() == Some(&END) {
+            if self.0.first() == Some(&tag::END) {
                 break;
             }
             text.push_str(separator);
-            self.value(text)?;
+            self.render_value(text)?;
         }
         text.push(close);
-        self.take(1).map(drop)
+        let _end_tag = self.take(1)?;
+        Some(())
     }
 }
 
@@ -130,6 +218,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
+    /// Builds a version 1 payload with the handle `7` and this position.
     fn payload(position: &[u8]) -> Vec<u8> {
         let length = u32::try_from(position.len()).unwrap().to_le_bytes();
         [b"\x01\x02\0\0\0\0\x01\0\0\x007", &length[..], position].concat()

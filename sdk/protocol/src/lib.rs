@@ -2,10 +2,17 @@
 //!
 //! The coordinator and the SDK share these types. The crate performs no I/O and uses no clock or randomness. JSON
 //! fields are lowerCamelCase, and `null` is equivalent to an absent field.
+//!
+//! A *client* is a named writer, like Kafka's transactional id, and its *epoch* fences earlier owners of that name. A
+//! *participant*, such as a sink, applies a transaction's outcome and acknowledges it. The *preserver* is the part of
+//! the coordinator that retains outcomes, so that a retried commit gets the same result. "PIP" refers to a Pulsar
+//! Improvement Proposal: PIP-255 for the preserver, and PIP-31 for [`CheckBack`].
+//!
+//! A type whose name ends in `Answer` is a response body, and [`Problem`] is the error response.
 
 // The types that one commit passes through:
 //
-// 1. The client sends a `CommitRequest` (`request/transaction.rs`). The path has its name and the `TxnId` (`ids.rs`).
+// 1. The client sends a `CommitRequest` (`request/transaction.rs`). The URL has its name and the `TxnId` (`ids.rs`).
 // 2. The coordinator checks the caller's permissions (`access/`), and parses the body (`request/decode.rs`).
 // 3. The transaction changes its state, by one of the transitions in `txn_state.rs`.
 // 4. The response is a `Txn` (`response/txn.rs`), or a `Problem` with an error code (`response/problem.rs`).
@@ -23,7 +30,7 @@
 //   value.rs         Timeouts, labels, payloads and other values with limits
 //   ids.rs           Names, transaction ids and epochs
 //   json/            Serde helpers
-//   *.rs             Forwarding and trace headers, and text for operators
+//   *.rs             Forwarding and trace headers, escaping, and a job's source position as text
 
 mod access;
 mod backup;

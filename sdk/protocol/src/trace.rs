@@ -1,4 +1,4 @@
-//! The trace that a call belongs to, as W3C Trace Context says it.
+//! The `traceparent` header of W3C Trace Context, which links a request to the caller's distributed trace.
 
 use std::{fmt, num::NonZeroU64, num::NonZeroU128, str::FromStr};
 
@@ -18,7 +18,7 @@ pub struct TraceError;
 pub struct TraceId(NonZeroU128);
 
 impl TraceId {
-    /// Creates a trace id; `None` for 0.
+    /// Creates a trace id. Returns `None` for 0, which is invalid.
     pub const fn new(number: u128) -> Option<Self> {
         match NonZeroU128::new(number) {
             Some(number) => Some(Self(number)),
@@ -26,7 +26,7 @@ impl TraceId {
         }
     }
 
-    /// The id as a number.
+    /// Returns the id as a number.
     pub const fn as_u128(self) -> u128 {
         self.0.get()
     }
@@ -43,28 +43,29 @@ impl fmt::Display for TraceId {
 pub struct TraceParent {
     trace_id: TraceId,
     span_id: NonZeroU64,
+    /// Only the `SAMPLED` bit is kept.
     flags: u8,
 }
 
 impl TraceParent {
     const SAMPLED: u8 = 1;
 
-    /// Creates a trace context; `None` if `span_id` is 0.
+    /// Creates a trace context. Returns `None` if `span_id` is 0, which is invalid.
     pub fn new(trace_id: TraceId, span_id: u64, is_sampled: bool) -> Option<Self> {
         Some(Self { trace_id, span_id: NonZeroU64::new(span_id)?, flags: u8::from(is_sampled) })
     }
 
-    /// The trace.
+    /// Returns the trace id.
     pub const fn trace_id(self) -> TraceId {
         self.trace_id
     }
 
-    /// The number of the span.
+    /// Returns the id of the caller's span.
     pub const fn span_id(self) -> u64 {
         self.span_id.get()
     }
 
-    /// Whether the caller may have recorded it.
+    /// Returns whether the caller may have recorded the trace.
     pub const fn is_sampled(self) -> bool {
         self.flags & Self::SAMPLED != 0
     }
@@ -81,12 +82,14 @@ impl FromStr for TraceParent {
 
     fn from_str(text: &str) -> Result<Self, TraceError> {
         let (version, rest) = text.split_once('-').ok_or(TraceError)?;
-        let version = u8::try_from(hex(version, 2)?).map_err(|_| TraceError)?;
-        let mut parts = rest.split('-');
-        let mut next = |digits| hex(parts.next().unwrap_or_default(), digits);
-        let (trace_id, span_id, flags) = (next(32)?, next(16)?, next(2)?);
-        // Later versions may say more, behind what this one says.
-        if version == u8::MAX || (version == 0 && parts.next().is_some()) {
+        let version = u8::try_from(parse_hex(version, 2)?).map_err(|_| TraceError)?;
+        let mut fields = rest.split('-');
+        let mut next_field = |digits| parse_hex(fields.next().unwrap_or_default(), digits);
+        let trace_id = next_field(32)?;
+        let span_id = next_field(16)?;
+        let flags = next_field(2)?;
+        // Version `ff` is forbidden, and version `00` has no more fields. Later versions may append some.
+        if version == u8::MAX || (version == 0 && fields.next().is_some()) {
             return Err(TraceError);
         }
         let span_id = u64::try_from(span_id).ok().and_then(NonZeroU64::new).ok_or(TraceError)?;
@@ -95,7 +98,8 @@ impl FromStr for TraceParent {
     }
 }
 
-fn hex(text: &str, digits: usize) -> Result<u128, TraceError> {
+/// Parses exactly `digits` lower-case hexadecimal digits.
+fn parse_hex(text: &str, digits: usize) -> Result<u128, TraceError> {
     let is_hex = text.len() == digits && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     if is_hex { u128::from_str_radix(text, 16).map_err(|_| TraceError) } else { Err(TraceError) }
 }
@@ -107,7 +111,7 @@ mod tests {
     const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
     #[test]
-    fn a_place_in_a_trace_is_read_and_written() {
+    fn traceparent_round_trips() {
         let text = format!("00-{TRACE}-00f067aa0ba902b7-01");
         let parent: TraceParent = text.parse().unwrap();
         assert_eq!((parent.to_string(), parent.trace_id().to_string()), (text, TRACE.to_owned()));
@@ -117,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_later_versions_say_more_is_left_out() {
+    fn extra_fields_and_flags_of_later_versions_are_ignored() {
         let parse = |text: &str| text.parse::<TraceParent>().map(|parent| parent.to_string());
         let known = format!("00-{TRACE}-00f067aa0ba902b7-00");
         assert_eq!(parse(&format!("cc-{TRACE}-00f067aa0ba902b7-fe-what-comes")), Ok(known.clone()));
@@ -125,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_in_a_trace_is_refused() {
+    fn malformed_traceparent_is_rejected() {
         let zeros = "0".repeat(32);
         for text in [
             String::new(),

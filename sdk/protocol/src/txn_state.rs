@@ -1,4 +1,7 @@
-//! The states of a transaction and the legal ways between them, as one table.
+//! The states of a transaction, the legal transitions between them, and the causes of a decision.
+//!
+//! A transaction is *decided* once it is COMMITTING or ABORTING. It becomes *terminal* (COMMITTED or ABORTED) when each
+//! participant, such as a sink, has applied the outcome and acknowledged it.
 
 use std::fmt;
 
@@ -10,15 +13,15 @@ use crate::json::{MaybeKnown, WireEnum};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum TxnState {
-    /// Begun; has a deadline.
+    /// The transaction has begun, and is aborted if its deadline passes.
     Open,
     /// Staged data is durable. The transaction has no deadline unless `preparedTimeoutMs` was given.
     Prepared,
-    /// Commit is decided and durable; participants still have to acknowledge.
+    /// The decision to commit is durable. Participants still have to acknowledge it.
     Committing,
     /// Committed and acknowledged by every participant.
     Committed,
-    /// Abort is decided and durable; participants still have to acknowledge.
+    /// The decision to abort is durable. Participants still have to acknowledge it.
     Aborting,
     /// Aborted and acknowledged by every participant.
     Aborted,
@@ -29,7 +32,7 @@ impl TxnState {
     pub const ALL: [Self; 6] =
         [Self::Open, Self::Prepared, Self::Committing, Self::Committed, Self::Aborting, Self::Aborted];
 
-    /// The legal transitions. Everything else is a defect.
+    /// The legal transitions, as (from, to). Any other transition is a bug.
     pub const TRANSITIONS: [(Self, Self); 7] = [
         (Self::Open, Self::Prepared),
         (Self::Open, Self::Committing),
@@ -40,12 +43,13 @@ impl TxnState {
         (Self::Aborting, Self::Aborted),
     ];
 
-    /// Whether the transition to `next` is legal.
+    /// Returns whether the transition to `next` is legal.
     pub fn may_become(self, next: Self) -> bool {
         Self::TRANSITIONS.contains(&(self, next))
     }
 
-    /// The decision, once there is one. PIP-255: `Aborting` is equivalent to `Aborted`, `Committing` to `Committed`.
+    /// Returns the decision, or `None` if there is none yet. As in Pulsar's PIP-255, `Committing` counts as committed
+    /// and `Aborting` as aborted.
     pub const fn outcome(self) -> Option<Outcome> {
         match self {
             Self::Open | Self::Prepared => None,
@@ -54,12 +58,12 @@ impl TxnState {
         }
     }
 
-    /// Whether the transaction is over: decided, and acknowledged by every participant.
+    /// Returns whether the transaction is finished: decided, and acknowledged by every participant.
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Committed | Self::Aborted)
     }
 
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Open => "OPEN",
@@ -81,12 +85,12 @@ impl WireEnum for TxnState {
 }
 
 impl MaybeKnown<TxnState> {
-    /// The decision, once there is one that this version knows.
+    /// Returns the decision, or `None` if the transaction is undecided or this release does not know its state.
     pub fn outcome(&self) -> Option<Outcome> {
         self.known().and_then(TxnState::outcome)
     }
 
-    /// Whether the transaction is known to be over.
+    /// Returns whether the transaction is finished. A state that this release does not know counts as unfinished.
     pub fn is_terminal(&self) -> bool {
         self.known().is_some_and(TxnState::is_terminal)
     }
@@ -102,9 +106,9 @@ impl fmt::Display for TxnState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Outcome {
-    /// The data is to be visible.
+    /// The transaction's data must be published.
     Committed,
-    /// The data is to be removed.
+    /// The transaction's data must be discarded.
     Aborted,
 }
 
@@ -112,7 +116,7 @@ impl Outcome {
     /// Both outcomes.
     pub const ALL: [Self; 2] = [Self::Committed, Self::Aborted];
 
-    /// The state of a transaction with this decision whose participants still have to acknowledge.
+    /// Returns the state of a transaction with this decision whose participants still have to acknowledge.
     pub const fn ending(self) -> TxnState {
         match self {
             Self::Committed => TxnState::Committing,
@@ -120,7 +124,7 @@ impl Outcome {
         }
     }
 
-    /// The state of a transaction with this decision once every participant has acknowledged.
+    /// Returns the state of a transaction with this decision once every participant has acknowledged.
     pub const fn terminal(self) -> TxnState {
         match self {
             Self::Committed => TxnState::Committed,
@@ -128,7 +132,7 @@ impl Outcome {
         }
     }
 
-    /// The outcome's name on the wire.
+    /// Returns the outcome's name on the wire.
     pub const fn as_str(self) -> &'static str {
         self.terminal().as_str()
     }
@@ -152,19 +156,19 @@ impl fmt::Display for Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum EndReason {
-    /// The client requested it.
+    /// The client requested the commit or abort.
     Client,
     /// An OPEN transaction passed its deadline.
     Timeout,
-    /// A newer `open` of the same client aborted it.
+    /// A newer `open` of the same client aborted the transaction.
     Fenced,
-    /// An operator resolved it.
+    /// An operator resolved the transaction.
     Operator,
     /// A PREPARED transaction passed the `preparedTimeoutMs` it was given (PIP-31 `maxMessageUnknownTime`).
     PreparedTimeout,
-    /// A member of the check-back group reported the outcome (PIP-31).
+    /// A member of the transaction's [check-back](crate::CheckBack) group reported the outcome (PIP-31).
     CheckBack,
-    /// The number of UNKNOWN verdicts reached `maxChecks`.
+    /// The check-back group reported UNKNOWN `maxChecks` times.
     ChecksExhausted,
 }
 
@@ -180,7 +184,7 @@ impl EndReason {
         Self::ChecksExhausted,
     ];
 
-    /// The reason's name on the wire.
+    /// Returns the reason's name on the wire.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Client => "CLIENT",
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leads_out_of_a_terminal_state_or_back_to_open() {
+    fn no_transition_leaves_a_terminal_state_or_returns_to_open() {
         for from in TxnState::ALL {
             assert!(!from.may_become(TxnState::Open), "{from} -> OPEN");
             assert!(!from.may_become(from), "{from} -> {from}");
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn names_on_the_wire_and_in_logs_agree() {
+    fn serialized_and_displayed_names_are_equal() {
         for state in TxnState::ALL {
             assert_eq!(serde_json::to_string(&state).ok(), Some(format!("\"{state}\"")));
         }

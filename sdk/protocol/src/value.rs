@@ -1,4 +1,6 @@
-//! Bounded values of requests. Each bound is the protocol's and is checked when the value is made.
+//! Values of requests and responses: timeouts, labels, participant sets, short texts, payloads and timestamps.
+//!
+//! The protocol limits their sizes. Each type except [`Payload`] enforces its limit when it is created.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,19 +18,19 @@ use crate::{
     json::{UniqueStringMap, deserialize_from_str},
 };
 
-/// Longest `timeoutMs` and `preparedTimeoutMs`: one week.
+/// The maximum `timeoutMs` and `preparedTimeoutMs`: one week.
 pub const MAX_TIMEOUT_MS: u64 = 604_800_000;
 /// The maximum server-side wait in milliseconds. A larger `waitMs` is capped.
 pub const MAX_WAIT_MS: u64 = 30_000;
 /// The maximum number of labels on a transaction.
 pub const MAX_LABELS: usize = 16;
-/// Longest key and longest value of a label, in bytes.
+/// The maximum length of a label's key, and of its value, in bytes.
 pub const MAX_LABEL_BYTES: usize = 256;
 /// The maximum number of participants in a transaction.
 pub const MAX_PARTICIPANTS: usize = 100;
-/// Longest `owner`, `reason` and `actor`, in bytes.
+/// The maximum length of `owner`, `reason` and `actor`, in bytes.
 pub const MAX_TEXT_BYTES: usize = 256;
-/// Longest payload, decoded, in bytes.
+/// The maximum size of a payload after base64 decoding, in bytes.
 pub const MAX_PAYLOAD_BYTES: usize = 64 * 1024;
 /// The maximum total payload bytes in a response. Further payloads are marked `payloadOmitted`.
 pub const MAX_RESPONSE_PAYLOAD_BYTES: usize = 1024 * 1024;
@@ -49,7 +51,7 @@ pub enum ValueError {
     /// A text is too long.
     #[error("must be at most 256 bytes")]
     Text,
-    /// A number of checks is out of range.
+    /// `maxChecks` is out of range.
     #[error("must be 1..=10000")]
     Checks,
 }
@@ -62,17 +64,17 @@ pub struct TimeoutMs(u64);
 impl TimeoutMs {
     /// The default timeout of `begin`: one minute.
     pub const DEFAULT: Self = Self(60_000);
-    /// How long after `prepare` a group is asked for the outcome, when nothing else is given.
+    /// The default delay between `prepare` and the first check-back.
     pub(crate) const DEFAULT_CHECK_DELAY: Self = Self(6000);
-    /// How long after that it is asked again.
+    /// The default interval between check-backs.
     pub(crate) const DEFAULT_CHECK_INTERVAL: Self = Self(30_000);
 
-    /// The timeout in milliseconds.
+    /// Returns the timeout in milliseconds.
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// The timeout as a duration.
+    /// Returns the timeout as a duration.
     pub const fn as_duration(self) -> Duration {
         Duration::from_millis(self.0)
     }
@@ -103,7 +105,7 @@ impl From<TimeoutMs> for u64 {
 pub struct Labels(BTreeMap<String, String>);
 
 impl Labels {
-    /// The labels by key.
+    /// Returns the labels by key.
     pub fn as_map(&self) -> &BTreeMap<String, String> {
         &self.0
     }
@@ -111,16 +113,16 @@ impl Labels {
 
 impl TryFrom<UniqueStringMap> for Labels {
     type Error = ValueError;
-    fn try_from(texts: UniqueStringMap) -> Result<Self, ValueError> {
-        texts.0.try_into()
+    fn try_from(map: UniqueStringMap) -> Result<Self, ValueError> {
+        map.0.try_into()
     }
 }
 
 impl TryFrom<BTreeMap<String, String>> for Labels {
     type Error = ValueError;
     fn try_from(map: BTreeMap<String, String>) -> Result<Self, ValueError> {
-        let short = |(k, v): (&String, &String)| k.len() <= MAX_LABEL_BYTES && v.len() <= MAX_LABEL_BYTES;
-        if map.len() <= MAX_LABELS && map.iter().all(short) { Ok(Self(map)) } else { Err(ValueError::Labels) }
+        let fits = |(key, value): (&String, &String)| key.len() <= MAX_LABEL_BYTES && value.len() <= MAX_LABEL_BYTES;
+        if map.len() <= MAX_LABELS && map.iter().all(fits) { Ok(Self(map)) } else { Err(ValueError::Labels) }
     }
 }
 
@@ -130,13 +132,13 @@ impl From<Labels> for BTreeMap<String, String> {
     }
 }
 
-/// The participants of a transaction at `begin`: a set of at most 100.
+/// The participants that `begin` registers, which must each acknowledge the outcome: a set of at most 100.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<ParticipantName>")]
 pub struct ParticipantSet(BTreeSet<ParticipantName>);
 
 impl ParticipantSet {
-    /// The names in order.
+    /// Returns the names, sorted.
     pub fn as_set(&self) -> &BTreeSet<ParticipantName> {
         &self.0
     }
@@ -151,7 +153,7 @@ impl TryFrom<Vec<ParticipantName>> for ParticipantSet {
 }
 
 impl From<ParticipantName> for ParticipantSet {
-    /// A set with one participant.
+    /// Creates a set with one participant.
     fn from(name: ParticipantName) -> Self {
         Self(BTreeSet::from([name]))
     }
@@ -169,7 +171,7 @@ impl From<ParticipantSet> for Vec<ParticipantName> {
 pub struct ShortText(String);
 
 impl ShortText {
-    /// The text.
+    /// Returns the text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -200,27 +202,27 @@ impl fmt::Display for ShortText {
 pub struct Payload(Bytes);
 
 impl Payload {
-    /// A payload of these bytes; the caller must keep to [`MAX_PAYLOAD_BYTES`].
+    /// Creates a payload without checking its size. The caller must not exceed [`MAX_PAYLOAD_BYTES`].
     pub fn new(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The bytes, shared rather than copied.
+    /// Returns the bytes, shared rather than copied.
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
     }
 
-    /// The length in bytes.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the length is zero. An empty payload differs from an absent one.
+    /// Returns whether the length is zero. An empty payload differs from an absent one.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -252,11 +254,12 @@ pub struct WallTime(u64);
 impl WallTime {
     /// Creates a time, saturating at the end of the year 9999.
     pub const fn from_unix_millis(millis: u64) -> Self {
-        const LAST: u64 = 253_402_300_799_999;
-        Self(if millis > LAST { LAST } else { millis })
+        // RFC 3339 years have four digits, so a later time could not be formatted.
+        const END_OF_YEAR_9999: u64 = 253_402_300_799_999;
+        Self(if millis > END_OF_YEAR_9999 { END_OF_YEAR_9999 } else { millis })
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     pub const fn as_unix_millis(self) -> u64 {
         self.0
     }
@@ -269,7 +272,7 @@ impl fmt::Display for WallTime {
     }
 }
 
-// Text on the wire, a number on disk.
+// A time is text in JSON, and a number in the store's binary format.
 impl Serialize for WallTime {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() { serializer.collect_str(self) } else { self.0.serialize(serializer) }
@@ -282,8 +285,9 @@ impl<'de> Deserialize<'de> for WallTime {
             return u64::deserialize(deserializer).map(Self::from_unix_millis);
         }
         let instant = deserialize_from_str(deserializer, humantime::parse_rfc3339)?;
-        let since = instant.duration_since(SystemTime::UNIX_EPOCH).map_err(de::Error::custom)?;
-        Ok(Self::from_unix_millis(u64::try_from(since.as_millis()).map_err(de::Error::custom)?))
+        let since_epoch = instant.duration_since(SystemTime::UNIX_EPOCH).map_err(de::Error::custom)?;
+        let millis = u64::try_from(since_epoch.as_millis()).map_err(de::Error::custom)?;
+        Ok(Self::from_unix_millis(millis))
     }
 }
 
@@ -292,16 +296,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_taken_up_to_their_bounds() {
-        for (millis, taken) in [(0, false), (1, true), (604_800_000, true), (604_800_001, false)] {
-            assert_eq!(TimeoutMs::try_from(millis).is_ok(), taken, "{millis}");
+    fn timeouts_are_accepted_within_their_limits() {
+        for (millis, is_valid) in [(0, false), (1, true), (604_800_000, true), (604_800_001, false)] {
+            assert_eq!(TimeoutMs::try_from(millis).is_ok(), is_valid, "{millis}");
         }
     }
 
     #[test]
-    fn labels_are_taken_up_to_their_bounds() {
+    fn labels_are_accepted_within_their_limits() {
         let many = |n: usize| (0..n).map(|i| (i.to_string(), String::new())).collect::<BTreeMap<_, _>>();
-        let long = |k: usize, v: usize| BTreeMap::from([("k".repeat(k), "v".repeat(v))]);
+        let long = |key_len: usize, value_len: usize| BTreeMap::from([("k".repeat(key_len), "v".repeat(value_len))]);
         assert!(Labels::try_from(many(16)).is_ok());
         assert_eq!(Labels::try_from(many(17)), Err(ValueError::Labels));
         assert!(Labels::try_from(long(256, 256)).is_ok());
@@ -315,12 +319,12 @@ mod tests {
         let names = |n: usize| (0..n).filter_map(|i| name(i).ok()).collect::<Vec<_>>();
         assert!(ParticipantSet::try_from(names(100)).is_ok());
         assert_eq!(ParticipantSet::try_from(names(101)), Err(ValueError::Participants));
-        let twice = [names(1), names(1)].concat();
-        assert_eq!(ParticipantSet::try_from(twice).map(|s| s.as_set().len()), Ok(1));
+        let duplicated = [names(1), names(1)].concat();
+        assert_eq!(ParticipantSet::try_from(duplicated).map(|s| s.as_set().len()), Ok(1));
     }
 
     #[test]
-    fn texts_are_taken_up_to_their_bound() {
+    fn short_text_is_accepted_up_to_its_limit() {
         assert!(ShortText::try_from("x".repeat(256)).is_ok());
         assert_eq!(ShortText::try_from("x".repeat(257)), Err(ValueError::Text));
     }
@@ -330,13 +334,13 @@ mod tests {
         let payload = Payload::new(vec![0xfb, 0xff]);
         assert_eq!(serde_json::to_string(&payload).ok().as_deref(), Some("\"+/8=\""));
         assert_eq!(serde_json::from_str::<Payload>("\"+/8=\"").ok(), Some(payload));
-        for wrong in ["\"-_8=\"", "\"+/8\"", "\"!\"", "5"] {
-            assert!(serde_json::from_str::<Payload>(wrong).is_err(), "{wrong}");
+        for invalid in ["\"-_8=\"", "\"+/8\"", "\"!\"", "5"] {
+            assert!(serde_json::from_str::<Payload>(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn wall_time_is_shown_as_rfc_3339_utc() {
+    fn wall_time_is_formatted_as_rfc_3339_utc() {
         let time = WallTime::from_unix_millis(1_517_363_399_650);
         assert_eq!(time.to_string(), "2018-01-31T01:49:59.650Z");
         assert_eq!(serde_json::from_str::<WallTime>("\"2018-01-31T01:49:59.650Z\"").ok(), Some(time));

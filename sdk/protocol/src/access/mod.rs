@@ -1,5 +1,9 @@
-//! Rights: which names a caller may touch, and how. Who calls is found out elsewhere; what follows is judged here, from the
-//! caller's rights and the names alone, never from what exists.
+//! Authorization: which clients and participants a caller may access, and how.
+//!
+//! The coordinator's token file lists each caller with its [`Grants`]. The server authenticates a request, and then
+//! calls [`Permissions::check`]. The result depends only on the grants and the names, never on whether a name exists.
+//!
+//! A client is a named writer. A participant is a resource, such as a sink, that applies the outcome of a transaction.
 
 mod name_pattern;
 mod token;
@@ -24,7 +28,7 @@ pub enum Permission {
     Read,
     /// On clients: run transactions. Includes `Read`, and `Apply` for the participant named after the client.
     Write,
-    /// On participants: add them to a transaction, or name them as its check-back group.
+    /// On participants: add them to a transaction, or name them as its [check-back](crate::CheckBack) group.
     Enlist,
     /// On participants: fetch and respond to their decisions and checks, for all clients.
     Apply,
@@ -37,7 +41,7 @@ pub enum Permission {
 }
 
 impl Permission {
-    /// The permission's name in the token file.
+    /// Returns the permission's name in the token file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -54,25 +58,29 @@ impl Permission {
 /// A permission that the caller lacks, displayed as `write orders.7` or `metrics`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingPermission {
-    right: Permission,
+    permission: Permission,
+    /// The client or participant for which the permission is missing. `None` if it is not tied to a name.
     name: Option<String>,
 }
 
 impl MissingPermission {
-    /// A missing permission that is not tied to a name.
-    pub const fn any(right: Permission) -> Self {
-        Self { right, name: None }
+    /// Creates a missing permission that is not tied to a name.
+    pub const fn any(permission: Permission) -> Self {
+        Self { permission, name: None }
     }
 
-    fn over(right: Permission, name: &str) -> Self {
-        Self { right, name: Some(name.to_owned()) }
+    fn for_name(permission: Permission, name: &str) -> Self {
+        Self { permission, name: Some(name.to_owned()) }
     }
 }
 
 impl fmt::Display for MissingPermission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.right.as_str())?;
-        self.name.as_ref().map_or(Ok(()), |name| write!(f, " {name}"))
+        f.write_str(self.permission.as_str())?;
+        if let Some(name) = &self.name {
+            write!(f, " {name}")?;
+        }
+        Ok(())
     }
 }
 
@@ -103,14 +111,14 @@ pub struct Grants {
 }
 
 impl Grants {
-    /// All permissions. Every caller has these when authentication is disabled.
+    /// Returns all permissions. Every caller has these when authentication is disabled.
     pub fn all() -> Self {
         let all = || vec![NamePattern::all()];
         Self { read: all(), write: all(), enlist: all(), apply: all(), operate: all(), metrics: true, admin: true }
     }
 }
 
-/// An action to authorize.
+/// The access that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestedAccess<'a> {
     /// Read a client's transactions or outcomes.
@@ -137,7 +145,7 @@ pub enum RequestedAccess<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permissions {
     granted: Grants,
-    /// Each with the rights that include it.
+    // Each set also has the names of the grants that imply it. For example, `write` implies `read`.
     read: NameSet,
     write: NameSet,
     enlist: NameSet,
@@ -147,38 +155,39 @@ pub struct Permissions {
 
 impl From<Grants> for Permissions {
     fn from(granted: Grants) -> Self {
-        let set = |lists: &[&Vec<NamePattern>]| lists.iter().copied().flatten().cloned().collect();
+        let union = |lists: &[&Vec<NamePattern>]| lists.iter().copied().flatten().cloned().collect();
         Self {
-            read: set(&[&granted.read, &granted.write, &granted.operate]),
-            write: set(&[&granted.write]),
-            enlist: set(&[&granted.enlist]),
-            apply: set(&[&granted.apply, &granted.write]),
-            operate: set(&[&granted.operate]),
+            read: union(&[&granted.read, &granted.write, &granted.operate]),
+            write: union(&[&granted.write]),
+            enlist: union(&[&granted.enlist]),
+            apply: union(&[&granted.apply, &granted.write]),
+            operate: union(&[&granted.operate]),
             granted,
         }
     }
 }
 
 impl Permissions {
-    /// The grants as configured, without implied permissions.
+    /// Returns the grants as configured, without implied permissions.
     pub const fn granted(&self) -> &Grants {
         &self.granted
     }
 
-    /// The client and participant names that the caller may read. Listings are filtered to these.
+    /// Returns the client and participant names that the caller may read. Listings are filtered to these.
     pub const fn readable(&self) -> &NameSet {
         &self.read
     }
 
-    /// Authorizes an action.
+    /// Checks that the caller is allowed this access.
     ///
     /// # Errors
     /// The missing permission.
-    pub fn check(&self, act: RequestedAccess<'_>) -> Result<(), MissingPermission> {
-        let (right, is_given, name) = match act {
+    pub fn check(&self, access: RequestedAccess<'_>) -> Result<(), MissingPermission> {
+        let (permission, is_granted, name) = match access {
             RequestedAccess::Read(client) => (Permission::Read, self.read.covers(client.as_str()), client.as_str()),
             RequestedAccess::Write(client) => (Permission::Write, self.write.covers(client.as_str()), client.as_str()),
             RequestedAccess::Enlist(client, participant) => {
+                // A client needs no grant to enlist its own sink, which has the client's name.
                 let name = participant.as_str();
                 (Permission::Enlist, name == client.as_str() || self.enlist.covers(name), name)
             }
@@ -186,6 +195,7 @@ impl Permissions {
                 (Permission::Apply, self.apply.covers(participant.as_str()), participant.as_str())
             }
             RequestedAccess::Decisions(participant) => {
+                // An operator may read the decisions too, but may not acknowledge them.
                 let name = participant.as_str();
                 (Permission::Apply, self.apply.covers(name) || self.operate.covers(name), name)
             }
@@ -195,10 +205,10 @@ impl Permissions {
             RequestedAccess::OperateParticipant(participant) => {
                 (Permission::Operate, self.operate.covers(participant.as_str()), participant.as_str())
             }
-            RequestedAccess::Metrics => return flag(Permission::Metrics, self.granted.metrics),
-            RequestedAccess::Admin => return flag(Permission::Admin, self.granted.admin),
+            RequestedAccess::Metrics => return check_flag(Permission::Metrics, self.granted.metrics),
+            RequestedAccess::Admin => return check_flag(Permission::Admin, self.granted.admin),
         };
-        if is_given { Ok(()) } else { Err(MissingPermission::over(right, name)) }
+        if is_granted { Ok(()) } else { Err(MissingPermission::for_name(permission, name)) }
     }
 
     /// Checks that the caller may enlist every participant in a `begin` request.
@@ -214,10 +224,13 @@ impl Permissions {
     /// # Errors
     /// The missing permission.
     pub fn check_prepare(&self, client: &ClientName, request: &PrepareRequest) -> Result<(), MissingPermission> {
-        request.check_back.as_ref().map_or(Ok(()), |asked| self.check(RequestedAccess::Enlist(client, &asked.group)))
+        match &request.check_back {
+            Some(check_back) => self.check(RequestedAccess::Enlist(client, &check_back.group)),
+            None => Ok(()),
+        }
     }
 
-    /// Authorizes one batch item.
+    /// Checks that the caller may run one operation of a batch.
     ///
     /// # Errors
     /// The missing permission.
@@ -238,11 +251,12 @@ impl Permissions {
     }
 }
 
-const fn flag(right: Permission, is_given: bool) -> Result<(), MissingPermission> {
-    if is_given { Ok(()) } else { Err(MissingPermission::any(right)) }
+/// Checks a permission that is not tied to a name.
+const fn check_flag(permission: Permission, is_granted: bool) -> Result<(), MissingPermission> {
+    if is_granted { Ok(()) } else { Err(MissingPermission::any(permission)) }
 }
 
-/// The caller's identity and permissions.
+/// The response to `GET /v1/whoami`: the caller's identity and permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]

@@ -1,4 +1,6 @@
-//! Patterns of names, and sets of them that can be walked in the order of names.
+//! Patterns such as `orders.*`, which select the client and participant names that a permission applies to.
+//!
+//! A [`NameSet`] keeps several patterns sorted, so that a listing can skip the names that the caller may not read.
 
 use std::{fmt, ops::Bound, str::FromStr, sync::Arc};
 
@@ -6,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{ClientName, IdError};
 
-/// What may end a prefix. Without one `orders*` would take `orders2`, which is somebody else's.
+/// A prefix must end in one of these. Otherwise `orders*` would also match `orders2`, which may belong to another team.
 const SEPARATORS: [char; 6] = ['.', '_', ':', '@', '~', '-'];
 
-/// Sorted before a name with the same text, which it covers.
+/// How a pattern matches. The order matters: a prefix sorts before a name with the same text, because it covers it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Kind {
     Prefix,
@@ -20,17 +22,18 @@ enum Kind {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NamePattern {
+    /// The name, or the prefix without its star.
     text: String,
     kind: Kind,
 }
 
 impl NamePattern {
-    /// Every name.
+    /// Returns the pattern `*`, which matches every name.
     pub const fn all() -> Self {
         Self { text: String::new(), kind: Kind::Prefix }
     }
 
-    /// Whether the pattern matches `name`.
+    /// Returns whether the pattern matches `name`.
     pub fn covers(&self, name: &str) -> bool {
         match self.kind {
             Kind::Prefix => name.starts_with(&self.text),
@@ -38,11 +41,12 @@ impl NamePattern {
         }
     }
 
-    /// Whether every name that begins so is one of them.
+    /// Returns whether the pattern matches every name that starts with `prefix`.
     fn covers_prefix(&self, prefix: &str) -> bool {
         self.kind == Kind::Prefix && prefix.starts_with(&self.text)
     }
 
+    /// Returns whether the pattern matches every name that `other` matches.
     fn covers_all_of(&self, other: &Self) -> bool {
         match other.kind {
             Kind::Prefix => self.covers_prefix(&other.text),
@@ -61,7 +65,7 @@ impl FromStr for NamePattern {
             Some(_) => return Err(IdError::NamePattern),
             None => (text, Kind::Name),
         };
-        // A prefix that no name can begin with would be a right over nothing.
+        // A prefix must itself be a valid name. Otherwise the pattern could never match.
         let name: ClientName = name.parse().map_err(|_| IdError::NamePattern)?;
         Ok(Self { text: name.into(), kind })
     }
@@ -102,60 +106,69 @@ impl FromIterator<NamePattern> for NameSet {
     fn from_iter<I: IntoIterator<Item = NamePattern>>(patterns: I) -> Self {
         let mut sorted: Vec<_> = patterns.into_iter().collect();
         sorted.sort_unstable();
-        // What a prefix covers follows it at once.
+        // The patterns that a prefix covers sort directly after it, so one pass removes them all.
         sorted.dedup_by(|next, kept| kept.covers_all_of(next));
         Self(sorted.into())
     }
 }
 
 impl NameSet {
-    /// Every name.
+    /// Returns the set of all names.
     pub fn all() -> Self {
         Self::from_iter([NamePattern::all()])
     }
 
-    /// Whether the set matches no name.
+    /// Returns whether the set matches no name.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The patterns, sorted by name.
+    /// Returns the patterns, sorted by name.
     pub fn patterns(&self) -> &[NamePattern] {
         &self.0
     }
 
-    /// Whether the set contains `name`.
+    /// Returns whether the set contains `name`.
     pub fn covers(&self, name: &str) -> bool {
-        self.last_until(name).1.is_some_and(|last| last.covers(name))
+        let (candidate, _) = self.locate(name);
+        candidate.is_some_and(|pattern| pattern.covers(name))
     }
 
-    /// Whether the set contains every name that starts with `prefix`.
+    /// Returns whether the set contains every name that starts with `prefix`.
     pub fn covers_prefix(&self, prefix: &str) -> bool {
-        self.last_until(prefix).1.is_some_and(|last| last.covers_prefix(prefix))
+        let (candidate, _) = self.locate(prefix);
+        candidate.is_some_and(|pattern| pattern.covers_prefix(prefix))
     }
 
-    /// The `visible` field for a listing of `prefix` filtered to this set; `None` if the filter hides nothing.
+    /// Returns the `visible` field for a listing of `prefix` that is filtered to this set: the patterns as text, or
+    /// `None` if the filter hides nothing.
     pub fn visible_patterns(&self, prefix: &str) -> Option<Vec<String>> {
         (!self.covers_prefix(prefix)).then(|| self.0.iter().map(ToString::to_string).collect())
     }
 
-    /// Advances a scan from `from` to the first position that may be in the set; `None` after the last range.
+    /// Advances a scan of sorted names from `from` to the first position that may be in the set. Returns `None` if no
+    /// later name is in the set.
     pub fn seek<'a>(&'a self, from: Bound<&'a str>) -> Option<Bound<&'a str>> {
-        let (place, is_behind) = match from {
+        let (name, is_excluded) = match from {
             Bound::Unbounded => ("", false),
-            Bound::Included(place) => (place, false),
-            Bound::Excluded(place) => (place, true),
+            Bound::Included(name) => (name, false),
+            Bound::Excluded(name) => (name, true),
         };
-        let (next, last) = self.last_until(place);
-        if last.is_some_and(|last| last.covers(place) && (last.kind == Kind::Prefix || !is_behind)) {
+        let (candidate, next_index) = self.locate(name);
+        // A prefix may match further names. An exact pattern has no more matches once the scan has passed its name.
+        let is_inside_pattern =
+            candidate.is_some_and(|pattern| pattern.covers(name) && (pattern.kind == Kind::Prefix || !is_excluded));
+        if is_inside_pattern {
             return Some(from);
         }
-        self.0.get(next).map(|pattern| Bound::Included(pattern.text.as_str()))
+        self.0.get(next_index).map(|pattern| Bound::Included(pattern.text.as_str()))
     }
 
-    /// The only pattern that may cover what stands here, and the index of the one behind it.
-    fn last_until(&self, place: &str) -> (usize, Option<&NamePattern>) {
-        let next = self.0.partition_point(|pattern| pattern.text.as_str() <= place);
-        (next, next.checked_sub(1).and_then(|last| self.0.get(last)))
+    /// Returns the last pattern that sorts at or before `name`, and the index of the first one after `name`. The
+    /// patterns are disjoint, so no other pattern can match `name`.
+    fn locate(&self, name: &str) -> (Option<&NamePattern>, usize) {
+        let next_index = self.0.partition_point(|pattern| pattern.text.as_str() <= name);
+        let candidate = next_index.checked_sub(1).and_then(|index| self.0.get(index));
+        (candidate, next_index)
     }
 }

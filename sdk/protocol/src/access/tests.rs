@@ -1,3 +1,5 @@
+//! Tests of name patterns, permission checks and the token format.
+
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use serde_json::json;
@@ -9,7 +11,7 @@ fn set(patterns: &[&str]) -> NameSet {
     patterns.iter().map(|pattern| pattern.parse().unwrap()).collect()
 }
 
-fn rights(grants: serde_json::Value) -> Permissions {
+fn permissions(grants: serde_json::Value) -> Permissions {
     serde_json::from_value::<Grants>(grants).unwrap().into()
 }
 
@@ -32,7 +34,7 @@ fn a_pattern_is_a_name_a_prefix_with_a_separator_or_all() {
 }
 
 #[test]
-fn a_prefix_takes_nobody_elses_names() {
+fn prefix_does_not_match_names_that_lack_its_separator() {
     let orders = set(&["orders.*"]);
     for (name, is_covered) in
         [("orders.7", true), ("orders.", true), ("orders", false), ("orders2", false), ("o", false)]
@@ -44,7 +46,7 @@ fn a_prefix_takes_nobody_elses_names() {
 }
 
 #[test]
-fn patterns_of_a_set_are_sorted_and_none_lies_within_another() {
+fn name_set_sorts_its_patterns_and_drops_covered_ones() {
     for (given, kept) in [
         (&["b", "a.x", "a.*", "a.x.*", "a-", "b", "a."][..], &["a-", "a.*", "b"][..]),
         (&["z.*", "*", "a"], &["*"]),
@@ -55,22 +57,24 @@ fn patterns_of_a_set_are_sorted_and_none_lies_within_another() {
 }
 
 #[test]
-fn every_name_of_a_set_is_found_by_walking_its_ranges() {
+fn scan_with_seek_finds_every_name_in_the_set() {
     let names = ["a", "a-1", "a.", "a.1", "a.9", "a0", "b", "b.1", "c.1", "c.1.1", "d"];
     for patterns in [&["a.*", "b", "c.1"][..], &["*"], &[], &["a", "a.9", "c.*"], &["d"], &["0", "z"]] {
-        let (set, mut found, mut from) = (set(patterns), Vec::new(), Unbounded);
-        while let Some(place) = set.seek(from) {
-            let next = names.iter().copied().find(|name| match place {
+        let set = set(patterns);
+        let mut found = Vec::new();
+        let mut from = Unbounded;
+        while let Some(position) = set.seek(from) {
+            let next = names.iter().copied().find(|name| match position {
                 Unbounded => true,
-                Included(place) => *name >= place,
-                Excluded(place) => *name > place,
+                Included(position) => *name >= position,
+                Excluded(position) => *name > position,
             });
             let Some(next) = next else { break };
             if set.covers(next) {
                 found.push(next);
                 from = Excluded(next);
             } else {
-                assert_ne!(place, Included(next), "it must get on");
+                assert_ne!(position, Included(next), "the scan must advance");
                 from = Included(next);
             }
         }
@@ -80,7 +84,7 @@ fn every_name_of_a_set_is_found_by_walking_its_ranges() {
 }
 
 #[test]
-fn a_prefix_that_is_asked_for_is_covered_whole_or_not() {
+fn prefix_is_covered_only_if_all_its_names_are() {
     let orders = set(&["orders.*", "x"]);
     for (prefix, is_covered) in [("orders.", true), ("orders.1", true), ("orders", false), ("", false), ("x", false)] {
         assert_eq!(orders.covers_prefix(prefix), is_covered, "{prefix:?}");
@@ -89,17 +93,21 @@ fn a_prefix_that_is_asked_for_is_covered_whole_or_not() {
 }
 
 #[test]
-fn each_right_allows_what_the_table_says_and_no_more() {
-    let (own, other) = (client("orders.1"), client("orders2"));
-    let (itself, shard, stranger) = (participant("orders.1"), participant("shard.1"), participant("elsewhere"));
-    let acts = [
+fn each_grant_allows_exactly_its_documented_access() {
+    let own = client("orders.1");
+    let other = client("orders2");
+    // "itself" in the labels below is the participant that is named after the client.
+    let own_sink = participant("orders.1");
+    let shard = participant("shard.1");
+    let stranger = participant("elsewhere");
+    let accesses = [
         ("read", RequestedAccess::Read(&own)),
         ("write", RequestedAccess::Write(&own)),
-        ("enlist itself", RequestedAccess::Enlist(&own, &itself)),
+        ("enlist itself", RequestedAccess::Enlist(&own, &own_sink)),
         ("enlist", RequestedAccess::Enlist(&own, &shard)),
-        ("apply itself", RequestedAccess::Apply(&itself)),
+        ("apply itself", RequestedAccess::Apply(&own_sink)),
         ("apply", RequestedAccess::Apply(&shard)),
-        ("decisions itself", RequestedAccess::Decisions(&itself)),
+        ("decisions itself", RequestedAccess::Decisions(&own_sink)),
         ("decisions", RequestedAccess::Decisions(&shard)),
         ("operate", RequestedAccess::OperateClient(&own)),
         ("retire", RequestedAccess::OperateParticipant(&shard)),
@@ -117,38 +125,40 @@ fn each_right_allows_what_the_table_says_and_no_more() {
         (json!({"metrics": true}), &["enlist itself", "metrics"]),
         (json!({"admin": true}), &["enlist itself", "admin"]),
     ] {
-        let rights = rights(granted.clone());
-        let found: Vec<_> = acts.iter().filter(|(_, act)| rights.check(*act).is_ok()).map(|(name, _)| *name).collect();
+        let permissions = permissions(granted.clone());
+        let found: Vec<_> =
+            accesses.iter().filter(|(_, access)| permissions.check(*access).is_ok()).map(|(name, _)| *name).collect();
         assert_eq!(found, allowed, "{granted}");
-        for act in [
+        for access in [
             RequestedAccess::Read(&other),
             RequestedAccess::Write(&other),
             RequestedAccess::Apply(&stranger),
             RequestedAccess::OperateClient(&other),
         ] {
-            assert!(rights.check(act).is_err(), "{granted} {act:?}");
+            assert!(permissions.check(access).is_err(), "{granted} {access:?}");
         }
     }
-    let everything = Permissions::from(Grants::all());
-    assert!(acts.iter().all(|(_, act)| everything.check(*act).is_ok()));
+    let all_permissions = Permissions::from(Grants::all());
+    assert!(accesses.iter().all(|(_, access)| all_permissions.check(*access).is_ok()));
 }
 
 #[test]
-fn what_is_missing_is_named() {
-    let nothing = Permissions::from(Grants::default());
-    let missing = nothing.check(RequestedAccess::Write(&client("orders.7"))).unwrap_err();
+fn error_names_the_missing_permission() {
+    let no_permissions = Permissions::from(Grants::default());
+    let missing = no_permissions.check(RequestedAccess::Write(&client("orders.7"))).unwrap_err();
     assert_eq!(missing.to_string(), "write orders.7");
-    assert_eq!(nothing.check(RequestedAccess::Metrics).unwrap_err().to_string(), "metrics");
+    assert_eq!(no_permissions.check(RequestedAccess::Metrics).unwrap_err().to_string(), "metrics");
     assert_eq!(Problem::from(missing).code, Code::Forbidden);
 }
 
 #[test]
-fn each_item_of_a_batch_is_judged_by_what_it_does() {
-    let (own, other) = (client("orders.1"), client("bills.1"));
+fn each_batch_item_needs_the_permission_of_its_operation() {
+    let own = client("orders.1");
+    let other = client("bills.1");
     let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
-    let rights =
-        rights(json!({"write": ["orders.*"], "apply": ["shard.1"], "enlist": ["shard.2"], "read": ["bills.*"]}));
-    for (whose, item, missing) in [
+    let permissions =
+        permissions(json!({"write": ["orders.*"], "apply": ["shard.1"], "enlist": ["shard.2"], "read": ["bills.*"]}));
+    for (client_name, item, missing) in [
         (&own, json!({"op": "begin"}), None),
         (&own, json!({"op": "begin", "participants": ["orders.1", "shard.2"]}), None),
         (&own, json!({"op": "begin", "participants": ["orders.1", "shard.1"]}), Some("enlist shard.1")),
@@ -165,28 +175,30 @@ fn each_item_of_a_batch_is_judged_by_what_it_does() {
         (&own, json!({"op": "ack", "participant": "orders.1", "outcome": "COMMITTED"}), None),
         (&own, json!({"op": "ack", "participant": "shard.2", "outcome": "COMMITTED"}), Some("apply shard.2")),
     ] {
-        let mut whole = item.clone();
-        whole["txnId"] = id.into();
-        let judged = rights.check_item(whose, &BatchItem::parse(whole).unwrap());
-        assert_eq!(judged.err().map(|m| m.to_string()).as_deref(), missing, "{whose} {item}");
+        let mut operation = item.clone();
+        operation["txnId"] = id.into();
+        let result = permissions.check_item(client_name, &BatchItem::parse(operation).unwrap());
+        assert_eq!(result.err().map(|m| m.to_string()).as_deref(), missing, "{client_name} {item}");
     }
 }
 
 #[test]
-fn a_token_is_known_by_its_form_and_a_cut_or_mistyped_one_is_not() {
+fn truncated_or_mistyped_token_is_rejected() {
     let token = encode_token(&[7; 32]);
     assert_eq!(token, "rtf1_BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwej2CTL");
     assert_eq!(check_token(&token), Ok(()));
-    let (cut, longer) = (&token[..token.len() - 1], format!("{token}A"));
-    let (mistyped, other) = (token.replacen('B', "C", 1), token.replace("rtf1_", "rtf2_"));
-    for wrong in [cut, &longer, &mistyped, &other, "", "rtf1_", " ", "password"] {
-        assert_eq!(check_token(wrong), Err(IdError::Token), "{wrong}");
+    let truncated = &token[..token.len() - 1];
+    let longer = format!("{token}A");
+    let mistyped = token.replacen('B', "C", 1);
+    let other_prefix = token.replace("rtf1_", "rtf2_");
+    for invalid in [truncated, &longer, &mistyped, &other_prefix, "", "rtf1_", " ", "password"] {
+        assert_eq!(check_token(invalid), Err(IdError::Token), "{invalid}");
         assert!(!IdError::Token.to_string().contains("Bw"));
     }
 }
 
 #[test]
-fn tokens_are_hidden_wherever_they_stand() {
+fn every_token_in_a_text_is_redacted() {
     let token = encode_token(&[9; 32]);
     let text = format!("sha256 = \"{token}\", or {token}");
     assert_eq!(hide_tokens(&text), "sha256 = \"rtf1_...\", or rtf1_...");
@@ -194,11 +206,11 @@ fn tokens_are_hidden_wherever_they_stand() {
 }
 
 #[test]
-fn who_am_i_tells_the_rights_as_they_were_granted() {
+fn who_am_i_lists_grants_without_implied_permissions() {
     let grants = serde_json::from_value(json!({"write": ["orders.*"]})).unwrap();
-    let answer = WhoAmIAnswer::new(Some("orders-job".parse().unwrap()), None, grants);
+    let response = WhoAmIAnswer::new(Some("orders-job".parse().unwrap()), None, grants);
     let expected = json!({"name": "orders-job", "expires": null, "read": [], "write": ["orders.*"], "enlist": [],
         "apply": [], "operate": [], "metrics": false, "admin": false});
-    assert_eq!(serde_json::to_value(&answer).unwrap(), expected);
-    assert_eq!(serde_json::from_value::<WhoAmIAnswer>(expected).unwrap(), answer);
+    assert_eq!(serde_json::to_value(&response).unwrap(), expected);
+    assert_eq!(serde_json::from_value::<WhoAmIAnswer>(expected).unwrap(), response);
 }

@@ -1,5 +1,7 @@
-//! The form of a token: a prefix that scanners for leaked secrets can know, 256 random bits, and a checksum by which one that was
-//! cut or mistyped is told from one that is not known.
+//! The format of the bearer tokens with which callers authenticate: a prefix, 256 random bits and a checksum.
+//!
+//! The prefix lets secret scanners recognize a leaked token. The checksum distinguishes a truncated or mistyped token
+//! from a well-formed one that the coordinator does not know.
 
 use std::borrow::Cow;
 
@@ -32,7 +34,7 @@ pub fn check_token(text: &str) -> Result<(), IdError> {
 /// Redacts any tokens in `text`, so that an error can quote user input safely.
 pub fn hide_tokens(text: &str) -> Cow<'_, str> {
     let Some((before, rest)) = text.split_once(TOKEN_PREFIX) else { return Cow::Borrowed(text) };
-    let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    let after = hide_tokens(rest.trim_start_matches(is_part));
+    let is_token_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    let after = hide_tokens(rest.trim_start_matches(is_token_char));
     Cow::Owned(format!("{before}{TOKEN_PREFIX}...{after}"))
 }

@@ -1,4 +1,4 @@
-//! Reading a value of a text where the text stands, without a copy of it.
+//! Deserializes a value by parsing a string in place, without allocating a `String` first.
 
 use std::{fmt, marker::PhantomData};
 
@@ -7,22 +7,22 @@ use serde::{
     de::{Error, Visitor},
 };
 
-/// The value that `parse` makes of a text.
+/// Deserializes a string and converts it with `parse`. A parse error becomes the deserializer's error.
 pub(crate) fn deserialize_from_str<'de, D, T, E, F>(deserializer: D, parse: F) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
     E: fmt::Display,
     F: FnOnce(&str) -> Result<T, E>,
 {
-    deserializer.deserialize_str(Text { parse, made: PhantomData })
+    deserializer.deserialize_str(ParseVisitor { parse, output: PhantomData })
 }
 
-struct Text<F, T, E> {
+struct ParseVisitor<F, T, E> {
     parse: F,
-    made: PhantomData<Result<T, E>>,
+    output: PhantomData<Result<T, E>>,
 }
 
-impl<T, E: fmt::Display, F: FnOnce(&str) -> Result<T, E>> Visitor<'_> for Text<F, T, E> {
+impl<T, E: fmt::Display, F: FnOnce(&str) -> Result<T, E>> Visitor<'_> for ParseVisitor<F, T, E> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

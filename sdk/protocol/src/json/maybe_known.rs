@@ -1,4 +1,6 @@
-//! Words of answers: a later coordinator may use ones that this version does not know.
+//! Enum values in responses. A newer coordinator may send a state or an error code that this release does not know.
+//!
+//! [`MaybeKnown`] keeps such a value as text, so that the rest of the response can still be read.
 
 use std::{convert::Infallible, fmt};
 
@@ -11,7 +13,7 @@ pub trait WireEnum: Copy + PartialEq + 'static {
     /// All variants.
     const WORDS: &'static [Self];
 
-    /// The variant's wire name.
+    /// Returns the variant's wire name.
     fn word(self) -> &'static str;
 }
 
@@ -27,26 +29,26 @@ pub enum MaybeKnown<T> {
 }
 
 impl<T: WireEnum> MaybeKnown<T> {
-    /// The value, if this release recognizes it.
+    /// Returns the value, or `None` if this release does not recognize it.
     pub fn known(&self) -> Option<T> {
         match self {
-            Self::Known(word) => Some(*word),
+            Self::Known(variant) => Some(*variant),
             Self::Unknown(_) => None,
         }
     }
 
-    /// The wire name. An unknown value is untrusted text: escape it before display.
+    /// Returns the wire name. An unknown value is untrusted text: escape it before display.
     pub fn as_str(&self) -> &str {
         match self {
-            Self::Known(word) => word.word(),
-            Self::Unknown(word) => word,
+            Self::Known(variant) => variant.word(),
+            Self::Unknown(text) => text,
         }
     }
 }
 
 impl<T> From<T> for MaybeKnown<T> {
-    fn from(word: T) -> Self {
-        Self::Known(word)
+    fn from(variant: T) -> Self {
+        Self::Known(variant)
     }
 }
 
@@ -59,8 +61,8 @@ impl<T: WireEnum> PartialEq<T> for MaybeKnown<T> {
 impl<T: WireEnum> fmt::Display for MaybeKnown<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Known(word) => f.write_str(word.word()),
-            Self::Unknown(word) => write!(f, "{}", word.escape_debug()),
+            Self::Known(variant) => f.write_str(variant.word()),
+            Self::Unknown(text) => write!(f, "{}", text.escape_debug()),
         }
     }
 }
@@ -74,8 +76,11 @@ impl<T: WireEnum> Serialize for MaybeKnown<T> {
 impl<'de, T: WireEnum> Deserialize<'de> for MaybeKnown<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserialize_from_str(deserializer, |text| {
-            let known = T::WORDS.iter().find(|word| word.word() == text);
-            Ok::<_, Infallible>(known.map_or_else(|| Self::Unknown(text.into()), |word| Self::Known(*word)))
+            let value = match T::WORDS.iter().find(|variant| variant.word() == text) {
+                Some(variant) => Self::Known(*variant),
+                None => Self::Unknown(text.into()),
+            };
+            Ok::<_, Infallible>(value)
         })
     }
 }
@@ -88,7 +93,7 @@ mod tests {
     use crate::{Code, Problem, Txn, TxnState};
 
     #[test]
-    fn a_word_of_a_later_version_is_a_value() {
+    fn unknown_enum_values_round_trip() {
         let txn: Txn = serde_json::from_str(
             r#"{"clientName":"job.0","txnId":"0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f","state":"SLEEPING",
                 "endReason":"WHIM","colour":"blue"}"#,
@@ -102,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_of_a_later_version_leaves_the_rest_of_the_problem() {
+    fn problem_with_an_unknown_code_keeps_its_other_fields() {
         let text = r#"{"status":409,"code":"MOON_IS_FULL","retryable":false,"final":false,"detail":"wait"}"#;
         let problem: Problem = serde_json::from_str(text).unwrap();
         assert_eq!((problem.code.known(), problem.status, problem.detail.as_str()), (None, 409, "wait"));
@@ -110,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_known_word_is_known_also_as_the_key_of_a_map() {
+    fn known_values_are_recognized_as_values_and_as_map_keys() {
         for state in TxnState::ALL {
             let text = format!("{{\"{state}\":1}}");
             let counts: BTreeMap<MaybeKnown<TxnState>, u64> = serde_json::from_str(&text).unwrap();
@@ -123,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_word_is_shown_escaped() {
-        assert_eq!(Told::<Code>::Unknown("A\n\u{1b}[2J".into()).to_string(), "A\\n\\u{1b}[2J");
+    fn unknown_value_is_escaped_for_display() {
+        assert_eq!(MaybeKnown::<Code>::Unknown("A\n\u{1b}[2J".into()).to_string(), "A\\n\\u{1b}[2J");
     }
 }

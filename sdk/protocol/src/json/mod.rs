@@ -1,4 +1,4 @@
-//! Serde helpers for the protocol's JSON. They know none of its types.
+//! Serde helpers for the protocol's JSON. They depend on none of the protocol's types.
 //!
 //! * `maybe_known.rs`: an enum value in a response, which a newer coordinator may have added.
 //! * `unique_keys.rs`: rejects an object with a duplicate key.

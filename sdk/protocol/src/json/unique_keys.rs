@@ -1,5 +1,7 @@
-//! JSON whose objects name each member once. serde's own value takes the last of two: an item that says `abort` and then
-//! `commit` would be a commit.
+//! Deserializers that reject a JSON object with a duplicate key.
+//!
+//! Serde's maps and `serde_json::Value` silently keep the last duplicate. A batch item with `"op":"abort"` followed by
+//! `"op":"commit"` would then commit.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -9,12 +11,13 @@ use serde::{
 };
 use serde_json::{Map, Number, Value};
 
-/// Reads values, and refuses an object that names a member twice.
+/// Deserializes an array of JSON values, and rejects a duplicate key at any depth.
 pub(crate) fn values_with_unique_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
-    Ok(Vec::<Strict>::deserialize(deserializer)?.into_iter().map(|Strict(value)| value).collect())
+    let values = Vec::<Strict>::deserialize(deserializer)?;
+    Ok(values.into_iter().map(|Strict(value)| value).collect())
 }
 
-/// Texts by name.
+/// A JSON object with string values and no duplicate key.
 #[derive(Debug)]
 pub(crate) struct UniqueStringMap(pub(crate) BTreeMap<String, String>);
 
@@ -33,18 +36,19 @@ impl<'de> Visitor<'de> for UniqueStringMapVisitor {
         f.write_str("an object with string values")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<UniqueStringMap, A::Error> {
-        let mut texts = BTreeMap::new();
-        while let Some((name, text)) = members.next_entry::<String, String>()? {
-            if texts.contains_key(&name) {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<UniqueStringMap, A::Error> {
+        let mut map = BTreeMap::new();
+        while let Some((name, value)) = entries.next_entry::<String, String>()? {
+            if map.contains_key(&name) {
                 return Err(A::Error::custom(format!("duplicate field `{name}`")));
             }
-            texts.insert(name, text);
+            map.insert(name, value);
         }
-        Ok(UniqueStringMap(texts))
+        Ok(UniqueStringMap(map))
     }
 }
 
+/// A JSON value in which no object has a duplicate key.
 struct Strict(Value);
 
 impl<'de> Deserialize<'de> for Strict {
@@ -53,6 +57,7 @@ impl<'de> Deserialize<'de> for Strict {
     }
 }
 
+/// Builds a `Value` as `serde_json` does, except that `visit_map` rejects duplicates.
 struct StrictVisitor;
 
 impl<'de> Visitor<'de> for StrictVisitor {
@@ -94,13 +99,13 @@ impl<'de> Visitor<'de> for StrictVisitor {
         Ok(Value::Array(values))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
-        while let Some(name) = members.next_key::<String>()? {
+        while let Some(name) = entries.next_key::<String>()? {
             if object.contains_key(&name) {
                 return Err(A::Error::custom(format!("duplicate field `{name}`")));
             }
-            let Strict(value) = members.next_value()?;
+            let Strict(value) = entries.next_value()?;
             object.insert(name, value);
         }
         Ok(Value::Object(object))
@@ -112,35 +117,35 @@ mod tests {
     use crate::{BatchRequest, BeginRequest, Code, decode_body};
 
     #[test]
-    fn a_label_named_twice_is_refused() {
-        let refused = decode_body::<BeginRequest>(br#"{"labels":{"a":"1","b":"2","a":"1"}}"#).unwrap_err();
-        assert_eq!(refused.code, Code::InvalidArgument);
+    fn duplicate_label_is_rejected() {
+        let problem = decode_body::<BeginRequest>(br#"{"labels":{"a":"1","b":"2","a":"1"}}"#).unwrap_err();
+        assert_eq!(problem.code, Code::InvalidArgument);
         assert!(
-            refused.detail.starts_with("labels") && refused.detail.contains("duplicate field `a`"),
+            problem.detail.starts_with("labels") && problem.detail.contains("duplicate field `a`"),
             "{}",
-            refused.detail
+            problem.detail
         );
     }
 
     #[test]
-    fn a_member_named_twice_is_refused_wherever_it_is() {
+    fn duplicate_key_in_a_batch_is_rejected_at_any_depth() {
         for (item, name) in [
             (r#"{"op":"abort","op":"commit"}"#, "op"),
             (r#"{"op":"begin","labels":{"a":"1","a":"2"}}"#, "a"),
             (r#"[{"x":1,"x":1}]"#, "x"),
         ] {
             let body = format!(r#"{{"operations":[{item}]}}"#);
-            let refused = decode_body::<BatchRequest>(body.as_bytes()).unwrap_err();
-            assert_eq!(refused.code, Code::InvalidArgument);
-            assert!(refused.detail.contains(&format!("duplicate field `{name}`")), "{}", refused.detail);
+            let problem = decode_body::<BatchRequest>(body.as_bytes()).unwrap_err();
+            assert_eq!(problem.code, Code::InvalidArgument);
+            assert!(problem.detail.contains(&format!("duplicate field `{name}`")), "{}", problem.detail);
         }
     }
 
     #[test]
-    fn every_kind_of_value_is_kept_as_it_came() {
+    fn every_kind_of_json_value_round_trips() {
         let items = r#"[null,true,7,-7,0.5,"x",[],{"a":{"b":[1]}}]"#;
         let body = format!(r#"{{"operations":{items}}}"#);
-        let taken = decode_body::<BatchRequest>(body.as_bytes()).unwrap();
-        assert_eq!(serde_json::to_string(&taken.operations).unwrap(), items);
+        let request = decode_body::<BatchRequest>(body.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&request.operations).unwrap(), items);
     }
 }

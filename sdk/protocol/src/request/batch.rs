@@ -1,4 +1,8 @@
-//! Many operations in one durable write: of one client, or of many.
+//! Batch requests, which run many operations in one durable write.
+//!
+//! A [`BatchRequest`] is for one client (`POST /v1/clients/{name}/batch`). A [`ManyRequest`] names a client in each
+//! operation (`POST /v1/batch`). An operation is one flat JSON object: `op`, `txnId`, and the fields of the equivalent
+//! single request.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -22,21 +26,21 @@ pub const MAX_BATCH_BYTES: usize = 8 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BatchRequest {
-    /// At most 1000.
+    /// The operations, not yet parsed. A batch has at most 1000.
     #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
     pub operations: Vec<Value>,
-    /// Whether the batch stops at the first item that is not a 2xx; true when absent.
+    /// Whether the batch stops at the first operation that fails; true when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered: Option<bool>,
 }
 
 impl BatchRequest {
-    /// A batch of these items.
+    /// Creates a batch of these items. If `ordered` is true, the batch stops at the first one that fails.
     pub fn new(items: &[BatchItem], ordered: bool) -> Self {
         Self { operations: items.iter().map(BatchItem::to_value).collect(), ordered: Some(ordered) }
     }
 
-    /// Whether the batch stops at the first item that is not a 2xx.
+    /// Returns whether the batch stops at the first operation whose status is not 2xx.
     pub fn is_ordered(&self) -> bool {
         self.ordered.unwrap_or(true)
     }
@@ -46,7 +50,7 @@ impl BatchRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ManyRequest {
-    /// At most 1000.
+    /// The operations, not yet parsed. A batch has at most 1000.
     #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
     pub operations: Vec<Value>,
 }
@@ -58,6 +62,7 @@ impl ManyRequest {
     }
 }
 
+/// Rejects a batch with more than [`MAX_BATCH_OPERATIONS`] operations.
 pub(crate) fn check_operation_count(operations: &[Value]) -> Result<(), Problem> {
     if operations.len() <= MAX_BATCH_OPERATIONS {
         return Ok(());
@@ -67,7 +72,7 @@ pub(crate) fn check_operation_count(operations: &[Value]) -> Result<(), Problem>
     Err(Problem::new(Code::TooLarge, detail))
 }
 
-/// One operation of a batch over many clients.
+/// One operation of a multi-client batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManyItem {
     /// The client that owns the transaction.
@@ -82,10 +87,14 @@ impl ManyItem {
     /// # Errors
     /// The body is not a [`ManyRequest`]; see [`decode_body`].
     pub fn parse_all(body: &[u8]) -> Result<Vec<Result<Self, Problem>>, Problem> {
-        match batch_fast_path::try_parse_operations(body).filter(|items| items.len() <= MAX_BATCH_OPERATIONS) {
-            Some(items) => Ok(items),
-            None => Ok(decode_body::<ManyRequest>(body)?.operations.into_iter().map(Self::parse).collect()),
+        if let Some(items) = batch_fast_path::try_parse_operations(body)
+            && items.len() <= MAX_BATCH_OPERATIONS
+        {
+            return Ok(items);
         }
+        // The fast path cannot describe an error. The general parser reports it for the body or for each operation.
+        let request = decode_body::<ManyRequest>(body)?;
+        Ok(request.operations.into_iter().map(Self::parse).collect())
     }
 
     /// Parses one operation.
@@ -93,15 +102,15 @@ impl ManyItem {
     /// # Errors
     /// `INVALID_ARGUMENT` naming the field, or `TOO_LARGE`.
     pub fn parse(value: Value) -> Result<Self, Problem> {
-        let mut members = members(value)?;
-        let client_name = take(&mut members, "clientName")?;
-        Ok(Self { client_name, item: BatchItem::read(members)? })
+        let mut fields = into_object(value)?;
+        let client_name = take_required(&mut fields, "clientName")?;
+        Ok(Self { client_name, item: BatchItem::from_fields(fields)? })
     }
 
     fn to_value(&self) -> Value {
-        let mut members = self.item.to_members();
-        members.insert("clientName".to_owned(), self.client_name.to_string().into());
-        Value::Object(members)
+        let mut fields = self.item.to_fields();
+        fields.insert("clientName".to_owned(), self.client_name.to_string().into());
+        Value::Object(fields)
     }
 }
 
@@ -137,23 +146,25 @@ impl BatchItem {
     /// # Errors
     /// `INVALID_ARGUMENT` naming the field, or `TOO_LARGE`.
     pub fn parse(value: Value) -> Result<Self, Problem> {
-        Self::read(members(value)?)
+        Self::from_fields(into_object(value)?)
     }
 
-    fn read(mut members: Map<String, Value>) -> Result<Self, Problem> {
-        let op: String = take(&mut members, "op")?;
-        let txn_id: TxnId = take(&mut members, "txnId")?;
+    /// Removes the fields that identify the operation, and parses the rest as the body of the single request.
+    fn from_fields(mut fields: Map<String, Value>) -> Result<Self, Problem> {
+        let op: String = take_required(&mut fields, "op")?;
+        let txn_id: TxnId = take_required(&mut fields, "txnId")?;
         let op = match op.as_str() {
-            "begin" => BatchOp::Begin(body(members)?),
-            "prepare" => BatchOp::Prepare(body(members)?),
-            "commit" => BatchOp::Commit(body(members)?),
-            "abort" => BatchOp::Abort(body(members)?),
+            "begin" => BatchOp::Begin(parse_body(fields)?),
+            "prepare" => BatchOp::Prepare(parse_body(fields)?),
+            "commit" => BatchOp::Commit(parse_body(fields)?),
+            "abort" => BatchOp::Abort(parse_body(fields)?),
             "ack" => {
-                let participant = take(&mut members, "participant")?;
-                BatchOp::Ack(participant, body(members)?)
+                let participant = take_required(&mut fields, "participant")?;
+                BatchOp::Ack(participant, parse_body(fields)?)
             }
             "get" => {
-                body::<EmptyRequest>(members)?;
+                // `get` has no body, so any remaining field is an error.
+                parse_body::<EmptyRequest>(fields)?;
                 BatchOp::Get
             }
             other => {
@@ -165,10 +176,10 @@ impl BatchItem {
     }
 
     fn to_value(&self) -> Value {
-        Value::Object(self.to_members())
+        Value::Object(self.to_fields())
     }
 
-    fn to_members(&self) -> Map<String, Value> {
+    fn to_fields(&self) -> Map<String, Value> {
         let (name, participant, body) = match &self.op {
             BatchOp::Begin(body) => ("begin", None, serde_json::to_value(body)),
             BatchOp::Prepare(body) => ("prepare", None, serde_json::to_value(body)),
@@ -177,37 +188,37 @@ impl BatchItem {
             BatchOp::Ack(participant, body) => ("ack", Some(participant), serde_json::to_value(body)),
             BatchOp::Get => ("get", None, serde_json::to_value(EmptyRequest {})),
         };
-        // Every body is a struct of plain members: writing it as a value cannot fail.
-        let mut members = match body {
-            Ok(Value::Object(members)) => members,
+        // Every body is a struct of plain fields, so it always serializes to an object.
+        let mut fields = match body {
+            Ok(Value::Object(fields)) => fields,
             _ => Map::new(),
         };
-        members.insert("op".to_owned(), name.into());
-        members.insert("txnId".to_owned(), self.txn_id.to_string().into());
+        fields.insert("op".to_owned(), name.into());
+        fields.insert("txnId".to_owned(), self.txn_id.to_string().into());
         if let Some(participant) = participant {
-            members.insert("participant".to_owned(), participant.to_string().into());
+            fields.insert("participant".to_owned(), participant.to_string().into());
         }
-        members
+        fields
     }
 }
 
-fn members(operation: Value) -> Result<Map<String, Value>, Problem> {
+fn into_object(operation: Value) -> Result<Map<String, Value>, Problem> {
     match operation {
-        Value::Object(members) => Ok(members),
+        Value::Object(fields) => Ok(fields),
         _ => Err(Problem::new(Code::InvalidArgument, "operation: must be a JSON object")),
     }
 }
 
-/// Takes a member out that must be there.
-fn take<T: DeserializeOwned>(members: &mut Map<String, Value>, name: &'static str) -> Result<T, Problem> {
-    let value = members.remove(name).filter(|v| !v.is_null());
+/// Removes and parses a required field. `null` counts as missing.
+fn take_required<T: DeserializeOwned>(fields: &mut Map<String, Value>, name: &'static str) -> Result<T, Problem> {
+    let value = fields.remove(name).filter(|v| !v.is_null());
     let value = value.ok_or_else(|| Problem::new(Code::InvalidArgument, format!("{name}: missing")))?;
     serde_json::from_value(value).map_err(|e| Problem::new(Code::InvalidArgument, format!("{name}: {e}")))
 }
 
-/// Reads what is left as the body of a call.
-fn body<T: RequestBody>(members: Map<String, Value>) -> Result<T, Problem> {
-    decode_value(Value::Object(members))
+/// Parses the remaining fields of an operation as a request body.
+fn parse_body<T: RequestBody>(fields: Map<String, Value>) -> Result<T, Problem> {
+    decode_value(Value::Object(fields))
 }
 
 #[cfg(test)]
@@ -220,7 +231,7 @@ mod tests {
     const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
 
     #[test]
-    fn items_survive_the_wire() {
+    fn every_operation_round_trips() {
         let txn_id: TxnId = ID.parse().unwrap();
         let epoch = Some(Epoch::new(3));
         let ops = [
@@ -233,9 +244,9 @@ mod tests {
         ];
         let items: Vec<_> = ops.into_iter().map(|op| BatchItem { txn_id, op }).collect();
         let wire = serde_json::to_vec(&BatchRequest::new(&items, false)).unwrap();
-        let read = decode_body::<BatchRequest>(&wire).unwrap();
-        assert!(!read.is_ordered());
-        let parsed: Result<Vec<_>, _> = read.operations.into_iter().map(BatchItem::parse).collect();
+        let request = decode_body::<BatchRequest>(&wire).unwrap();
+        assert!(!request.is_ordered());
+        let parsed: Result<Vec<_>, _> = request.operations.into_iter().map(BatchItem::parse).collect();
         assert_eq!(parsed.unwrap(), items);
     }
 
@@ -258,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_of_many_clients_says_whose_it_is() {
+    fn multi_client_item_requires_a_client_name() {
         let txn_id: TxnId = ID.parse().unwrap();
         let item = BatchItem { txn_id, op: BatchOp::Get };
         let items = [ManyItem { client_name: "job.7".parse().unwrap(), item }];
@@ -277,13 +288,13 @@ mod tests {
             assert_eq!(problem.code, Code::InvalidArgument, "{operation}");
             assert!(problem.detail.starts_with(detail), "{operation}: {}", problem.detail);
         }
-        let refused = decode_body::<ManyRequest>(br#"{"operations":[],"ordered":true}"#).unwrap_err();
-        assert!(refused.detail.starts_with("ordered: unknown field"), "{}", refused.detail);
+        let problem = decode_body::<ManyRequest>(br#"{"operations":[],"ordered":true}"#).unwrap_err();
+        assert!(problem.detail.starts_with("ordered: unknown field"), "{}", problem.detail);
     }
 
     #[test]
-    fn operations_are_the_same_whether_or_not_another_one_is_malformed() {
-        let members = [
+    fn fast_path_and_general_parser_return_the_same_operations() {
+        let variants = [
             r#""op":"begin","epoch":3,"timeoutMs":5,"participants":["p"],"labels":{"a":"b"}"#,
             r#""op":"prepare","epoch":null,"payload":"AAE=","checkpointId":7"#,
             r#""op":"commit""#,
@@ -291,44 +302,48 @@ mod tests {
             r#""op":"ack","participant":"p","outcome":"ABORTED""#,
             r#" "op" : "g\u0065t" "#,
         ];
-        let whole = |op: &&str| format!(r#"{{"clientName":"job.7","txnId":"{ID}",{op}}}"#);
-        let each: Vec<_> = members.iter().map(whole).collect();
-        let read = |operations: &[String]| {
+        let with_ids = |op: &&str| format!(r#"{{"clientName":"job.7","txnId":"{ID}",{op}}}"#);
+        let valid: Vec<_> = variants.iter().map(with_ids).collect();
+        let parse_batch = |operations: &[String]| {
             ManyItem::parse_all(format!(r#"{{"operations":[{}]}}"#, operations.join(",")).as_bytes())
         };
-        let alone: Vec<_> = each.iter().flat_map(|one| read(std::slice::from_ref(one)).unwrap()).collect();
+        let alone: Vec<_> = valid.iter().flat_map(|one| parse_batch(std::slice::from_ref(one)).unwrap()).collect();
         assert!(alone.iter().all(Result::is_ok), "{alone:?}");
-        let beside = read(&[each.clone(), vec!["{}".to_owned()]].concat()).unwrap();
-        assert_eq!(beside[..6], alone);
-        assert_eq!(beside[6].as_ref().unwrap_err().detail, "clientName: missing");
-        for wrong in [r#"{"op":"get","op":"get"}"#, r#"{"labels":{"a":"1","a":"2"}}"#] {
-            assert!(read(&[wrong.to_owned()]).unwrap_err().detail.contains("duplicate field"), "{wrong}");
+        // The malformed operation `{}` forces the whole body through the general parser.
+        let with_malformed = parse_batch(&[valid.clone(), vec!["{}".to_owned()]].concat()).unwrap();
+        assert_eq!(with_malformed[..6], alone);
+        assert_eq!(with_malformed[6].as_ref().unwrap_err().detail, "clientName: missing");
+        for duplicate in [r#"{"op":"get","op":"get"}"#, r#"{"labels":{"a":"1","a":"2"}}"#] {
+            assert!(
+                parse_batch(&[duplicate.to_owned()]).unwrap_err().detail.contains("duplicate field"),
+                "{duplicate}"
+            );
         }
         assert!(ManyItem::parse_all(b"[[]]").is_err() && ManyItem::parse_all(br#"{"operations":[]} x"#).is_err());
     }
 
     #[test]
-    fn an_operation_that_is_not_quite_one_is_refused_alone() {
-        let whole = |members: &str| format!(r#"{{"clientName":"job.7","txnId":"{ID}",{members}}}"#);
+    fn malformed_operation_does_not_fail_the_others() {
+        let with_ids = |fields: &str| format!(r#"{{"clientName":"job.7","txnId":"{ID}",{fields}}}"#);
         let payload = serde_json::to_string(&crate::Payload::new(vec![7; 65_537])).unwrap();
         for (operation, detail) in [
-            (whole(r#""op":"commit","timeoutMs":null"#), "timeoutMs: unknown field"),
-            (whole(r#""op":"get","epoch":null"#), "epoch: unknown field"),
-            (whole(r#""op":"ack","participant":"p","outcome":null"#), "outcome: "),
-            (whole(r#""op":null"#), "op: missing"),
-            (whole(&format!(r#""op":"prepare","payload":{payload}"#)), "payload: 65537 bytes"),
+            (with_ids(r#""op":"commit","timeoutMs":null"#), "timeoutMs: unknown field"),
+            (with_ids(r#""op":"get","epoch":null"#), "epoch: unknown field"),
+            (with_ids(r#""op":"ack","participant":"p","outcome":null"#), "outcome: "),
+            (with_ids(r#""op":null"#), "op: missing"),
+            (with_ids(&format!(r#""op":"prepare","payload":{payload}"#)), "payload: 65537 bytes"),
             (format!(r#"["job.7","get","{ID}"]"#), "operation: must be a JSON object"),
         ] {
-            let body = format!(r#"{{"operations":[{operation},{}]}}"#, whole(r#""op":"get""#));
-            let read = ManyItem::parse_all(body.as_bytes()).unwrap();
-            let problem = read[0].as_ref().unwrap_err();
+            let body = format!(r#"{{"operations":[{operation},{}]}}"#, with_ids(r#""op":"get""#));
+            let results = ManyItem::parse_all(body.as_bytes()).unwrap();
+            let problem = results[0].as_ref().unwrap_err();
             assert!(problem.detail.starts_with(detail), "{}", problem.detail);
-            assert!(read[1].is_ok());
+            assert!(results[1].is_ok());
         }
     }
 
     #[test]
-    fn a_thousand_operations_are_taken_and_not_one_more() {
+    fn batch_accepts_at_most_a_thousand_operations() {
         let body = |n: usize| serde_json::to_vec(&json!({"operations": vec![json!({}); n]})).unwrap();
         assert!(decode_body::<BatchRequest>(&body(1000)).is_ok_and(|b| b.is_ordered()));
         assert_eq!(decode_body::<BatchRequest>(&body(1001)).unwrap_err().code, Code::TooLarge);

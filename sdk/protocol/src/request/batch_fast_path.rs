@@ -1,6 +1,8 @@
-//! The operations of a body that is in order, read in one pass.
+//! Parses a valid multi-client batch in a single pass.
 //!
-//! Most are. What is wrong with one that is not, is told by reading it again as values, which costs several times as much.
+//! Most batches are valid. If anything is wrong, this parser only returns `None`. `ManyItem::parse_all` then parses the
+//! body again through `serde_json::Value`, which reports the exact error but costs several times as much. The two
+//! parsers must return the same operations for any body that this one accepts.
 
 use std::fmt;
 
@@ -21,24 +23,30 @@ use crate::{
     value::{Labels, ParticipantSet, Payload, TimeoutMs},
 };
 
-/// The operations of a body over many clients, none of them refused; nothing if it, or one of them, is not in order.
+/// Returns the operations of a multi-client batch, all of them `Ok`. Returns `None` if the body or any operation is
+/// invalid.
 pub(crate) fn try_parse_operations(body: &[u8]) -> Option<Vec<Result<ManyItem, Problem>>> {
-    // What is no object could be read as the members of one, without their names.
+    // Serde would also deserialize a struct from an array of its field values.
     let is_object = body.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
-    let read = is_object.then(|| serde_json::from_slice::<Operations>(body).ok()).flatten()?;
-    Some(read.operations.into_iter().map(|Operation(item)| item).collect())
+    if !is_object {
+        return None;
+    }
+    let batch = serde_json::from_slice::<Operations>(body).ok()?;
+    Some(batch.operations.into_iter().map(|Operation(item)| item).collect())
 }
 
+/// The request body.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Operations {
     operations: Vec<Operation>,
 }
 
-/// As it is handed on: hundreds of them need not be moved from one form into the next.
+/// One parsed operation, always `Ok`. It already has the layout that the caller needs, so that a batch of hundreds is
+/// not copied into another vector.
 struct Operation(Result<ManyItem, Problem>);
 
-/// All members that operations have.
+/// The fields of all kinds of operation together. `op` determines which of them are allowed.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Members<'a> {
@@ -69,7 +77,8 @@ struct Members<'a> {
     check_back: Member<CheckBack>,
 }
 
-/// `null` is as good as nothing where a member may be, and as wrong as any value where it may not.
+/// An optional field. `Option` is not enough: `null` means absent in a field that the operation has, but is an error
+/// in a field that it does not have.
 #[derive(Default)]
 enum Member<T> {
     #[default]
@@ -79,6 +88,7 @@ enum Member<T> {
 }
 
 impl<T> Member<T> {
+    /// Returns the value, if there is one, and leaves the field `Absent`.
     fn take(&mut self) -> Option<T> {
         match std::mem::take(self) {
             Self::Given(value) => Some(value),
@@ -94,7 +104,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Member<T> {
 }
 
 impl Members<'_> {
-    fn item(mut self) -> Option<ManyItem> {
+    /// Builds the operation that `op` names. Returns `None` if it is invalid, or has a field of another operation.
+    fn into_item(mut self) -> Option<ManyItem> {
         let op = match self.op {
             "begin" => BatchOp::Begin(BeginRequest {
                 epoch: self.epoch.take(),
@@ -125,13 +136,16 @@ impl Members<'_> {
             BatchOp::Commit(body) => body.check().ok()?,
             BatchOp::Begin(_) | BatchOp::Abort(_) | BatchOp::Ack(..) | BatchOp::Get => {}
         }
-        let has_taken_all = self.has_none_left();
+        if !self.are_all_fields_taken() {
+            return None;
+        }
         let Self { client_name, txn_id, .. } = self;
-        has_taken_all.then_some(ManyItem { client_name, item: BatchItem { txn_id, op } })
+        Some(ManyItem { client_name, item: BatchItem { txn_id, op } })
     }
 
-    /// Whether no member is left that the call does not have.
-    fn has_none_left(&self) -> bool {
+    /// Returns whether every optional field is absent or has been taken. A remaining one is unknown to this operation.
+    fn are_all_fields_taken(&self) -> bool {
+        // The pattern has no `..`, so that a new field cannot be forgotten here.
         matches!(
             self,
             Self {
@@ -156,22 +170,24 @@ impl Members<'_> {
 
 impl<'de> Deserialize<'de> for Operation {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Object)
+        deserializer.deserialize_map(OperationVisitor)
     }
 }
 
-/// Takes an object, and no list of what could be its members.
-struct Object;
+/// Accepts only a JSON object. The derived deserializer of `Members` would also accept an array of field values.
+struct OperationVisitor;
 
-impl<'de> Visitor<'de> for Object {
+impl<'de> Visitor<'de> for OperationVisitor {
     type Value = Operation;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Self::Value, A::Error> {
-        let item = Members::deserialize(MapAccessDeserializer::new(members))?.item();
-        item.map(|item| Operation(Ok(item))).ok_or_else(|| A::Error::custom("not in order"))
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Self::Value, A::Error> {
+        let members = Members::deserialize(MapAccessDeserializer::new(fields))?;
+        // `try_parse_operations` discards this error, so users never see its text.
+        let item = members.into_item().ok_or_else(|| A::Error::custom("not in order"))?;
+        Ok(Operation(Ok(item)))
     }
 }

@@ -1,6 +1,6 @@
-//! The request with which a group member reports the result of a check.
+//! The request with which a member of a check-back group reports the result of a check.
 //!
-//! See [`crate::check_back`] for the mechanism.
+//! A check requests the outcome of a PREPARED transaction whose owner may have died. See [`crate::check_back`].
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::{
 pub struct CheckRequest {
     /// The check-back group.
     pub group: ParticipantName,
-    /// The verdict.
+    /// The result of the check.
     pub answer: Verdict,
     /// The check number. Required for UNKNOWN, so that a retry counts once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,7 +28,7 @@ pub struct CheckRequest {
 }
 
 impl CheckRequest {
-    /// Refuses an UNKNOWN that does not say which check it answers.
+    /// Rejects an UNKNOWN result without a check number.
     pub(crate) fn check_number(&self) -> Result<(), Problem> {
         if self.answer == Verdict::Unknown && self.number.is_none() {
             let detail = "number: missing; include the check's number with an UNKNOWN verdict";

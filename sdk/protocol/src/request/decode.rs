@@ -1,4 +1,5 @@
-//! From bytes to a request: one way for every body.
+//! Parses and validates request bodies. Every route uses [`decode_body`], so all errors have the same form: the field's
+//! path, then the fault.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -63,23 +64,23 @@ impl RequestBody for ManyRequest {
 /// `INVALID_ARGUMENT` naming the field, or `TOO_LARGE`.
 pub fn decode_body<T: RequestBody>(body: &[u8]) -> Result<T, Problem> {
     let body = if body.is_empty() { b"{}" } else { body };
+    // Serde would also deserialize a struct from an array of its field values.
     let is_object = body.iter().find(|b| !b.is_ascii_whitespace()) == Some(&b'{');
     if !is_object {
         return Err(Problem::new(Code::InvalidArgument, "body: must be a JSON object"));
     }
     let mut json = serde_json::Deserializer::from_slice(body);
-    // To know where an error is costs as much again as reading, and few have one.
+    // Tracking the path doubles the cost of parsing, and errors are rare. Only a body that fails is parsed with it.
     let request = T::deserialize(&mut json).or_else(|_| {
         json = serde_json::Deserializer::from_slice(body);
         serde_path_to_error::deserialize(&mut json).map_err(|e| malformed(&e))
-    });
-    let request = request?;
+    })?;
     json.end().map_err(|e| Problem::new(Code::InvalidArgument, format!("body: {e}")))?;
     request.check()?;
     Ok(request)
 }
 
-/// Reads a request from a JSON object that was already parsed.
+/// Converts an already parsed JSON object to a request, and validates it as [`decode_body`] does.
 pub(crate) fn decode_value<T: RequestBody>(value: Value) -> Result<T, Problem> {
     let request = T::deserialize(&value).or_else(|_| {
         serde_path_to_error::deserialize(value).map_err(|e: serde_path_to_error::Error<_>| malformed(&e))
@@ -88,8 +89,10 @@ pub(crate) fn decode_value<T: RequestBody>(value: Value) -> Result<T, Problem> {
     Ok(request)
 }
 
+/// Converts a deserialization error to an `INVALID_ARGUMENT` problem that names the field.
 fn malformed(error: &serde_path_to_error::Error<serde_json::Error>) -> Problem {
     let path = error.path().to_string();
+    // The path is `.` for the top level, and `?` for an unknown location.
     let field = if path == "." || path == "?" { "body" } else { &path };
     Problem::new(Code::InvalidArgument, format!("{field}: {}", error.inner()))
 }
@@ -99,9 +102,10 @@ mod tests {
     use super::*;
     use crate::{ids::Epoch, value::TimeoutMs};
 
-    fn refused<T: RequestBody + std::fmt::Debug>(body: &str) -> (Code, String) {
+    /// Decodes a body that must be rejected, and returns the error's code and detail.
+    fn decode_error<T: RequestBody + std::fmt::Debug>(body: &str) -> (Code, String) {
         match decode_body::<T>(body.as_bytes()) {
-            Ok(request) => panic!("{body} was taken as {request:?}"),
+            Ok(request) => panic!("{body} was accepted as {request:?}"),
             Err(problem) => (problem.code.known().unwrap(), problem.detail),
         }
     }
@@ -113,13 +117,13 @@ mod tests {
     }
 
     #[test]
-    fn null_is_absent() {
+    fn null_fields_are_treated_as_absent() {
         let body = br#"{"epoch":null,"timeoutMs":null,"requirePrepare":null,"participants":null,"labels":null}"#;
         assert_eq!(decode_body::<BeginRequest>(body).ok(), Some(BeginRequest::default()));
     }
 
     #[test]
-    fn a_begin_is_read_whole() {
+    fn every_field_of_begin_is_parsed() {
         let body =
             br#"{"epoch":8,"timeoutMs":5,"requirePrepare":true,"participants":["b","a","b"],"labels":{"x":"y"}}"#;
         let begin = decode_body::<BeginRequest>(body).unwrap();
@@ -132,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_field() {
+    fn error_names_the_invalid_field() {
         for (body, field) in [
             (r#"{"timeoutMs":0}"#, "timeoutMs: must be 1..=604800000"),
             (r#"{"timeoutMs":"5s"}"#, "timeoutMs: invalid type"),
@@ -144,7 +148,7 @@ mod tests {
             ("{", "body: EOF"),
             ("{} {}", "body: trailing characters"),
         ] {
-            let (code, detail) = refused::<BeginRequest>(body);
+            let (code, detail) = decode_error::<BeginRequest>(body);
             assert_eq!(code, Code::InvalidArgument, "{body}");
             assert!(detail.starts_with(field), "{body}: {detail}");
         }
@@ -157,7 +161,7 @@ mod tests {
             serde_json::to_vec(&PrepareRequest { payload: Some(payload), ..Default::default() }).unwrap()
         };
         assert!(decode_body::<PrepareRequest>(&body(65_536)).is_ok());
-        let refused = decode_body::<PrepareRequest>(&body(65_537)).unwrap_err();
-        assert_eq!(refused.code, Code::TooLarge);
+        let problem = decode_body::<PrepareRequest>(&body(65_537)).unwrap_err();
+        assert_eq!(problem.code, Code::TooLarge);
     }
 }

@@ -1,7 +1,7 @@
 //! Request bodies. An unknown field is rejected, and `null` is equivalent to an absent field.
 //!
-//! The coordinator parses and validates each body with [`decode_body`]. It first tries a multi-client batch with the
-//! single-pass parser in `batch_fast_path.rs`.
+//! The coordinator parses and validates each body with [`decode_body`]. For a multi-client batch, it first tries
+//! the single-pass parser in `batch_fast_path.rs`.
 
 mod batch;
 mod batch_fast_path;

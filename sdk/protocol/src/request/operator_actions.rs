@@ -1,4 +1,7 @@
 //! Request bodies of operator actions: resolve, forget, accept, retire and reinstate.
+//!
+//! An operator uses these when a job or a participant (a resource that applies outcomes, such as a sink) cannot
+//! continue by itself. The coordinator records each action that changes something in its audit log.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +21,7 @@ pub enum Resolution {
 }
 
 impl Resolution {
-    /// The requested outcome.
+    /// Returns the requested outcome.
     pub const fn outcome(self) -> Outcome {
         match self {
             Self::Commit => Outcome::Committed,
@@ -27,7 +30,7 @@ impl Resolution {
     }
 }
 
-/// `resolve`: an operator's decision; needs no epoch.
+/// `resolve`: commits or aborts a transaction on an operator's decision. It needs no epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResolveRequest {

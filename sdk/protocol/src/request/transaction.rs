@@ -1,4 +1,12 @@
 //! Request bodies that open a client and run its transactions.
+//!
+//! 1. `open` makes the caller the owner of a client (a named writer). Its new epoch fences earlier owners.
+//! 2. `begin` starts a transaction, with an id that the caller chose.
+//! 3. `prepare`, which is optional, records that the staged data is durable.
+//! 4. `commit` or `abort` decides the transaction.
+//! 5. Each participant, such as a sink, applies the outcome and sends `ack`.
+//!
+//! The client's name and the transaction id are in the URL. PIP-31 is Pulsar's proposal for transactional messages.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -10,6 +18,7 @@ use crate::{
     value::{Labels, MAX_PAYLOAD_BYTES, ParticipantSet, Payload, ShortText, TimeoutMs},
 };
 
+/// Deserializes `null` as the default value. Serde's `default` covers only an absent field.
 fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -18,7 +27,7 @@ where
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
-/// What every coordinator takes for an absent member is not written.
+/// Returns whether a field can be omitted, because every coordinator assumes the same value when it is absent.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -35,7 +44,7 @@ pub struct OpenRequest {
     /// Whether to create the client if it is unknown or forgotten.
     #[serde(default, deserialize_with = "null_as_default")]
     pub create: bool,
-    /// The engine's fencing token. A value below the greatest one seen for this client fails with
+    /// The stream engine's own fencing token. A value below the greatest one seen for this client fails with
     /// [`crate::Code::Fenced`], so a delayed attempt cannot fence its successor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
@@ -48,7 +57,7 @@ impl OpenRequest {
     }
 }
 
-/// `begin`: idempotent by the transaction id.
+/// `begin`: starts a transaction. A retry with the same transaction id has no further effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BeginRequest {
@@ -82,10 +91,10 @@ pub struct PrepareRequest {
     /// The data that another process needs to finish the transaction; at most 64 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
-    /// When set, the PREPARED transaction is aborted after this long; by default it is held (PIP-31).
+    /// When set, the PREPARED transaction is aborted after this long (PIP-31). By default, it never times out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepared_timeout_ms: Option<TimeoutMs>,
-    /// When set, the group receives checks until the transaction is decided (PIP-31).
+    /// When set, the coordinator requests the outcome from this group until the transaction is decided (PIP-31).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_back: Option<CheckBack>,
 }
@@ -94,13 +103,14 @@ pub struct PrepareRequest {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CommitRequest {
-    /// Needed to decide an OPEN transaction; if given for a PREPARED one it must be current.
+    /// The client's current epoch. It is required for an OPEN transaction, and optional for a PREPARED one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<Epoch>,
-    /// From OPEN: the checkpoint. From PREPARED: absent or equal.
+    /// The checkpoint that the transaction belongs to. After `prepare`, it must be absent or unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_id: Option<CheckpointId>,
-    /// From OPEN: handle and position. From PREPARED: absent or equal.
+    /// The data that another process needs to finish the transaction, such as the sink's handle of the staged data and
+    /// the source position. After `prepare`, it must be absent or unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
 }
@@ -108,7 +118,7 @@ pub struct CommitRequest {
 /// `abort`: aborts the transaction, or returns the existing decision.
 pub type AbortRequest = EpochRequest;
 
-/// A body that carries the epoch and nothing else: abort, keep-alive, participant registration.
+/// A body with only the epoch, for `abort`, `keep-alive` and the registration of a participant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EpochRequest {
@@ -130,7 +140,7 @@ pub struct AckRequest {
 #[serde(deny_unknown_fields)]
 pub struct EmptyRequest {}
 
-/// Refuses a payload over [`MAX_PAYLOAD_BYTES`].
+/// Rejects a payload larger than [`MAX_PAYLOAD_BYTES`].
 pub(crate) fn check_payload_size(payload: Option<&Payload>) -> Result<(), Problem> {
     match payload {
         Some(payload) if payload.len() > MAX_PAYLOAD_BYTES => {

@@ -11,21 +11,21 @@ use super::{Problem, Txn};
 pub struct BatchResult {
     /// The HTTP status that the equivalent single request would return.
     pub status: u16,
-    /// Present for a 2xx status.
+    /// The transaction. Present for a 2xx status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub txn: Option<Txn>,
-    /// Present for any other status.
+    /// The error. Present for any other status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
 }
 
 impl BatchResult {
-    /// The operation succeeded with this status.
+    /// Creates the result of an operation that succeeded.
     pub const fn succeeded(status: u16, txn: Txn) -> Self {
         Self { status, txn: Some(txn), problem: None }
     }
 
-    /// The operation failed with this error.
+    /// Creates the result of an operation that failed.
     pub const fn rejected(problem: Problem) -> Self {
         Self { status: problem.status, txn: None, problem: Some(problem) }
     }
@@ -38,12 +38,12 @@ impl BatchResult {
 pub struct BatchAnswer {
     /// One result per processed operation, in order.
     pub results: Vec<BatchResult>,
-    /// The index of the item that ended an ordered batch.
+    /// The index of the failed operation that stopped an ordered batch; `null` if none did.
     pub stopped_at: Option<u64>,
 }
 
 impl BatchAnswer {
-    /// These results, in the order of the operations.
+    /// Creates the response. `results` must be in the order of the operations.
     pub const fn new(results: Vec<BatchResult>, stopped_at: Option<u64>) -> Self {
         Self { results, stopped_at }
     }
@@ -54,12 +54,12 @@ impl BatchAnswer {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ManyAnswer {
-    /// One per operation, in order.
+    /// One result per operation, in order.
     pub results: Vec<BatchResult>,
 }
 
 impl ManyAnswer {
-    /// These results, in the order of the operations.
+    /// Creates the response. `results` must be in the order of the operations.
     pub const fn new(results: Vec<BatchResult>) -> Self {
         Self { results }
     }

@@ -1,6 +1,6 @@
 //! Check-back responses: the checks that are due for a group, and the progress of one transaction's checks.
 //!
-//! See [`crate::check_back`] for the mechanism.
+//! A check requests the outcome of a PREPARED transaction whose owner may have died. See [`crate::check_back`].
 
 use serde::{Deserialize, Serialize};
 
@@ -29,12 +29,12 @@ pub struct CheckBackState {
 
 impl CheckBackState {
     /// Combines the settings from `prepare` with the count of UNKNOWN verdicts.
-    pub fn new(terms: &CheckBack, unknown_answers: u64) -> Self {
+    pub fn new(settings: &CheckBack, unknown_answers: u64) -> Self {
         Self {
-            group: terms.group.clone(),
-            after_ms: terms.after_ms.as_millis(),
-            every_ms: terms.every_ms.as_millis(),
-            max_checks: terms.max_checks.map(CheckCount::as_u64),
+            group: settings.group.clone(),
+            after_ms: settings.after_ms.as_millis(),
+            every_ms: settings.every_ms.as_millis(),
+            max_checks: settings.max_checks.map(CheckCount::as_u64),
             unknown_answers,
         }
     }
@@ -51,16 +51,16 @@ pub struct Check {
     pub txn_id: TxnId,
     /// The check number, to include with an UNKNOWN verdict.
     pub number: u64,
-    /// As given at `begin`.
+    /// The labels from `begin`.
     pub labels: Labels,
-    /// As given at `prepare`.
+    /// The checkpoint from `prepare`.
     pub checkpoint_id: Option<CheckpointId>,
-    /// How long it has been PREPARED.
+    /// How long the transaction has been PREPARED.
     pub prepared_for_ms: u64,
 }
 
 impl Check {
-    /// A transaction without labels and checkpoint that was prepared just now.
+    /// Creates a check without labels or a checkpoint, and with `prepared_for_ms` at 0.
     pub fn new(client_name: ClientName, txn_id: TxnId, number: u64) -> Self {
         Self { client_name, txn_id, number, labels: Labels::default(), checkpoint_id: None, prepared_for_ms: 0 }
     }
@@ -71,7 +71,7 @@ impl Check {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ChecksAnswer {
-    /// Most overdue first. A check is redelivered until the transaction is decided.
+    /// The checks, most overdue first. A check is redelivered until the transaction is decided.
     pub checks: Vec<Check>,
 }
 

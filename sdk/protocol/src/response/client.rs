@@ -1,4 +1,7 @@
 //! Responses about a client: the result of `open`, its last commit, and its entry in a listing.
+//!
+//! A client is a named writer, like Kafka's transactional id. The process that opened it last is its *owner*, and
+//! holds its current epoch.
 
 use std::collections::BTreeMap;
 
@@ -13,29 +16,29 @@ use crate::{
     value::{Payload, WallTime},
 };
 
-/// A client's committed transaction with the greatest id; COMMITTING counts.
+/// A client's last commit: the COMMITTING or COMMITTED transaction with the greatest id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LastCommitted {
     /// The transaction id.
     pub txn_id: TxnId,
-    /// The checkpoint it was committed with.
+    /// The checkpoint that the transaction belongs to.
     pub checkpoint_id: Option<CheckpointId>,
-    /// Its payload; absent in listings.
+    /// The transaction's payload; absent in listings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
     /// The source position in a job's payload, as text for operators. Present only in listings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// When it became terminal; the time of the decision while acknowledgements are missing.
+    /// When the transaction became COMMITTED. While acknowledgements are missing, this is the time of the decision.
     pub end_time: WallTime,
     /// The cause of the decision.
     pub end_reason: MaybeKnown<EndReason>,
 }
 
 impl LastCommitted {
-    /// A last commit without checkpoint and payload.
+    /// Creates a last commit without a checkpoint or payload.
     pub fn new(txn_id: TxnId, end_time: WallTime, end_reason: EndReason) -> Self {
         Self { txn_id, checkpoint_id: None, payload: None, position: None, end_time, end_reason: end_reason.into() }
     }
@@ -46,7 +49,7 @@ impl LastCommitted {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OpenAnswer {
-    /// The epoch the caller now owns.
+    /// The client's new epoch, which the caller owns.
     pub epoch: Epoch,
     /// The previous epoch; `null` on the first `open`.
     pub previous_epoch: Option<Epoch>,
@@ -89,18 +92,18 @@ impl OpenAnswer {
 pub struct ClientItem {
     /// The client name.
     pub client_name: ClientName,
-    /// Its current epoch.
+    /// The client's current epoch.
     pub epoch: Epoch,
     /// The owner of the current epoch.
     pub owner: Option<String>,
-    /// Whether only a tombstone is left.
+    /// Whether the client was forgotten. Only a tombstone remains, which prevents the reuse of its ids and epochs.
     pub forgotten: bool,
     /// Whether the client was restored from a backup and is frozen until an operator accepts the restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unaccepted: bool,
-    /// Its last commit, without payload.
+    /// The client's last commit, without its payload.
     pub last_committed: Option<LastCommitted>,
-    /// How many transactions it has in each state; COMMITTED and ABORTED are those the preserver keeps.
+    /// The number of transactions in each state. COMMITTED and ABORTED count only the outcomes that are still retained.
     pub counts: BTreeMap<MaybeKnown<TxnState>, u64>,
     /// With `dryRun=true`, the effect that the request would have. The other fields show the unchanged state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,7 +111,7 @@ pub struct ClientItem {
 }
 
 impl ClientItem {
-    /// A client that has neither owner nor transactions.
+    /// Creates an item without an owner or transactions.
     pub const fn new(client_name: ClientName, epoch: Epoch) -> Self {
         Self {
             client_name,
@@ -122,7 +125,7 @@ impl ClientItem {
         }
     }
 
-    /// How many transactions it has in this state.
+    /// Returns the number of the client's transactions in this state.
     pub fn count(&self, state: TxnState) -> u64 {
         self.counts.get(&MaybeKnown::Known(state)).copied().unwrap_or_default()
     }

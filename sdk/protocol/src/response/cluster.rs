@@ -1,4 +1,6 @@
 //! The response to `GET /v1/cluster`: the coordinators of a cluster, and the owner of each partition.
+//!
+//! Each client belongs to one partition, and one coordinator at a time owns that partition and serves its requests.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -12,11 +14,11 @@ use crate::json::{MaybeKnown, WireEnum};
 pub struct ClusterAnswer {
     /// The store's id; `null` until it is known.
     pub cluster_id: Option<Uuid>,
-    /// How many partitions the store has.
+    /// The number of partitions in the store.
     pub partitions: u16,
-    /// The live coordinators.
+    /// The running coordinators.
     pub members: Vec<Member>,
-    /// Each partition, ascending.
+    /// One entry per partition, in ascending order.
     pub owners: Vec<PartitionOwner>,
 }
 
@@ -37,13 +39,13 @@ impl ClusterAnswer {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Member {
-    /// The id of this run of the process.
+    /// The id of the process. It changes with each restart.
     pub node: Uuid,
     /// The advertised URL.
     pub url: String,
-    /// The version of the program.
+    /// The coordinator's version.
     pub version: String,
-    /// Whether it is stopping and hands its partitions over.
+    /// Whether the coordinator is shutting down and handing its partitions over.
     pub leaving: bool,
 }
 
@@ -65,7 +67,7 @@ pub struct PartitionOwner {
     pub state: MaybeKnown<PartitionState>,
     /// The owner's URL; `null` without an owner or with the embedded store.
     pub url: Option<String>,
-    /// The number of times the partition has been loaded.
+    /// The number of times that an owner has loaded the partition.
     pub loads: u64,
 }
 
@@ -93,7 +95,7 @@ impl PartitionState {
     /// Every state.
     pub const ALL: [Self; 4] = [Self::Free, Self::Held, Self::Loading, Self::Serving];
 
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Free => "FREE",

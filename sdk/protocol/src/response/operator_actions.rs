@@ -1,4 +1,6 @@
 //! Responses about operator actions: the preview of a dry run, and the entries of the audit log.
+//!
+//! The *subject* of an action is the transaction, client, participant or store that it applies to.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +17,7 @@ use crate::{
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Preview {
-    /// The action.
+    /// The kind of action.
     pub act: MaybeKnown<OperatorActionKind>,
     /// The subject's current state.
     pub before: MaybeKnown<SubjectState>,
@@ -30,16 +32,16 @@ pub struct Preview {
 impl Preview {
     /// Creates a preview.
     pub fn new(
-        act: OperatorActionKind,
+        action: OperatorActionKind,
         before: SubjectState,
         after: SubjectState,
         affected: u64,
         means: String,
     ) -> Self {
-        Self { act: act.into(), before: before.into(), after: after.into(), affected, means }
+        Self { act: action.into(), before: before.into(), after: after.into(), affected, means }
     }
 
-    /// Whether the action would change anything.
+    /// Returns whether the action would change anything.
     pub fn changes(&self) -> bool {
         self.before != self.after
     }
@@ -79,7 +81,7 @@ pub struct AuditActor {
     /// The source address; several, separated by commas, if partitions recorded different ones.
     #[serde(default)]
     pub address: Option<String>,
-    /// The trace that the call belongs to.
+    /// The trace that the request belongs to.
     #[serde(default)]
     pub trace: Option<String>,
 }
@@ -91,13 +93,13 @@ pub struct AuditActor {
 pub struct AuditItem {
     /// The record's sequence number in its store or partition.
     pub number: u64,
-    /// The recording partition, on a cluster. An action on a participant is listed once, under the lowest partition
-    /// that recorded it.
+    /// On a cluster, the partition that recorded the action. An action on a participant is listed once, under the
+    /// lowest partition that recorded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<u16>,
     /// The time of the action.
     pub time: WallTime,
-    /// The action.
+    /// The kind of action.
     pub act: MaybeKnown<OperatorActionKind>,
     /// The subject of the action.
     pub subject: Subject,
@@ -118,7 +120,7 @@ impl AuditItem {
     pub fn new(
         number: u64,
         time: WallTime,
-        act: OperatorActionKind,
+        action: OperatorActionKind,
         before: SubjectState,
         after: SubjectState,
     ) -> Self {
@@ -126,7 +128,7 @@ impl AuditItem {
             number,
             partition: None,
             time,
-            act: act.into(),
+            act: action.into(),
             subject: Subject::default(),
             by: AuditActor::default(),
             reason: None,

@@ -1,4 +1,6 @@
-//! The words of what operators see and do.
+//! The enums in responses for operators: in the audit log, in dry runs, and in the listing of stuck transactions.
+//!
+//! They refer to clients (named writers) and participants (resources that apply outcomes, such as sinks).
 
 use std::fmt;
 
@@ -6,21 +8,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::{json::WireEnum, txn_state::TxnState};
 
-macro_rules! words {
-    ($($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident = $word:literal,)* })*) => {$(
+/// Defines enums whose variants each have a name on the wire.
+macro_rules! wire_enums {
+    ($($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $wire_name:literal,)* })*) => {$(
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum $name {
-            $($(#[$about])* #[serde(rename = $word)] $variant,)*
+            $($(#[$variant_doc])* #[serde(rename = $wire_name)] $variant,)*
         }
 
         impl $name {
             /// All variants.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// The wire name.
+            /// Returns the wire name.
             pub const fn as_str(self) -> &'static str {
-                match self { $(Self::$variant => $word),* }
+                match self { $(Self::$variant => $wire_name),* }
             }
         }
 
@@ -40,7 +43,7 @@ macro_rules! words {
     )*};
 }
 
-words! {
+wire_enums! {
     /// A kind of operator action.
     OperatorActionKind {
         /// Decides a transaction.
@@ -79,7 +82,7 @@ words! {
         Retired = "RETIRED",
         /// A client that has not been forgotten.
         Known = "KNOWN",
-        /// A client with only a tombstone left.
+        /// A forgotten client. Only a tombstone remains, which prevents the reuse of its ids and epochs.
         Forgotten = "FORGOTTEN",
         /// A store created from a backup, or a client that is frozen until the restore is accepted.
         Restored = "RESTORED",
@@ -91,15 +94,15 @@ words! {
 
     /// What an unfinished transaction waits for.
     WaitsForKind {
-        /// OPEN: its job prepares, commits or aborts it, or its deadline passes.
+        /// The transaction is OPEN. Its job must prepare, commit or abort it, or else it times out.
         Job = "JOB",
-        /// PREPARED: its job commits it at the end of the checkpoint.
+        /// The transaction is PREPARED. Its job commits it when the checkpoint completes.
         JobCommit = "JOB_COMMIT",
-        /// PREPARED: a member of its check-back group must report the outcome.
+        /// The transaction is PREPARED. A member of its [check-back](crate::CheckBack) group must report the outcome.
         Check = "CHECK",
-        /// Decided: participants acknowledge the outcome.
+        /// The transaction is decided. Its participants must acknowledge the outcome.
         Acks = "ACKS",
-        /// An operator must accept the restore of its client.
+        /// The transaction's client was restored from a backup. An operator must accept the restore.
         Accept = "ACCEPT",
     }
 
@@ -107,13 +110,13 @@ words! {
     ChoiceKind {
         /// Start the job or participant, which then finishes the transaction.
         StartJob = "START_JOB",
-        /// Resolve it by commit.
+        /// Commit the transaction with `resolve`.
         Commit = "COMMIT",
-        /// Resolve it by abort.
+        /// Abort the transaction with `resolve`.
         Abort = "ABORT",
         /// Retire the participants that have not acknowledged.
         Retire = "RETIRE",
-        /// Accept that its client was restored from a backup.
+        /// Accept that the transaction's client was restored from a backup.
         Accept = "ACCEPT",
     }
 }
@@ -136,16 +139,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_stands_where_its_state_says() {
+    fn subject_state_has_the_name_of_the_transaction_state() {
         for state in TxnState::ALL {
             assert_eq!(SubjectState::from(state).as_str(), state.as_str());
         }
     }
 
     #[test]
-    fn names_on_the_wire_and_in_logs_agree() {
-        for word in SubjectState::ALL {
-            assert_eq!(serde_json::to_string(word).ok(), Some(format!("\"{word}\"")));
+    fn serialized_and_displayed_names_are_equal() {
+        for state in SubjectState::ALL {
+            assert_eq!(serde_json::to_string(state).ok(), Some(format!("\"{state}\"")));
         }
     }
 }

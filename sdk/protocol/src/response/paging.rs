@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct List<T> {
-    /// In order of (clientName, txnId).
+    /// The items, in order of (clientName, txnId). The listing of stuck transactions has the longest waiting first.
     pub items: Vec<T>,
     /// Pass this as `pageToken` for the next page. Only its absence marks the end: a page may be empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,7 +29,7 @@ impl<T> List<T> {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Feed<T> {
-    /// Oldest first.
+    /// The items, oldest first.
     pub items: Vec<T>,
     /// Pass this as `after` to continue.
     pub cursor: String,

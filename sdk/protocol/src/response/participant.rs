@@ -1,4 +1,7 @@
-//! Responses about a participant, a resource that applies each outcome and acknowledges it.
+//! Responses about a participant: a resource, such as a sink, that applies each outcome and acknowledges it.
+//!
+//! A participant polls for its decisions. An operator can *retire* one that will not return, so that transactions stop
+//! waiting for it.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +13,7 @@ use crate::{
     value::Payload,
 };
 
-/// One outcome a participant has to apply.
+/// An outcome that a participant must apply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -21,12 +24,12 @@ pub struct Decision {
     pub txn_id: TxnId,
     /// The outcome to apply.
     pub outcome: MaybeKnown<Outcome>,
-    /// As given at `prepare`, or at `commit` from OPEN.
+    /// The payload from `prepare`, or from `commit` if the transaction was not prepared.
     pub payload: Option<Payload>,
 }
 
 impl Decision {
-    /// A decision to apply.
+    /// Creates a decision.
     pub fn new(client_name: ClientName, txn_id: TxnId, outcome: Outcome, payload: Option<Payload>) -> Self {
         Self { client_name, txn_id, outcome: outcome.into(), payload }
     }
@@ -44,7 +47,7 @@ pub struct DecisionsAnswer {
 }
 
 impl DecisionsAnswer {
-    /// These decisions, oldest first.
+    /// Creates the response. `decisions` must be ordered oldest first.
     pub const fn new(decisions: Vec<Decision>, cursor: String) -> Self {
         Self { decisions, cursor }
     }
@@ -78,7 +81,7 @@ impl ParticipantAnswer {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ParticipantItem {
-    /// Its name.
+    /// The participant name.
     pub name: ParticipantName,
     /// Whether the participant is retired.
     pub retired: bool,
@@ -86,9 +89,9 @@ pub struct ParticipantItem {
     pub reason: Option<String>,
     /// The number of unfinished transactions that include the participant.
     pub transactions: u64,
-    /// How many decisions wait for its acknowledgement.
+    /// The number of decisions that the participant has not acknowledged.
     pub pending_acks: u64,
-    /// How long the oldest of them has waited, at most since the coordinator started.
+    /// The age of the oldest unacknowledged decision, counted from the coordinator's start at the earliest.
     pub oldest_pending_ms: Option<u64>,
     /// Time since its last poll for decisions; `null` if there was none since the coordinator started.
     pub last_poll_ms: Option<u64>,

@@ -17,13 +17,13 @@ use crate::{
 pub struct PreservedOutcome {
     /// The transaction id.
     pub txn_id: TxnId,
-    /// COMMITTING counts as COMMITTED, ABORTING as ABORTED (PIP-255).
+    /// The outcome. COMMITTING counts as COMMITTED, ABORTING as ABORTED (PIP-255).
     pub outcome: MaybeKnown<Outcome>,
     /// The cause of the decision.
     pub end_reason: MaybeKnown<EndReason>,
-    /// The checkpoint it was prepared or committed with.
+    /// The checkpoint from `prepare` or `commit`.
     pub checkpoint_id: Option<CheckpointId>,
-    /// When it became terminal; absent while acknowledgements are missing.
+    /// When the transaction became COMMITTED or ABORTED; absent while acknowledgements are missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<WallTime>,
     /// The minimum remaining retention in milliseconds, unless `max_outcomes_per_client` is exceeded; `null` if there
@@ -52,9 +52,9 @@ impl PreservedOutcome {
 pub struct PreserverAnswer {
     /// The client name.
     pub client_name: ClientName,
-    /// How many of the newest commits are retained, and separately how many aborts.
+    /// The number of the newest commits that are retained. The same number of aborts is retained separately.
     pub persist_count: u64,
-    /// Newest first.
+    /// The outcomes, newest first.
     pub outcomes: Vec<PreservedOutcome>,
     /// The greatest id whose outcome has been evicted.
     pub evicted_through: Option<TxnId>,
@@ -63,7 +63,7 @@ pub struct PreserverAnswer {
 }
 
 impl PreserverAnswer {
-    /// These outcomes, newest first.
+    /// Creates the response. `outcomes` must be ordered newest first.
     pub const fn new(client_name: ClientName, persist_count: u64, outcomes: Vec<PreservedOutcome>) -> Self {
         Self { client_name, persist_count, outcomes, evicted_through: None, last_committed: None }
     }

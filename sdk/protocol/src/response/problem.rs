@@ -14,9 +14,10 @@ use crate::{
 /// The media type of a [`Problem`].
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
+/// Defines [`Code`] from rows of the form `Variant = wire name, HTTP status, is retryable, is final, title;`.
 macro_rules! codes {
-    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal, $last_word:literal, $title:literal;)*) => {
-        /// The error codes that this version knows. A response may carry a newer one; see [`MaybeKnown`].
+    ($($(#[$doc:meta])* $variant:ident = $name:literal, $status:literal, $retryable:literal, $is_final:literal, $title:literal;)*) => {
+        /// The error codes that this release knows. A response may carry a newer one; see [`MaybeKnown`].
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Code {
             $($(#[$doc])* #[serde(rename = $name)] $variant,)*
@@ -26,27 +27,27 @@ macro_rules! codes {
             /// Every code.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// The code's name on the wire.
+            /// Returns the code's name on the wire.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $name),* }
             }
 
-            /// The HTTP status that carries it.
+            /// Returns the HTTP status of a response with this code.
             pub const fn status(self) -> u16 {
                 match self { $(Self::$variant => $status),* }
             }
 
-            /// Whether the same request may succeed later.
+            /// Returns whether the same request may succeed later.
             pub const fn is_retryable(self) -> bool {
                 match self { $(Self::$variant => $retryable),* }
             }
 
-            /// Whether the result is final for the transaction: no retry can change it.
+            /// Returns whether the result is final for the transaction: no retry can change it.
             pub const fn is_final(self) -> bool {
-                match self { $(Self::$variant => $last_word),* }
+                match self { $(Self::$variant => $is_final),* }
             }
 
-            /// A human-readable summary.
+            /// Returns a human-readable summary.
             pub const fn title(self) -> &'static str {
                 match self { $(Self::$variant => $title),* }
             }
@@ -54,8 +55,9 @@ macro_rules! codes {
     };
 }
 
+// Columns: wire name, HTTP status, is retryable, is final, title.
 codes! {
-    /// Malformed body, unknown field, bad name or id; the detail names the field.
+    /// The body is malformed, or has an unknown field or an invalid name or id. The detail names the field.
     InvalidArgument = "INVALID_ARGUMENT", 400, false, false, "The request is malformed";
     /// The credential is missing, unknown or expired.
     Unauthenticated = "UNAUTHENTICATED", 401, false, false, "Authentication failed";
@@ -67,11 +69,11 @@ codes! {
     TxnNotFound = "TXN_NOT_FOUND", 404, false, false, "Transaction not found";
     /// The client was never opened in this store, or was forgotten.
     ClientNotFound = "CLIENT_NOT_FOUND", 404, false, false, "Client not found";
-    /// No such path.
+    /// No route has this path.
     RouteNotFound = "ROUTE_NOT_FOUND", 404, false, false, "Route not found";
     /// The path exists, but not with this method.
     MethodNotAllowed = "METHOD_NOT_ALLOWED", 405, false, false, "Method not allowed";
-    /// The body is not JSON by its content type.
+    /// The body's content type is not JSON.
     UnsupportedMediaType = "UNSUPPORTED_MEDIA_TYPE", 415, false, false, "The body must be application/json";
     /// A commit was requested, but the transaction was aborted.
     OutcomeAborted = "OUTCOME_ABORTED", 409, false, true, "The transaction was aborted";
@@ -79,13 +81,13 @@ codes! {
     OutcomeCommitted = "OUTCOME_COMMITTED", 409, false, true, "The transaction was committed";
     /// The transaction must be prepared first.
     TxnNotPrepared = "TXN_NOT_PREPARED", 409, false, false, "The transaction is not prepared";
-    /// The transaction's state does not allow the call.
+    /// The transaction's state does not allow the request.
     InvalidTxnState = "INVALID_TXN_STATE", 409, false, false, "The transaction's state does not allow this";
     /// The client has unfinished transactions.
     ClientBusy = "CLIENT_BUSY", 409, false, false, "The client has unfinished transactions";
-    /// The participant is retired.
+    /// An operator has retired the participant.
     ParticipantRetired = "PARTICIPANT_RETIRED", 409, false, false, "The participant is retired";
-    /// A newer owner has opened the client; stop.
+    /// A newer owner has opened the client. The caller must stop.
     Fenced = "FENCED", 409, false, false, "A newer owner has opened the client";
     /// The epoch was never issued, so the store may have lost data. The job must stop.
     EpochUnknown = "EPOCH_UNKNOWN", 409, false, false, "The epoch was never issued by this store";
@@ -95,9 +97,9 @@ codes! {
     StoreRestored = "STORE_RESTORED", 409, false, false, "The client was restored from a backup";
     /// The outcome is past its retention. An operator must check the sink.
     OutcomeExpired = "OUTCOME_EXPIRED", 410, false, true, "The outcome has expired";
-    /// The id is not above the client's `evictedThrough`. Generate a newer one.
+    /// The id is not above `evictedThrough`, the client's greatest id with an evicted outcome. Generate a newer one.
     TxnIdTooOld = "TXN_ID_TOO_OLD", 410, false, true, "The transaction id is too old to begin";
-    /// Body, payload or batch over its limit.
+    /// The body, payload or batch exceeds its limit.
     TooLarge = "TOO_LARGE", 413, false, false, "The request is too large";
     /// The id was already used with different parameters.
     TxnIdReused = "TXN_ID_REUSED", 422, false, false, "The transaction id was reused with different parameters";
@@ -109,9 +111,9 @@ codes! {
     Overloaded = "OVERLOADED", 429, true, false, "The coordinator is overloaded";
     /// The store is still loading.
     CoordinatorLoading = "COORDINATOR_LOADING", 503, true, false, "The coordinator is loading";
-    /// The store failed; a decision may already be on disk.
+    /// The store failed. The decision may already be durable.
     StorageUnavailable = "STORAGE_UNAVAILABLE", 503, true, false, "The store is unavailable";
-    /// The decision is durable, the outcome not yet preserved, because the store failed after it.
+    /// The decision is durable, but the store failed before the preserver, which retains outcomes, recorded it.
     TransactionPreserverClosed = "TRANSACTION_PRESERVER_CLOSED", 503, true, false, "The preserver is closed";
     /// The coordinator is stopping.
     ShuttingDown = "SHUTTING_DOWN", 503, true, false, "The coordinator is shutting down";
@@ -155,11 +157,11 @@ pub struct Problem {
     /// Whether no retry can ever change the response.
     #[serde(rename = "final", default)]
     pub is_final: bool,
-    /// The transaction, where there is one.
+    /// The transaction that the error is about, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub txn: Option<Box<Txn>>,
-    /// With [`Code::Fenced`], and with [`Code::OutcomeAborted`] when a newer owner fenced the transaction: the client's
-    /// current epoch.
+    /// The client's current epoch. Present with [`Code::Fenced`], and with [`Code::OutcomeAborted`] if a newer owner
+    /// fenced the transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_epoch: Option<Epoch>,
     /// The owner of `current_epoch`.
@@ -172,7 +174,7 @@ fn about_blank() -> String {
 }
 
 impl Problem {
-    /// A problem with this code; `detail` names the field or thing and what the caller must do.
+    /// Creates a problem with this code. `detail` should state what failed, and what the caller must do.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
             kind: about_blank(),
@@ -188,19 +190,22 @@ impl Problem {
         }
     }
 
-    /// Whether a retry may succeed. An unknown code is retryable if its status is 429 or 5xx.
+    /// Returns whether a retry may succeed. An unknown code is retryable if its status is 429 or 5xx.
     pub fn is_retryable(&self) -> bool {
-        self.code.known().map_or(self.status == 429 || self.status >= 500, Code::is_retryable)
+        match self.code.known() {
+            Some(code) => code.is_retryable(),
+            None => self.status == 429 || self.status >= 500,
+        }
     }
 
-    /// The same problem about this transaction.
+    /// Attaches the transaction that the problem is about.
     #[must_use]
     pub fn with_txn(mut self, txn: Txn) -> Self {
         self.txn = Some(Box::new(txn));
         self
     }
 
-    /// The same problem with the client's current epoch and owner.
+    /// Attaches the client's current epoch and owner.
     #[must_use]
     pub fn with_owner(mut self, current_epoch: Epoch, owner: Option<String>) -> Self {
         self.current_epoch = Some(current_epoch);
@@ -222,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_and_flags_follow_the_table_of_the_protocol() {
+    fn each_code_has_its_documented_status_and_flags() {
         let rows: Vec<(&str, u16, bool, bool)> =
             Code::ALL.iter().map(|c| (c.as_str(), c.status(), c.is_retryable(), c.is_final())).collect();
         assert_eq!(
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_is_written_with_its_flags() {
+    fn problem_is_serialized_with_its_flags() {
         let problem = Problem::new(Code::OutcomeAborted, "aborted by its deadline");
         assert_eq!(
             serde_json::to_value(&problem).ok(),

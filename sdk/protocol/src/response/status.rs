@@ -1,4 +1,4 @@
-//! The coordinator's status, statistics, configuration and version.
+//! Responses about the coordinator itself: its status and statistics, its configuration, and its version.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ pub struct ConfigItem {
     pub name: String,
     /// The value, in the form used in the configuration file.
     pub value: serde_json::Value,
-    /// Whether that is the default.
+    /// Whether the value is the default.
     pub is_default: bool,
     /// The key's help text.
     pub about: String,
 }
 
 impl ConfigItem {
-    /// A key with this value.
+    /// Creates an item.
     pub const fn new(name: String, value: serde_json::Value, is_default: bool, about: String) -> Self {
         Self { name, value, is_default, about }
     }
@@ -48,22 +48,22 @@ impl ConfigAnswer {
     }
 }
 
-/// Current counts.
+/// The coordinator's current counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Totals {
-    /// Clients, without tombstones.
+    /// Clients, excluding forgotten ones.
     pub clients: u64,
-    /// Tombstones of forgotten clients.
+    /// Forgotten clients. Each leaves a tombstone, which prevents the reuse of its ids and epochs.
     pub tombstones: u64,
     /// Unfinished transactions by state.
     pub transactions: BTreeMap<MaybeKnown<TxnState>, u64>,
-    /// Preserved outcomes.
+    /// Retained outcomes of finished transactions.
     pub outcomes: BTreeMap<MaybeKnown<Outcome>, u64>,
     /// Pending participant acknowledgements.
     pub pending_acks: u64,
-    /// Requests waiting for the writer.
+    /// Requests in the queue of the writer, which runs the state machine.
     pub queued: u64,
     /// Long-polling (`waitMs`) requests in progress.
     pub waiting: u64,
@@ -78,7 +78,7 @@ pub struct Oldest {
     pub open_ms: u64,
     /// The oldest PREPARED transaction.
     pub prepared_ms: u64,
-    /// The oldest decision that waits for acknowledgements, at most since the coordinator started.
+    /// The oldest COMMITTING or ABORTING transaction, counted from the coordinator's start at the earliest.
     pub ending_ms: u64,
 }
 
@@ -95,13 +95,13 @@ pub struct Point {
     pub committed: u64,
     /// Transactions decided for abort.
     pub aborted: u64,
-    /// Transactions that were OPEN at its end.
+    /// OPEN transactions at the end of the interval.
     pub open: u64,
-    /// Transactions that were PREPARED at its end.
+    /// PREPARED transactions at the end of the interval.
     pub prepared: u64,
-    /// Decisions that waited for acknowledgements at its end.
+    /// COMMITTING and ABORTING transactions at the end of the interval.
     pub ending: u64,
-    /// Age of the oldest PREPARED transaction at its end, in milliseconds.
+    /// The age of the oldest PREPARED transaction at the end of the interval, in milliseconds.
     pub oldest_prepared_ms: u64,
 }
 
@@ -114,7 +114,7 @@ pub struct OverviewAnswer {
     pub ready: bool,
     /// Human-readable problems, such as a stalled writer, a full store or an etcd outage.
     pub warnings: Vec<String>,
-    /// The version of the program.
+    /// The coordinator's version.
     pub version: String,
     /// Uptime in milliseconds.
     pub serving_for_ms: u64,
@@ -124,7 +124,7 @@ pub struct OverviewAnswer {
     pub oldest: Oldest,
     /// The sampling interval in milliseconds.
     pub point_ms: u64,
-    /// At most 360, oldest first.
+    /// The samples, oldest first. There are at most 360.
     pub points: Vec<Point>,
 }
 
@@ -149,13 +149,13 @@ impl OverviewAnswer {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct VersionAnswer {
-    /// `ratifyd`.
+    /// The program's name, `ratifyd`.
     pub name: String,
-    /// The version of the program.
+    /// The coordinator's version.
     pub version: String,
     /// The version of the protocol.
     pub protocol: String,
-    /// The optional protocol features that it supports.
+    /// The optional protocol features that the coordinator supports.
     pub features: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The listing of stuck transactions: what each one waits for, and what an operator can do about it.
+//! The items of `GET /v1/stuck`: what each unfinished transaction waits for, and what an operator can do about it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use crate::{ids::ParticipantName, json::MaybeKnown};
 pub struct WaitsFor {
     /// The kind of event awaited.
     pub kind: MaybeKnown<WaitsForKind>,
-    /// With ACKS: the participants that have not acknowledged.
+    /// If `kind` is ACKS: the participants, such as sinks, that have not acknowledged the outcome.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub participants: Vec<ParticipantName>,
     /// For a direct commit: the sink whose own commit decides the transaction. The job supplies this text.
@@ -58,8 +58,9 @@ pub struct StuckItem {
     pub opened_by: Option<String>,
     /// Time since the client's last request; `null` if there was none since the coordinator started.
     pub client_seen_ms: Option<u64>,
-    /// How long the transaction has been stuck: since prepare, or since begin if it was never prepared. Only after a
-    /// commit by its job or group does it count from that commit, or from the coordinator's start if later.
+    /// How long the transaction has been stuck. The time counts from `prepare`, or from `begin` if there was none. If
+    /// its job or check-back group has committed it, the time counts from that commit instead, or from the
+    /// coordinator's start if that is later.
     pub since_ms: u64,
     /// What the transaction is waiting for.
     pub waits_for: WaitsFor,

@@ -1,4 +1,6 @@
 //! A transaction as the coordinator reports it, and the event that records a change of its state.
+//!
+//! [`Txn`] is the response to `begin`, `prepare`, `commit`, `abort` and the other requests on one transaction.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,25 +23,25 @@ pub struct Txn {
     pub txn_id: TxnId,
     /// The current state.
     pub state: MaybeKnown<TxnState>,
-    /// Whether the request was a repeat and changed nothing.
+    /// Whether the request repeated an earlier one, and therefore changed nothing.
     #[serde(default)]
     pub replayed: bool,
     /// Whether the response came from the preserver, which retains the outcomes of finished transactions.
     #[serde(default)]
     pub preserved: bool,
-    /// The epoch that began it.
+    /// The client's epoch when the transaction began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<Epoch>,
-    /// The checkpoint that lists it.
+    /// The checkpoint that the transaction belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_id: Option<CheckpointId>,
-    /// When it began.
+    /// When the transaction began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin_time: Option<WallTime>,
-    /// When it was prepared.
+    /// When the transaction was prepared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepare_time: Option<WallTime>,
-    /// When it became terminal.
+    /// When the transaction became COMMITTED or ABORTED.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub end_time: Option<WallTime>,
     /// Milliseconds until the deadline; `null` without one.
@@ -51,16 +53,16 @@ pub struct Txn {
     /// The participants and their acknowledgement status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub participants: Option<Vec<ParticipantState>>,
-    /// As given at `begin`.
+    /// The labels from `begin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<Labels>,
-    /// As given at `prepare`, or at `commit` from OPEN.
+    /// The payload from `prepare`, or from `commit` if the transaction was not prepared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
     /// Whether the payload was omitted to limit the response size. Fetch the transaction to get it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub payload_omitted: bool,
-    /// The check-back state, if `prepare` named a group.
+    /// The progress of [check-back](crate::CheckBack), if `prepare` named a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_back: Option<Box<CheckBackState>>,
     /// With `dryRun=true`, the effect that the request would have. The other fields show the unchanged state.
@@ -94,40 +96,40 @@ impl Txn {
     }
 }
 
-/// A participant of a transaction.
+/// A participant of a transaction: a resource, such as a sink, that must apply the outcome and acknowledge it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ParticipantState {
     /// The participant name.
     pub name: ParticipantName,
-    /// Whether it has acknowledged the outcome.
+    /// Whether the participant has acknowledged the outcome.
     pub acked: bool,
 }
 
 impl ParticipantState {
-    /// A participant, and whether it has acknowledged.
+    /// Creates a participant's entry.
     pub const fn new(name: ParticipantName, acked: bool) -> Self {
         Self { name, acked }
     }
 }
 
-/// A durable change of a transaction's state.
+/// An entry of `GET /v1/events`: a durable change of a transaction's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct EventItem {
     /// When the change became durable.
     pub time: WallTime,
-    /// The client.
+    /// The client that owns the transaction.
     pub client_name: ClientName,
-    /// The transaction.
+    /// The transaction id.
     pub txn_id: TxnId,
     /// The previous state; `null` for a new transaction.
     pub from: Option<MaybeKnown<TxnState>>,
     /// The new state.
     pub to: MaybeKnown<TxnState>,
-    /// Who or what decided; `null` before a decision.
+    /// The cause of the decision; `null` before a decision.
     pub end_reason: Option<MaybeKnown<EndReason>>,
 }
 

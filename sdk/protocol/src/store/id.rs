@@ -1,4 +1,7 @@
-//! Which store answered, and which start of it: what a client needs to notice a restored backup.
+//! The id of a coordinator's store, with its load count. Each response carries it.
+//!
+//! A *load* is one start of a coordinator on the store, or one new owner of a partition. The count only grows, so a
+//! client that sees it decrease knows that the store was rolled back.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -10,9 +13,10 @@ use crate::ids::IdError;
 /// The maximum number of partitions in a store.
 pub const MAX_PARTITIONS: u16 = 64;
 
-/// A store's identity and load count: `<clusterId>.<loads>`, or `<clusterId>.<p>:<loads>` with comma-separated pairs in
-/// ascending partition order. A client must stop if a count decreases or the cluster id changes, because the store was
-/// rolled back or replaced.
+/// A store's identity and load count, written as `<clusterId>.<loads>`. A partitioned store has comma-separated
+/// `<partition>:<loads>` pairs after the dot, in ascending order.
+///
+/// A client must stop if a count decreases or the cluster id changes, because the store was rolled back or replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct StoreId {
@@ -23,7 +27,7 @@ pub struct StoreId {
 /// The number of times a store has been loaded.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Loads {
-    /// A store that is not partitioned.
+    /// The count of a store that is not partitioned.
     Whole(u64),
     /// The count for each responding partition: at least one, each numbered below [`MAX_PARTITIONS`].
     Partitions(BTreeMap<u16, u64>),
@@ -35,51 +39,52 @@ impl StoreId {
         Self { cluster_id, loads: Loads::Whole(loads) }
     }
 
-    /// Partitions of a store, with the loads of each; the caller must name at least one, each below
-    /// [`MAX_PARTITIONS`].
+    /// Identifies some partitions of a store. `loads` maps each partition's number to its load count.
     ///
     /// # Errors
-    /// [`IdError::StoreId`] otherwise.
+    /// [`IdError::StoreId`] if `loads` is empty, or a partition's number is not below [`MAX_PARTITIONS`].
     pub fn partitioned(cluster_id: Uuid, loads: BTreeMap<u16, u64>) -> Result<Self, IdError> {
-        let is_sound = loads.last_key_value().is_some_and(|(last, _)| *last < MAX_PARTITIONS);
-        if is_sound { Ok(Self { cluster_id, loads: Loads::Partitions(loads) }) } else { Err(IdError::StoreId) }
+        let is_valid = loads.last_key_value().is_some_and(|(last, _)| *last < MAX_PARTITIONS);
+        if is_valid { Ok(Self { cluster_id, loads: Loads::Partitions(loads) }) } else { Err(IdError::StoreId) }
     }
 
     /// Merges the ids of several partitions. Ignores ids from a different store than the first, and does not merge
     /// unpartitioned ids. Returns `None` for empty input.
     pub fn merged(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
         parts.into_iter().reduce(|mut merged, part| {
-            if let (Loads::Partitions(all), Loads::Partitions(more)) = (&mut merged.loads, part.loads)
+            if let (Loads::Partitions(merged_loads), Loads::Partitions(part_loads)) = (&mut merged.loads, part.loads)
                 && merged.cluster_id == part.cluster_id
             {
-                all.extend(more);
+                merged_loads.extend(part_loads);
             }
             merged
         })
     }
 
-    /// The store's identity.
+    /// Returns the store's identity.
     pub const fn cluster_id(&self) -> Uuid {
         self.cluster_id
     }
 
-    /// The load counts.
+    /// Returns the load counts.
     pub const fn loads(&self) -> &Loads {
         &self.loads
     }
 
-    /// The greatest load count of any partition.
+    /// Returns the greatest load count of any partition.
     pub fn max_load_count(&self) -> u64 {
         self.parts().map(|(_, loads)| loads).max().unwrap_or_default()
     }
 
-    /// Each partition with its load count. The partition is `None` for an unpartitioned store.
+    /// Returns each partition with its load count. The partition is `None` for an unpartitioned store.
     pub fn parts(&self) -> impl Iterator<Item = (Option<u16>, u64)> + '_ {
         let (whole, partitions) = match &self.loads {
             Loads::Whole(loads) => (Some((None, *loads)), None),
             Loads::Partitions(loads) => (None, Some(loads)),
         };
-        whole.into_iter().chain(partitions.into_iter().flatten().map(|(partition, loads)| (Some(*partition), *loads)))
+        // Exactly one of the two is present. Chaining them gives both cases the same iterator type.
+        let partitions = partitions.into_iter().flatten().map(|(partition, loads)| (Some(*partition), *loads));
+        whole.into_iter().chain(partitions)
     }
 }
 
@@ -89,17 +94,19 @@ impl FromStr for StoreId {
         let (cluster, loads) = text.split_once('.').ok_or(IdError::StoreId)?;
         let cluster_id = Uuid::try_parse(cluster).map_err(|_| IdError::StoreId)?;
         let id = if loads.contains(':') {
-            let pairs: Option<_> = loads.split(',').map(pair).collect();
+            let pairs: Option<_> = loads.split(',').map(parse_partition_loads).collect();
             Self::partitioned(cluster_id, pairs.ok_or(IdError::StoreId)?)?
         } else {
             Self::new(cluster_id, loads.parse().map_err(|_| IdError::StoreId)?)
         };
-        // One store must have one spelling: no capitals, no leading zeros or plus signs, each pair once and in order.
+        // An id must have only one spelling. Formatting it again detects upper case, leading zeros, plus signs, and
+        // pairs that are duplicated or out of order.
         if id.to_string() == text { Ok(id) } else { Err(IdError::StoreId) }
     }
 }
 
-fn pair(text: &str) -> Option<(u16, u64)> {
+/// Parses `<partition>:<loads>`.
+fn parse_partition_loads(text: &str) -> Option<(u16, u64)> {
     let (partition, loads) = text.split_once(':')?;
     Some((partition.parse().ok()?, loads.parse().ok()?))
 }
@@ -138,7 +145,7 @@ mod tests {
     const CLUSTER: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f";
 
     #[test]
-    fn a_store_id_is_cluster_and_loads() {
+    fn unpartitioned_id_round_trips() {
         let text = format!("{CLUSTER}.12");
         let id: StoreId = text.parse().unwrap();
         assert_eq!(id, StoreId::new(CLUSTER.parse().unwrap(), 12));
@@ -147,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_id_of_a_cluster_is_a_pair_for_each_partition() {
+    fn partitioned_id_round_trips() {
         let text = format!("{CLUSTER}.0:7,3:12,63:1");
         let id: StoreId = text.parse().unwrap();
         assert_eq!(id.parts().collect::<Vec<_>>(), [(Some(0), 7), (Some(3), 12), (Some(63), 1)]);
@@ -155,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_answered_together_are_named_together() {
+    fn merged_id_lists_the_partitions_of_one_store() {
         let id = |text: &str| format!("{CLUSTER}.{text}").parse::<StoreId>().unwrap();
         assert_eq!(StoreId::merged([id("3:12"), id("0:7"), id("5:1")]), Some(id("0:7,3:12,5:1")));
         assert_eq!(StoreId::merged([id("7")]), Some(id("7")));
@@ -164,8 +171,8 @@ mod tests {
     }
 
     #[test]
-    fn a_store_id_has_one_spelling() {
-        let wrong = [
+    fn malformed_or_non_canonical_ids_are_rejected() {
+        let invalid_ids = [
             "12",
             ".12",
             "x.12",
@@ -187,8 +194,8 @@ mod tests {
             "{c}.00:1",
             "{c}.0:1.2",
         ];
-        for wrong in wrong {
-            let text = wrong.replace("{c}", CLUSTER);
+        for template in invalid_ids {
+            let text = template.replace("{c}", CLUSTER);
             assert_eq!(text.parse::<StoreId>(), Err(IdError::StoreId), "{text}");
         }
         assert_eq!(format!("{}.1", CLUSTER.to_uppercase()).parse::<StoreId>(), Err(IdError::StoreId));

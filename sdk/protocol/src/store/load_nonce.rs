@@ -1,4 +1,7 @@
-//! Which store a client has met: a store that was put back to an older copy must be noticed, by both sides.
+//! The headers with which a client and the coordinator detect that the store was restored from an older copy.
+//!
+//! A *load* is one start of a coordinator on the store, or one new owner of a partition. Each load gets a number and a
+//! random nonce. Responses carry both, and the client sends the latest pair back with its requests.
 
 use std::{fmt, str::FromStr};
 
@@ -27,7 +30,7 @@ impl LoadNonce {
         Self(uuid)
     }
 
-    /// The nonce as bytes.
+    /// Returns the nonce as bytes.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
@@ -36,9 +39,12 @@ impl LoadNonce {
 impl FromStr for LoadNonce {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let is_spelled_so = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        let uuid = is_spelled_so.then(|| Uuid::try_parse(text).ok()).flatten();
-        uuid.map(Self).ok_or(IdError::LoadNonce)
+        // `try_parse` also accepts hyphens and upper case, but a nonce must have only one spelling.
+        let is_canonical = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        if !is_canonical {
+            return Err(IdError::LoadNonce);
+        }
+        Uuid::try_parse(text).map(Self).map_err(|_| IdError::LoadNonce)
     }
 }
 
@@ -76,12 +82,10 @@ impl FromStr for KnownStore {
     type Err = IdError;
     fn from_str(text: &str) -> Result<Self, IdError> {
         let (store, nonce) = text.rsplit_once('.').ok_or(IdError::KnownStore)?;
-        let parsed = (store.parse::<StoreId>(), nonce.parse());
-        match parsed {
-            // One nonce belongs to one load.
-            (Ok(store), Ok(nonce)) if store.parts().count() == 1 => Ok(Self { store, nonce }),
-            _ => Err(IdError::KnownStore),
-        }
+        let store: StoreId = store.parse().map_err(|_| IdError::KnownStore)?;
+        let nonce: LoadNonce = nonce.parse().map_err(|_| IdError::KnownStore)?;
+        // A nonce belongs to one load, so the id cannot list several partitions.
+        if store.parts().count() == 1 { Ok(Self { store, nonce }) } else { Err(IdError::KnownStore) }
     }
 }
 
@@ -111,15 +115,15 @@ mod tests {
     const NONCE: &str = "6ba7b8109dad41d180b400c04fd430c8";
 
     #[test]
-    fn a_nonce_has_one_spelling() {
+    fn nonce_accepts_only_32_lower_case_hex_digits() {
         assert_eq!(NONCE.parse::<LoadNonce>().map(|n| n.to_string()), Ok(NONCE.to_owned()));
-        for wrong in ["", "6BA7B8109DAD41D180B400C04FD430C8", "6ba7b810-9dad-41d1-80b4-00c04fd430c8", &NONCE[1..]] {
-            assert_eq!(wrong.parse::<LoadNonce>(), Err(IdError::LoadNonce), "{wrong}");
+        for invalid in ["", "6BA7B8109DAD41D180B400C04FD430C8", "6ba7b810-9dad-41d1-80b4-00c04fd430c8", &NONCE[1..]] {
+            assert_eq!(invalid.parse::<LoadNonce>(), Err(IdError::LoadNonce), "{invalid}");
         }
     }
 
     #[test]
-    fn a_known_store_is_its_id_and_the_nonce_of_its_load() {
+    fn known_store_needs_one_load_and_its_nonce() {
         const CLUSTER: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f";
         for store in [format!("{CLUSTER}.12"), format!("{CLUSTER}.3:12")] {
             let text = format!("{store}.{NONCE}");
@@ -127,9 +131,9 @@ mod tests {
             assert_eq!((known.store.to_string(), known.nonce.to_string()), (store, NONCE.to_owned()));
             assert_eq!(known.to_string(), text);
         }
-        let two = format!("{CLUSTER}.0:1,3:12.{NONCE}");
-        for wrong in ["", NONCE, &format!("{CLUSTER}.12"), &format!("x.12.{NONCE}"), &two] {
-            assert_eq!(wrong.parse::<KnownStore>(), Err(IdError::KnownStore), "{wrong}");
+        let two_partitions = format!("{CLUSTER}.0:1,3:12.{NONCE}");
+        for invalid in ["", NONCE, &format!("{CLUSTER}.12"), &format!("x.12.{NONCE}"), &two_partitions] {
+            assert_eq!(invalid.parse::<KnownStore>(), Err(IdError::KnownStore), "{invalid}");
         }
     }
 }
