@@ -101,7 +101,9 @@ impl TransactionMetadataPreserver {
 
     fn remove_oldest(&mut self, client: &ClientName, outcome: Outcome) -> Option<RemovedOutcome> {
         let (id, entry) = self.update_ring(client, outcome, OutcomeRing::pop_oldest).flatten()?;
-        if self.clients.get(client).is_some_and(ClientOutcomes::is_empty) {
+        if let Some(outcomes) = self.clients.get(client).filter(|outcomes| outcomes.is_empty()) {
+            // An empty ring may still have capacity.
+            self.bytes -= (outcomes.committed.bytes() + outcomes.aborted.bytes()) as u64;
             self.clients.remove(client);
         }
         // The outcome may be removed before its first flush, and then it is never written.

@@ -125,3 +125,13 @@ fn zero_persist_count_keeps_outcomes_only_for_the_gc_retention() {
     assert_eq!(preserver.evict_next(Uptime::from_millis(100)).map(|removed| removed.txn_id), Some(id(1)));
     assert!(preserver.lookup(&client(), id(1)).is_none());
 }
+
+#[test]
+fn memory_gauge_returns_to_zero_when_the_last_outcome_is_removed() {
+    let mut preserver = TransactionMetadataPreserver::new(limits());
+    finish(&mut preserver, 1, Outcome::Committed, 1);
+    finish(&mut preserver, 2, Outcome::Aborted, 1);
+    assert_ne!(preserver.bytes(), 0);
+    assert_eq!(preserver.remove_client(&client()).len(), 2);
+    assert_eq!(preserver.bytes(), 0);
+}
