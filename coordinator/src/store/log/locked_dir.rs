@@ -27,7 +27,7 @@ pub(super) struct Dir {
 }
 
 impl Dir {
-    fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self { file: File::open(path)?, path: path.to_owned() })
     }
 

@@ -103,17 +103,19 @@ impl Drop for Preallocator {
 
 impl Shared {
     fn run(&self) {
+        // Segments whose deletion has failed stay here, ahead of the newer ones.
+        let mut obsolete = Vec::new();
         loop {
             let mut state = self.lock();
             while !state.is_stopping && state.requested_bytes.is_none() && state.obsolete.is_empty() {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
-            let obsolete = std::mem::take(&mut state.obsolete);
+            obsolete.append(&mut state.obsolete);
             let requested_bytes = state.requested_bytes;
             let is_stopping = state.is_stopping;
             drop(state);
             // Delete first: the allocation may need the space.
-            self.remove(obsolete);
+            remove_oldest_first(&self.dir, &mut obsolete);
             if is_stopping {
                 return;
             }
@@ -158,31 +160,61 @@ impl Shared {
         }
     }
 
-    /// Deletes segments, oldest first, and stops at the first failure. If an older segment outlived a newer one, the
-    /// records that the newer one deleted would reappear.
-    fn remove(&self, obsolete: Vec<String>) {
-        let count = obsolete.len();
-        for name in obsolete {
-            if let Err(error) = self.dir.remove(&name) {
-                let path = self.dir.path_of(&name);
-                tracing::warn!(path = %path.display(), %error, "cannot remove an old segment; the next start retries");
-                return;
-            }
-        }
-        if count > 0
-            && let Err(error) = self.dir.sync()
-        {
-            tracing::warn!(%error, "cannot sync the segment directory; removed segments may reappear after a crash");
-        }
-    }
-
     // Poisoning can be ignored, because a panic cannot leave the state half updated.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// Deletes segments, oldest first, and takes them off the list. Stops at the first failure: if an older segment outlived
+/// a newer one, the log would have a gap, and the records that the newer one deleted would reappear.
+fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
+    let mut removed = 0;
+    for name in obsolete.iter() {
+        if let Err(error) = dir.remove(name) {
+            let path = dir.path_of(name);
+            tracing::warn!(path = %path.display(), %error, "cannot remove an old segment; the next start retries");
+            break;
+        }
+        removed += 1;
+    }
+    obsolete.drain(..removed);
+    if removed > 0
+        && let Err(error) = dir.sync()
+    {
+        tracing::warn!(%error, "cannot sync the segment directory; removed segments may reappear after a crash");
+    }
+}
+
 /// Copies an `io::Error`, which does not implement `Clone`.
 fn clone_error(error: &io::Error) -> io::Error {
     error.raw_os_error().map_or_else(|| io::Error::new(error.kind(), error.to_string()), io::Error::from_raw_os_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn newer_segments_stay_until_an_older_one_can_be_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = Dir::open(root.path()).unwrap();
+        let [older, newer] = ["1", "2"].map(|name| root.path().join(name));
+        // Unlinking a directory fails.
+        fs::create_dir(&older).unwrap();
+        fs::write(&newer, "").unwrap();
+
+        let mut obsolete = vec!["1".to_owned()];
+        remove_oldest_first(&dir, &mut obsolete);
+        obsolete.push("2".to_owned());
+        remove_oldest_first(&dir, &mut obsolete);
+        assert!(newer.exists());
+
+        fs::remove_dir(&older).unwrap();
+        remove_oldest_first(&dir, &mut obsolete);
+        assert!(!newer.exists());
+        assert!(obsolete.is_empty());
+    }
 }
