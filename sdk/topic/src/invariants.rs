@@ -1,4 +1,14 @@
-//! Invariants of every log, for tests and for diagnosing a damaged log.
+//! Checks that a whole log is well-formed, for tests and for diagnosing a damaged log.
+//!
+//! A log is a sequence of frames (batches of items), each in the lane of one client or named consumer. The invariants:
+//!
+//! 1. Positions ascend. Each frame points to its lane's previous frame and to its lane's newest snapshot.
+//! 2. A snapshot is the first item of its frame, and equals the state that results from the lane's earlier frames.
+//! 3. A transaction's chunks of messages are numbered consecutively, and precede its prepare record and its marker.
+//! 4. A transaction has at most one prepare record, which lists exactly the frames with its chunks.
+//! 5. A commit marker ends an ongoing transaction, and points to its prepare record.
+//!
+//! The error messages call a snapshot a checkpoint, a chunk a part, a prepare record a list, and a marker an outcome.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +23,24 @@ use crate::{
 /// Validates an untrimmed log from its first frame. Keeps every transaction in memory.
 #[derive(Debug, Default)]
 pub struct Invariants {
-    last: Position,
-    lanes: BTreeMap<LaneName, Lane>,
+    last_position: Position,
+    lanes: BTreeMap<LaneName, LaneChecker>,
 }
 
+/// The history of one lane, against which its next frame is checked.
 #[derive(Debug, Default)]
-struct Lane {
+struct LaneChecker {
     state: LaneState,
-    last: Option<Position>,
-    checkpoint: Option<Position>,
-    parts: BTreeMap<TxnId, Parts>,
-    ends: BTreeMap<TxnId, Outcome>,
+    last_frame: Option<Position>,
+    last_snapshot: Option<Position>,
+    ongoing: BTreeMap<TxnId, TxnContents>,
+    /// The first marker of each transaction that has ended.
+    outcomes: BTreeMap<TxnId, Outcome>,
 }
 
+/// The frames and counts seen so far for an ongoing transaction. Its prepare record must match them.
 #[derive(Debug, Default)]
-struct Parts {
+struct TxnContents {
     frames: Vec<Position>,
     chunks: u32,
     messages: u64,
@@ -35,104 +48,113 @@ struct Parts {
 }
 
 impl Invariants {
-    /// What is known of a lane so far.
+    /// Returns a lane's state after the frames checked so far, or `None` if the lane has had no frame.
     pub fn state(&self, lane: &LaneName) -> Option<&LaneState> {
         self.lanes.get(lane).map(|lane| &lane.state)
     }
 
-    /// Validates the next frame.
+    /// Validates the log's next frame, which is at `at` in the lane `name`.
     ///
     /// # Errors
-    /// The violated invariant.
+    /// A description of the violated invariant.
     pub fn check_frame(&mut self, at: Position, name: &LaneName, frame: &Frame) -> Result<(), String> {
-        let told = |why: String| format!("{why}, at {at} in {name}");
-        if at <= self.last {
-            return Err(told(format!("positions do not ascend: {} was before", self.last)));
+        let with_location = |why: String| format!("{why}, at {at} in {name}");
+        if at <= self.last_position {
+            return Err(with_location(format!("positions do not ascend: {} was before", self.last_position)));
         }
-        self.last = at;
+        self.last_position = at;
+
         let lane = self.lanes.entry(name.clone()).or_default();
-        if frame.after != lane.last.replace(at) {
-            return Err(told(format!("it does not follow what it says: {:?}", frame.after)));
+        let previous_frame = lane.last_frame.replace(at);
+        if frame.after != previous_frame {
+            return Err(with_location(format!("it does not follow what it says: {:?}", frame.after)));
         }
-        if frame.checkpoint != lane.checkpoint {
-            return Err(told(format!("the newest checkpoint is {:?}, not {:?}", lane.checkpoint, frame.checkpoint)));
+        if frame.checkpoint != lane.last_snapshot {
+            let why = format!("the newest checkpoint is {:?}, not {:?}", lane.last_snapshot, frame.checkpoint);
+            return Err(with_location(why));
         }
-        for (item, number) in frame.items.iter().zip(0_u32..) {
-            lane.check(at, number, item).map_err(told)?;
+        for (item, index) in frame.items.iter().zip(0_u32..) {
+            lane.check_item(at, index, item).map_err(with_location)?;
         }
         lane.state.apply_frame(at, frame);
         Ok(())
     }
 }
 
-impl Lane {
-    fn check(&mut self, at: Position, number: u32, item: &Item) -> Result<(), String> {
+impl LaneChecker {
+    fn check_item(&mut self, at: Position, index: u32, item: &Item) -> Result<(), String> {
         match item {
-            Item::Checkpoint(state) => self.check_checkpoint(at, number, state),
-            Item::Data(data) => self.check_data(at, data),
-            Item::Prepared(prepared) => self.check_prepared(at, prepared),
-            Item::End(end) => self.check_end(end),
+            Item::Checkpoint(state) => self.check_snapshot(at, index, state),
+            Item::Data(data) => self.check_chunk(at, data),
+            Item::Prepared(prepared) => self.check_prepare_record(at, prepared),
+            Item::End(marker) => self.check_marker(marker),
             Item::Plain(_) | Item::Fence(_) | Item::Seen(_) | Item::Gone => Ok(()),
         }
     }
 
-    /// A checkpoint is the first item of its frame, and says what the frames before it say.
-    fn check_checkpoint(&mut self, at: Position, number: u32, state: &LaneState) -> Result<(), String> {
-        self.checkpoint = Some(at);
-        if number != 0 {
+    /// Checks that a snapshot is the first item of its frame, and equals the lane's state before that frame.
+    fn check_snapshot(&mut self, at: Position, index: u32, state: &LaneState) -> Result<(), String> {
+        self.last_snapshot = Some(at);
+        if index != 0 {
             return Err("a checkpoint is not the first item".to_owned());
         }
-        if *state != self.state.with_trimmed_below(state.trimmed_below()) || state.trimmed_below() > at {
+        // The snapshot of a trim also raises the trim point, but never beyond its own position.
+        let expected = self.state.with_trimmed_below(state.trimmed_below());
+        if *state != expected || state.trimmed_below() > at {
             return Err(format!("a checkpoint says {state:?}, and the lane {:?}", self.state));
         }
         Ok(())
     }
 
-    /// No part of a transaction follows its list or its outcome, and none is left out or repeated.
-    fn check_data(&mut self, at: Position, data: &Data) -> Result<(), String> {
+    /// Checks that a chunk has the next index, and follows neither its transaction's prepare record nor its marker.
+    fn check_chunk(&mut self, at: Position, data: &Data) -> Result<(), String> {
         let txn_id = data.txn_id;
-        if self.ends.contains_key(&txn_id) {
+        if self.outcomes.contains_key(&txn_id) {
             return Err(format!("{txn_id} has messages behind its outcome"));
         }
-        let parts = self.parts.entry(txn_id).or_default();
-        if parts.is_prepared || data.index != parts.chunks {
-            return Err(format!("{txn_id} has part {} where {} is due", data.index, parts.chunks));
+        let txn = self.ongoing.entry(txn_id).or_default();
+        if txn.is_prepared || data.index != txn.chunks {
+            return Err(format!("{txn_id} has part {} where {} is due", data.index, txn.chunks));
         }
-        parts.chunks = data.index + 1;
-        parts.messages += data.messages.len() as u64;
-        if parts.frames.last() != Some(&at) {
-            parts.frames.push(at);
+        txn.chunks = data.index + 1;
+        txn.messages += data.messages.len() as u64;
+        if txn.frames.last() != Some(&at) {
+            txn.frames.push(at);
         }
         Ok(())
     }
 
-    /// The list of a transaction names each of its parts.
-    fn check_prepared(&mut self, at: Position, prepared: &Prepared) -> Result<(), String> {
+    /// Checks that a prepare record is its transaction's first, and covers exactly the chunks in the lane.
+    fn check_prepare_record(&mut self, at: Position, prepared: &Prepared) -> Result<(), String> {
         let txn_id = prepared.txn_id;
-        if self.ends.contains_key(&txn_id) {
+        if self.outcomes.contains_key(&txn_id) {
             return Err(format!("{txn_id} is prepared behind its outcome"));
         }
-        let parts = self.parts.entry(txn_id).or_default();
-        if std::mem::replace(&mut parts.is_prepared, true) {
+        let txn = self.ongoing.entry(txn_id).or_default();
+        if txn.is_prepared {
             return Err(format!("{txn_id} is prepared twice"));
         }
-        if parts.frames.last() != Some(&at) {
-            parts.frames.push(at);
+        txn.is_prepared = true;
+        // A prepare record always lists its own frame, even if that holds no chunk.
+        if txn.frames.last() != Some(&at) {
+            txn.frames.push(at);
         }
-        let is_whole = prepared.frames(at).as_ref() == Some(&parts.frames)
-            && (prepared.chunks, prepared.messages) == (parts.chunks, parts.messages);
-        if is_whole { Ok(()) } else { Err(format!("the list of {txn_id} is not what stands in the lane")) }
+        let matches_lane = prepared.frames(at).as_ref() == Some(&txn.frames)
+            && prepared.chunks == txn.chunks
+            && prepared.messages == txn.messages;
+        if matches_lane { Ok(()) } else { Err(format!("the list of {txn_id} is not what stands in the lane")) }
     }
 
-    /// A commit ends a prepared transaction, once.
-    fn check_end(&mut self, end: &TxnMarker) -> Result<(), String> {
-        let txn_id = end.txn_id;
-        let ongoing = self.state.ongoing().get(&txn_id);
-        if end.outcome == Outcome::Committed && ongoing.is_none_or(|txn| txn.prepared != end.prepared) {
+    /// Checks that a commit marker ends an ongoing transaction and points to its prepare record. An abort marker is
+    /// always valid.
+    fn check_marker(&mut self, marker: &TxnMarker) -> Result<(), String> {
+        let txn_id = marker.txn_id;
+        let matches_ongoing_txn = self.state.ongoing().get(&txn_id).is_some_and(|txn| txn.prepared == marker.prepared);
+        if marker.outcome == Outcome::Committed && !matches_ongoing_txn {
             return Err(format!("{txn_id} is committed, and was not prepared there, or has an outcome"));
         }
-        self.ends.entry(txn_id).or_insert(end.outcome);
-        self.parts.remove(&txn_id);
+        self.outcomes.entry(txn_id).or_insert(marker.outcome);
+        self.ongoing.remove(&txn_id);
         Ok(())
     }
 }

@@ -1,21 +1,24 @@
-//! Whose frames belong together.
+//! The name of a lane, and its stored text form: `l.<client>` or `c.<consumer>`.
+//!
+//! A topic's log interleaves the frames (atomically appended batches) of many writers. A lane is the subsequence that
+//! belongs to one client or one named consumer.
 
 use std::{fmt, str::FromStr};
 
 use ratified_protocol::ClientName;
 use thiserror::Error;
 
-/// The frames of one client or named consumer. Each append is conditional on the lane's last frame.
+/// Names a lane: the frames of one client or named consumer. Each append is conditional on the lane's last frame.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LaneName {
-    /// A client's messages and outcomes.
+    /// The lane that holds a client's messages and its commit and abort markers.
     Client(ClientName),
-    /// How far a consumer has read.
+    /// The lane that records how far a named consumer has read.
     Consumer(ClientName),
 }
 
 impl LaneName {
-    /// The name without its kind.
+    /// Returns the name of the client or consumer.
     pub const fn name(&self) -> &ClientName {
         match self {
             Self::Client(name) | Self::Consumer(name) => name,
@@ -23,7 +26,7 @@ impl LaneName {
     }
 }
 
-/// A text that names no lane.
+/// The text is not a valid lane name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a lane is named `l.<client>` or `c.<consumer>`")]
 pub struct LaneError;
@@ -56,13 +59,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lane_is_read_back_from_its_text_and_a_consumer_is_no_client() {
+    fn lane_names_round_trip_and_distinguish_clients_from_consumers() {
         let client = LaneName::Client("orders.1".parse().unwrap());
         let consumer = LaneName::Consumer("orders.1".parse().unwrap());
         assert_eq!((client.to_string().as_str(), consumer.to_string().as_str()), ("l.orders.1", "c.orders.1"));
         assert_eq!(("l.orders.1".parse(), "c.orders.1".parse()), (Ok(client), Ok(consumer)));
-        for wrong in ["", "l", "l.", "x.a", "orders.1", "l..a"] {
-            assert_eq!(wrong.parse::<LaneName>(), Err(LaneError), "{wrong:?}");
+        for invalid in ["", "l", "l.", "x.a", "orders.1", "l..a"] {
+            assert_eq!(invalid.parse::<LaneName>(), Err(LaneError), "{invalid:?}");
         }
     }
 }

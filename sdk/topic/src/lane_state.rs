@@ -1,4 +1,8 @@
-//! What a lane comes to, frame by frame: the transaction buffer of Pulsar PR 8719.
+//! The durable state of a lane: its ongoing transactions, its fence, its trim point and its consumer's progress.
+//!
+//! A lane is the frames (atomically appended batches of items) of one client or named consumer. Applying its items in
+//! order gives this state, and a snapshot stores it. Pulsar's transaction buffer tracks its ongoing transactions in the
+//! same way (Pulsar PR 8719).
 
 use std::collections::BTreeMap;
 
@@ -7,33 +11,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::frame::{Frame, Item, Place, Position};
 
-/// A stored fence only ever rises. Its bits above these count the resets, so that epochs can start again at 1.
+/// The bits of a stored fence that hold the owner's epoch. The higher bits count the resets of the fence. The stored
+/// value therefore only increases, even when a reset lets epochs start again at 1.
 const EPOCH_MASK: u64 = (1 << 52) - 1;
 
-/// A transaction that has messages in the lane and no outcome.
+/// A transaction that has messages in the lane, and no commit or abort marker yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ongoing {
     /// The writer's epoch.
     pub epoch: Epoch,
-    /// Its first frame: the log is needed from there on.
+    /// The position of the transaction's first frame. A trim must keep the log from there on.
     pub first: Position,
-    /// Where it was prepared, if it was.
+    /// The location of its prepare record, or `None` if it is not prepared yet.
     pub prepared: Option<Place>,
 }
 
-/// How far a named consumer is.
+/// The recorded progress of a named consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Consumed {
     /// No progress is recorded, as in a client's lane.
     #[default]
     Nothing,
-    /// Everything before this position.
+    /// The consumer has read everything before this position.
     UpTo(Position),
     /// The consumer was unregistered.
     Gone,
 }
 
-/// The state of a lane. Checkpoints store it, so that loading a lane need not read all of it.
+/// The state of a lane. Snapshots store it, so that recovery need not replay the whole lane.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LaneState {
     ongoing: BTreeMap<TxnId, Ongoing>,
@@ -42,16 +47,17 @@ pub struct LaneState {
     consumed: Consumed,
 }
 
-/// What an item does to a lane.
+/// The effect of one item on a lane's state: the item without its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StateChange {
     Data(TxnId, Epoch),
     Prepared(TxnId),
     Marker(TxnId, Outcome),
     Fence(Epoch),
-    /// Trimmed below this position.
+    /// A snapshot, with its trim point.
     Snapshot(Position),
     Consumed(Consumed),
+    /// Messages without a transaction, which change nothing.
     Plain,
 }
 
@@ -60,7 +66,7 @@ impl From<&Item> for StateChange {
         match item {
             Item::Data(data) => Self::Data(data.txn_id, data.epoch),
             Item::Prepared(prepared) => Self::Prepared(prepared.txn_id),
-            Item::End(end) => Self::Marker(end.txn_id, end.outcome),
+            Item::End(marker) => Self::Marker(marker.txn_id, marker.outcome),
             Item::Plain(_) => Self::Plain,
             Item::Fence(epoch) => Self::Fence(*epoch),
             Item::Checkpoint(state) => Self::Snapshot(state.trimmed_below),
@@ -71,48 +77,50 @@ impl From<&Item> for StateChange {
 }
 
 impl LaneState {
-    /// The state of a client's lane whose frames before `below` were trimmed, with all of their transactions ended.
+    /// Returns the state of a client's lane that was trimmed below `below` and has no ongoing transaction.
     pub fn after_trim(below: Position, fence: Epoch) -> Self {
         Self { fence: fence.as_u64(), trimmed_below: below, ..Self::default() }
     }
 
-    /// The transactions without outcome.
+    /// Returns the transactions that have messages in the lane and no marker.
     pub const fn ongoing(&self) -> &BTreeMap<TxnId, Ongoing> {
         &self.ongoing
     }
 
-    /// The fence as it is stored: the [owner's epoch](Self::owner) and the number of resets.
+    /// Returns the fence in its stored form, which combines the [owner's epoch](Self::owner) and the number of resets.
     pub const fn fence(&self) -> Epoch {
         Epoch::new(self.fence)
     }
 
-    /// Writers with a smaller epoch are fenced.
+    /// Returns the epoch of the client's current owner. Writers with a smaller epoch are fenced.
     pub const fn owner(&self) -> Epoch {
         Epoch::new(self.fence & EPOCH_MASK)
     }
 
-    /// The fence to store for a new owner.
+    /// Returns the fence to store for a new owner. It keeps the number of resets.
     pub(crate) fn fence_for_owner(&self, owner: Epoch) -> Epoch {
-        Epoch::new(self.fence & !EPOCH_MASK | owner.as_u64().min(EPOCH_MASK))
+        let reset_bits = self.fence & !EPOCH_MASK;
+        Epoch::new(reset_bits | owner.as_u64().min(EPOCH_MASK))
     }
 
-    /// The fence to store so that every epoch may write again. `None` if the resets are exhausted.
+    /// Returns the fence that lets every epoch write again: one more reset, and epoch 0. Returns `None` if the number
+    /// of resets would overflow.
     pub(crate) fn fence_after_reset(&self) -> Option<Epoch> {
         (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
-    /// Frames before this position may be gone. Of a transaction that was prepared there and is not ongoing the outcome was
-    /// applied.
+    /// Returns the trim point: frames before it may have been removed. If a transaction was prepared before this point
+    /// and is not ongoing, its marker was written.
     pub const fn trimmed_below(&self) -> Position {
         self.trimmed_below
     }
 
-    /// How far the consumer is, in a consumer's lane.
+    /// Returns the consumer's progress. Only a consumer's lane records any.
     pub const fn consumed(&self) -> Consumed {
         self.consumed
     }
 
-    /// The first frame that the lane still needs.
+    /// Returns the first position that an ongoing transaction or the consumer still needs, or `None` if none is needed.
     pub fn needed_from(&self) -> Option<Position> {
         let consumed = match self.consumed {
             Consumed::UpTo(position) => Some(position),
@@ -121,21 +129,24 @@ impl LaneState {
         self.ongoing.values().map(|txn| txn.first).chain(consumed).min()
     }
 
-    /// The same state, trimmed below this position.
+    /// Returns a copy whose trim point is at least `below`.
     pub(crate) fn with_trimmed_below(&self, below: Position) -> Self {
         Self { trimmed_below: self.trimmed_below.max(below), ..self.clone() }
     }
 
     /// Applies the lane's next frame.
     pub fn apply_frame(&mut self, at: Position, frame: &Frame) {
-        for (item, number) in frame.items.iter().zip(0..) {
-            self.apply_change(Place { at, item: number }, item.into());
+        for (item, index) in frame.items.iter().zip(0..) {
+            self.apply_change(Place { at, item: index }, item.into());
         }
     }
 
-    /// Takes the next item. The outcome that it is, if it ended a transaction: only the first that follows its data does.
-    pub(crate) fn apply_change(&mut self, place: Place, fact: StateChange) -> Option<(TxnId, Outcome)> {
-        match fact {
+    /// Applies the lane's next item, which is at `place`.
+    ///
+    /// Returns the transaction and its outcome if the item ended an ongoing transaction. Only the first marker after a
+    /// transaction's data does so.
+    pub(crate) fn apply_change(&mut self, place: Place, change: StateChange) -> Option<(TxnId, Outcome)> {
+        match change {
             StateChange::Data(txn_id, epoch) => {
                 self.ongoing.entry(txn_id).or_insert(Ongoing { epoch, first: place.at, prepared: None });
             }
@@ -144,7 +155,10 @@ impl LaneState {
                     txn.prepared.get_or_insert(place);
                 }
             }
-            StateChange::Marker(txn_id, outcome) => return self.ongoing.remove(&txn_id).map(|_| (txn_id, outcome)),
+            StateChange::Marker(txn_id, outcome) => {
+                let was_ongoing = self.ongoing.remove(&txn_id).is_some();
+                return was_ongoing.then_some((txn_id, outcome));
+            }
             StateChange::Fence(epoch) => self.fence = self.fence.max(epoch.as_u64()),
             StateChange::Snapshot(trimmed_below) => self.trimmed_below = self.trimmed_below.max(trimmed_below),
             StateChange::Consumed(consumed) => self.consumed = consumed,

@@ -16,14 +16,16 @@
 //!    *ongoing* (`transaction_buffer/`).
 //! 2. Prepare. The buffer appends a *prepare record*, which lists the frames that hold the chunks
 //!    (`transaction_buffer/validate.rs`).
-//! 3. End. Once the coordinator has decided, any process appends a commit or abort *marker*, [`frame::End`] (the same
-//!    file).
+//! 3. End. Once the coordinator has decided, any process appends a commit or abort *marker*, [`frame::TxnMarker`]
+//!    (`transaction_buffer/validate.rs`).
 //! 4. Read. A [`Reader`] delivers the messages of committed transactions, and skips aborted ones (`committed_reader/`).
 //! 5. Trim. A [`Trim`] finds the frames that no ongoing transaction or consumer needs (`trim.rs`).
 //!
 //! A periodic *snapshot* stores a lane's state, so that recovery need not replay the whole lane. The public API and the
-//! error messages call it a checkpoint. A repeated commit is proven by its marker, or by the snapshot of the trim that
-//! removed the marker. That proof never expires.
+//! error messages call it a checkpoint.
+//!
+//! A commit is idempotent without a time limit. The buffer recognises a repeated commit by the transaction's marker or,
+//! if a trim has removed the marker, by the snapshot that recorded the trim.
 
 // The files, from the callers down:
 //

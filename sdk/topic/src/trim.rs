@@ -1,4 +1,11 @@
-//! What nobody needs any more.
+//! Finds the position below which a log's frames can be removed: the trim point.
+//!
+//! 1. Start with the position from which the caller wants to keep messages.
+//! 2. Propose the trim point to each lane (the frames of one client or named consumer). A lane that still needs earlier
+//!    frames rejects it, and the trim proposes a lower point. A lane that accepts it records it in a snapshot.
+//! 3. Read the commit markers that some consumer has not read yet. Their messages are earlier in the log, so lower the
+//!    trim point to the first frame of each such transaction.
+//! 4. Return the trim point. The caller removes the frames.
 
 use std::collections::VecDeque;
 
@@ -11,80 +18,88 @@ use crate::{
     transaction_buffer::{LaneRequest, LaneResponse, Rejection},
 };
 
-/// Finds out how far a log may be trimmed: by the least of what transactions without outcome, named consumers and the caller need,
-/// and of the messages of transactions that were committed and not yet read.
+/// Computes how far a log may be trimmed.
+///
+/// A trim keeps the frames that the caller, a named consumer or an ongoing transaction needs. It also keeps the
+/// messages of committed transactions whose markers are still unread.
 #[derive(Debug)]
 pub struct Trim {
-    /// Consumers first: what they have not read needs what stands before it.
-    lanes: VecDeque<LaneName>,
-    below: Position,
-    /// Outcomes from here on are not read yet.
-    unread: Position,
-    /// Outcomes behind this belong to transactions that begin behind `below`.
-    until: Position,
+    /// The lanes that have not accepted the trim yet. Consumers come first, because their progress determines which
+    /// markers are unread.
+    pending_lanes: VecDeque<LaneName>,
+    /// Frames before this position can be removed, as far as is known. It only decreases.
+    trim_point: Position,
+    /// The next position to scan for unread commit markers.
+    scan_from: Position,
+    /// The last position to scan: the newest snapshot that records the trim. A later marker belongs to a transaction
+    /// that begins at or after the trim point.
+    scan_through: Position,
 }
 
-/// What is to be done next.
+/// The next step of a [`Trim`], for the caller to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TrimStep {
-    /// Send this request to the lane, and pass the result to [`Trim::handle_response`].
+    /// Send this request to the lane, and pass the response to [`Trim::handle_response`].
     Ask(LaneName, LaneRequest),
-    /// Frames of all lanes are needed from this position on, ascending and without leaving one out.
+    /// Read consecutive frames of all lanes from this position on, and pass them to [`Trim::read`].
     Read(Position),
-    /// Frames before this position may be removed.
+    /// The computation is complete. Frames before this position may be removed.
     Cut(Position),
 }
 
 impl Trim {
-    /// A trim over all of a log's lanes that keeps messages delivered from `keep_from` on.
+    /// Starts a trim that keeps the messages delivered from `keep_from` on. `lanes` must be all lanes of the log.
     pub fn new(lanes: impl IntoIterator<Item = LaneName>, keep_from: Position) -> Self {
         let (consumers, clients): (Vec<_>, Vec<_>) =
             lanes.into_iter().partition(|lane| matches!(lane, LaneName::Consumer(_)));
-        let lanes = consumers.into_iter().chain(clients).collect();
-        Self { lanes, below: keep_from, unread: keep_from, until: Position::default() }
+        let pending_lanes = consumers.into_iter().chain(clients).collect();
+        Self { pending_lanes, trim_point: keep_from, scan_from: keep_from, scan_through: Position::default() }
     }
 
-    /// What is to be done next.
+    /// Returns the next step.
     pub fn step(&self) -> TrimStep {
-        match self.lanes.front() {
-            Some(lane) => TrimStep::Ask(lane.clone(), LaneRequest::Trim(self.below)),
-            None if self.unread <= self.until => TrimStep::Read(self.unread),
-            None => TrimStep::Cut(self.below),
+        match self.pending_lanes.front() {
+            Some(lane) => TrimStep::Ask(lane.clone(), LaneRequest::Trim(self.trim_point)),
+            None if self.scan_from <= self.scan_through => TrimStep::Read(self.scan_from),
+            None => TrimStep::Cut(self.trim_point),
         }
     }
 
-    /// Supplies a lane's response. The caller handles results other than `Trimmable` and `NeededFrom`.
-    pub fn handle_response(&mut self, settled: &LaneResponse) {
-        match settled {
+    /// Handles a lane's response to [`TrimStep::Ask`]. The caller handles responses other than `Trimmable` and
+    /// `NeededFrom`.
+    pub fn handle_response(&mut self, response: &LaneResponse) {
+        match response {
+            // The lane stays in the queue, so the next step proposes the lower point to it.
             LaneResponse::Refused(Rejection::NeededFrom(needed)) => {
-                self.below = self.below.min(*needed);
-                if matches!(self.lanes.front(), Some(LaneName::Consumer(_))) {
-                    self.unread = self.unread.min(*needed);
+                self.trim_point = self.trim_point.min(*needed);
+                if matches!(self.pending_lanes.front(), Some(LaneName::Consumer(_))) {
+                    self.scan_from = self.scan_from.min(*needed);
                 }
             }
-            LaneResponse::Trimmable(at) => {
-                self.until = self.until.max(*at);
-                self.lanes.pop_front();
+            LaneResponse::Trimmable(snapshot_at) => {
+                self.scan_through = self.scan_through.max(*snapshot_at);
+                self.pending_lanes.pop_front();
             }
             _ => {}
         }
     }
 
-    /// Takes frames that were read.
+    /// Scans the frames that [`TrimStep::Read`] requested, and keeps the transactions that they commit.
     ///
     /// # Errors
-    /// One is damaged.
+    /// A frame is damaged.
     pub fn read(&mut self, frames: &[(Position, LaneName, Bytes)]) -> Result<(), Damaged> {
         for (at, _, bytes) in frames {
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
             for item in &frame.items {
-                if let Item::End(end) = item
-                    && end.outcome == Outcome::Committed
+                if let Item::End(marker) = item
+                    && marker.outcome == Outcome::Committed
+                    && let Some(first_frame) = marker.first
                 {
-                    self.below = end.first.map_or(self.below, |first| first.min(self.below));
+                    self.trim_point = self.trim_point.min(first_frame);
                 }
             }
-            self.unread = at.next();
+            self.scan_from = at.next();
         }
         Ok(())
     }

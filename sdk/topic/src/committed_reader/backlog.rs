@@ -1,4 +1,7 @@
-//! Counts the messages after a cursor without delivering them.
+//! Counts the committed messages after a reader's cursor without delivering them. This count is the consumer's lag.
+//!
+//! The caller supplies frames (the log's batches of items) from the cursor on. It may stop early if the backlog is
+//! long, and the rest is then extrapolated.
 
 use std::collections::BTreeMap;
 
@@ -7,34 +10,40 @@ use ratified_protocol::{Outcome, TxnId};
 use super::{Cursor, Order, commit_order::read_prepare_record};
 use crate::frame::{Damaged, Frame, Item, Place, Position, TxnMarker};
 
-/// The count so far. Supply consecutive frames from the cursor on.
+/// A running count of the unread messages. Supply consecutive frames from the cursor on.
 #[derive(Debug)]
 pub struct Backlog {
     order: Order,
     cursor: Cursor,
-    /// The position after the last frame.
+    /// The position after the last supplied frame.
     next: Position,
+    /// The messages that are committed or have no transaction.
     readable: u64,
-    /// All messages in the frames, whatever their outcome.
+    /// All messages in the supplied frames, whatever their outcome.
     written: u64,
-    undecided: BTreeMap<TxnId, u64>,
+    /// The messages of each transaction whose marker has not been seen yet.
+    ongoing: BTreeMap<TxnId, u64>,
 }
 
 impl Backlog {
-    /// An empty count.
+    /// Starts a count at this cursor.
     pub const fn new(order: Order, cursor: Cursor) -> Self {
-        Self { order, cursor, next: cursor.at, readable: 0, written: 0, undecided: BTreeMap::new() }
+        Self { order, cursor, next: cursor.at, readable: 0, written: 0, ongoing: BTreeMap::new() }
     }
 
-    /// The position of the next frame to supply.
+    /// Returns the position of the next frame to supply.
     pub const fn next(&self) -> Position {
         self.next
     }
 
-    /// Counts a frame. Returns the commits that began before the cursor: pass their lists to [`list`](Self::list).
+    /// Counts the messages in a frame.
+    ///
+    /// Returns the committed transactions that may have messages before the cursor, each with the location of its
+    /// prepare record. Fetch those frames, and pass them to [`count_prepared`](Self::count_prepared).
     pub fn count_frame(&mut self, at: Position, frame: &Frame) -> Vec<(TxnId, Place)> {
-        let (mut lists, passed) = (Vec::new(), if at == self.cursor.at { self.cursor.item as usize } else { 0 });
-        for item in frame.items.iter().skip(passed) {
+        let delivered_items = if at == self.cursor.at { self.cursor.item as usize } else { 0 };
+        let mut prepare_records = Vec::new();
+        for item in frame.items.iter().skip(delivered_items) {
             match item {
                 Item::Plain(messages) => {
                     self.written += messages.len() as u64;
@@ -42,46 +51,59 @@ impl Backlog {
                 }
                 Item::Data(data) => {
                     self.written += data.messages.len() as u64;
-                    *self.undecided.entry(data.txn_id).or_default() += data.messages.len() as u64;
+                    *self.ongoing.entry(data.txn_id).or_default() += data.messages.len() as u64;
                 }
-                Item::End(end) => lists.extend(self.end(end)),
+                Item::End(marker) => {
+                    if let Some(prepare_record) = self.count_marker(marker) {
+                        prepare_records.push((marker.txn_id, prepare_record));
+                    }
+                }
                 _ => {}
             }
         }
         self.next = at.next();
-        lists
+        prepare_records
     }
 
-    fn end(&mut self, end: &TxnMarker) -> Option<(TxnId, Place)> {
-        let seen = self.undecided.remove(&end.txn_id).unwrap_or(0);
-        if end.outcome != Outcome::Committed {
+    /// Counts the transaction that a marker ends. Returns the location of its prepare record instead, if only that
+    /// record has the count.
+    fn count_marker(&mut self, marker: &TxnMarker) -> Option<Place> {
+        let messages_seen = self.ongoing.remove(&marker.txn_id).unwrap_or(0);
+        if marker.outcome != Outcome::Committed {
             return None;
         }
-        // In commit order a transaction is delivered whole at its outcome.
-        if self.order == Order::Commit && end.first.is_some_and(|first| first <= self.cursor.at) {
-            return end.prepared.map(|list| (end.txn_id, list));
+        // In commit order the whole transaction is delivered at its marker, including messages before the cursor.
+        if self.order == Order::Commit && marker.first.is_some_and(|first| first <= self.cursor.at) {
+            return marker.prepared;
         }
-        self.readable += seen;
+        self.readable += messages_seen;
         None
     }
 
-    /// Counts a transaction by the frame in which it was prepared.
+    /// Counts a transaction by its prepare record, which is at `place` in `frame`.
     ///
     /// # Errors
-    /// The frame does not list the transaction.
-    pub fn count_prepared(&mut self, txn_id: TxnId, list: Place, frame: &Frame) -> Result<(), Damaged> {
-        self.readable = self.readable.saturating_add(read_prepare_record(frame, list, txn_id)?.0.messages);
+    /// The frame does not hold the transaction's prepare record.
+    pub fn count_prepared(&mut self, txn_id: TxnId, place: Place, frame: &Frame) -> Result<(), Damaged> {
+        let (prepared, _) = read_prepare_record(frame, place, txn_id)?;
+        self.readable = self.readable.saturating_add(prepared.messages);
         Ok(())
     }
 
-    /// The committed messages before `end`. If the frames stopped short of it, the rest is assumed to be as dense.
+    /// Returns the number of unread committed messages before `end`.
+    ///
+    /// If the supplied frames stop short of `end`, the result is an estimate. It assumes that ongoing transactions
+    /// commit, and that the remaining positions hold messages at the same density.
     pub fn messages_before(&self, end: Position) -> u64 {
         let counted = self.readable.saturating_sub(self.cursor.skip);
         if self.next >= end {
             return counted;
         }
         let span = |from: Position, to: Position| u128::from(to.as_u64().saturating_sub(from.as_u64()));
-        let rest = u128::from(self.written) * span(self.next, end) / span(self.cursor.at, self.next).max(1);
-        counted.saturating_add(self.undecided.values().sum()).saturating_add(rest.try_into().unwrap_or(u64::MAX))
+        let sampled_positions = span(self.cursor.at, self.next).max(1);
+        let remaining_positions = span(self.next, end);
+        let extrapolated = u128::from(self.written) * remaining_positions / sampled_positions;
+        let ongoing: u64 = self.ongoing.values().sum();
+        counted.saturating_add(ongoing).saturating_add(extrapolated.try_into().unwrap_or(u64::MAX))
     }
 }

@@ -1,4 +1,13 @@
-//! The messages of one committed transaction, frame by frame.
+//! Collects the messages of one committed transaction, for a reader in commit order.
+//!
+//! The messages are earlier in the log than the commit marker, in numbered chunks. Each chunk is in a frame, the unit
+//! that the log appends and reads. When the reader reaches the marker:
+//!
+//! 1. It fetches the frame with the transaction's prepare record, which lists the frames with the chunks.
+//! 2. It fetches each listed frame, and extracts the transaction's messages. An unlisted frame is never delivered.
+//! 3. It checks the totals against the prepare record. A missing chunk or message is an error.
+//!
+//! The error messages call a chunk a part, and a prepare record a list.
 
 use std::collections::VecDeque;
 
@@ -6,105 +15,120 @@ use ratified_protocol::{ClientName, TxnId};
 
 use crate::frame::{Damaged, Frame, Item, Message, Place, Position, Prepared, TxnMarker};
 
-/// See the module. Only what the transaction's list names is told, and all of it.
+/// The delivery of one committed transaction.
 #[derive(Debug)]
 pub(crate) struct TxnDelivery {
     pub(crate) client: ClientName,
     pub(crate) txn_id: TxnId,
-    prepared: Place,
-    /// Known once the frame with the list was read.
-    list: Option<List>,
+    prepare_record: Place,
+    /// `None` until the prepare record has been read.
+    progress: Option<Progress>,
 }
 
+/// The contents of the prepare record, and how much of them has been extracted.
 #[derive(Debug)]
-struct List {
-    frames: VecDeque<Position>,
-    chunks: u32,
-    messages: u64,
-    told_chunks: u32,
-    told_messages: u64,
+struct Progress {
+    remaining_frames: VecDeque<Position>,
+    expected_chunks: u32,
+    expected_messages: u64,
+    extracted_chunks: u32,
+    extracted_messages: u64,
 }
 
 impl TxnDelivery {
-    /// Of the transaction that this ends.
+    /// Starts the delivery of the transaction that `marker` commits.
     ///
     /// # Errors
-    /// It was committed without having been prepared, which no writer does.
-    pub(crate) fn new(client: ClientName, end: &TxnMarker) -> Result<Self, Damaged> {
-        Ok(Self { client, txn_id: end.txn_id, prepared: end.prepare_record_position()?, list: None })
+    /// The marker points to no prepare record. No writer produces such a commit marker.
+    pub(crate) fn new(client: ClientName, marker: &TxnMarker) -> Result<Self, Damaged> {
+        Ok(Self { client, txn_id: marker.txn_id, prepare_record: marker.prepare_record_position()?, progress: None })
     }
 
-    /// The next frames that are needed, at most so many.
-    pub(crate) fn needed_frames(&self, most: usize) -> Vec<Position> {
-        match &self.list {
-            None => vec![self.prepared.at],
-            Some(list) => list.frames.iter().take(most).copied().collect(),
+    /// Returns the positions of the next frames that the delivery needs, at most `max_frames` of them.
+    pub(crate) fn needed_frames(&self, max_frames: usize) -> Vec<Position> {
+        match &self.progress {
+            None => vec![self.prepare_record.at],
+            Some(progress) => progress.remaining_frames.iter().take(max_frames).copied().collect(),
         }
     }
 
-    /// The first of them.
+    /// Returns the position of the next frame that the delivery needs, or `None` if all messages have been extracted.
     pub(crate) fn next_needed_frame(&self) -> Option<Position> {
-        match &self.list {
-            None => Some(self.prepared.at),
-            Some(list) => list.frames.front().copied(),
+        match &self.progress {
+            None => Some(self.prepare_record.at),
+            Some(progress) => progress.remaining_frames.front().copied(),
         }
     }
 
-    /// Takes that frame. The messages that are in it, once the list is known.
+    /// Returns the transaction's messages in `frame`, which must be the [next needed one](Self::next_needed_frame).
+    /// The first call only reads the prepare record, and returns no messages.
     ///
     /// # Errors
-    /// The frame does not hold what the list says.
+    /// The frame does not match the prepare record.
     pub(crate) fn extract_messages(&mut self, frame: Frame) -> Result<Vec<Message>, Damaged> {
-        let Some(list) = &mut self.list else {
-            self.list = Some(self.list_in(&frame)?);
+        let txn_id = self.txn_id;
+        let Some(progress) = &mut self.progress else {
+            self.progress = Some(self.initial_progress(&frame)?);
             return Ok(Vec::new());
         };
-        let Some(at) = list.frames.pop_front() else { return Ok(Vec::new()) };
+        let Some(at) = progress.remaining_frames.pop_front() else { return Ok(Vec::new()) };
+
         let mut messages = Vec::new();
         for item in frame.items {
             let Item::Data(data) = item else { continue };
-            if data.txn_id != self.txn_id {
+            if data.txn_id != txn_id {
                 continue;
             }
-            if data.index != list.told_chunks {
-                let (txn_id, expected, found) = (self.txn_id, list.told_chunks, data.index);
-                return Err(
-                    Damaged::new(format!("part {expected} of {txn_id} is missing: there is part {found}")).at(at)
-                );
+            if data.index != progress.extracted_chunks {
+                let expected = progress.extracted_chunks;
+                let found = data.index;
+                let why = format!("part {expected} of {txn_id} is missing: there is part {found}");
+                return Err(Damaged::new(why).at(at));
             }
-            list.told_chunks = list.told_chunks.saturating_add(1);
+            progress.extracted_chunks = progress.extracted_chunks.saturating_add(1);
             messages.extend(data.messages);
         }
-        list.told_messages = list.told_messages.saturating_add(messages.len() as u64);
-        if list.frames.is_empty() && (list.told_chunks, list.told_messages) != (list.chunks, list.messages) {
-            let (txn_id, expected, found) = (self.txn_id, list.messages, list.told_messages);
-            return Err(Damaged::new(format!("{txn_id} has {found} messages, and was prepared with {expected}")).at(at));
+        progress.extracted_messages = progress.extracted_messages.saturating_add(messages.len() as u64);
+
+        let totals_match = progress.extracted_chunks == progress.expected_chunks
+            && progress.extracted_messages == progress.expected_messages;
+        if progress.remaining_frames.is_empty() && !totals_match {
+            let expected = progress.expected_messages;
+            let found = progress.extracted_messages;
+            let why = format!("{txn_id} has {found} messages, and was prepared with {expected}");
+            return Err(Damaged::new(why).at(at));
         }
         Ok(messages)
     }
 
-    fn list_in(&self, frame: &Frame) -> Result<List, Damaged> {
-        let (prepared, frames) = read_prepare_record(frame, self.prepared, self.txn_id)?;
-        let (chunks, messages) = (prepared.chunks, prepared.messages);
-        Ok(List { frames: frames.into(), chunks, messages, told_chunks: 0, told_messages: 0 })
+    /// Reads the prepare record in `frame`, and returns the progress before the first chunk.
+    fn initial_progress(&self, frame: &Frame) -> Result<Progress, Damaged> {
+        let (prepared, frames) = read_prepare_record(frame, self.prepare_record, self.txn_id)?;
+        Ok(Progress {
+            remaining_frames: frames.into(),
+            expected_chunks: prepared.chunks,
+            expected_messages: prepared.messages,
+            extracted_chunks: 0,
+            extracted_messages: 0,
+        })
     }
 }
 
-/// What the frame at this place lists for a transaction, and the frames that hold it.
+/// Returns the prepare record at `place` in `frame`, and the positions of the frames that it lists.
 ///
 /// # Errors
-/// There is no such list.
+/// The item at `place` is not a valid prepare record of this transaction.
 pub(crate) fn read_prepare_record(
     frame: &Frame,
     place: Place,
     txn_id: TxnId,
 ) -> Result<(&Prepared, Vec<Position>), Damaged> {
-    let item = usize::try_from(place.item).ok().and_then(|item| frame.items.get(item));
+    let item = usize::try_from(place.item).ok().and_then(|index| frame.items.get(index));
     match item {
-        Some(Item::Prepared(prepared)) if prepared.txn_id == txn_id => {
-            let frames = prepared.frames(place.at);
-            Ok((prepared, frames.ok_or_else(|| Damaged::new("its list of frames is wrong").at(place.at))?))
-        }
+        Some(Item::Prepared(prepared)) if prepared.txn_id == txn_id => match prepared.frames(place.at) {
+            Some(frames) => Ok((prepared, frames)),
+            None => Err(Damaged::new("its list of frames is wrong").at(place.at)),
+        },
         _ => Err(Damaged::new(format!("the list of {txn_id} is not there")).at(place.at)),
     }
 }

@@ -1,4 +1,6 @@
-//! Keeps recently read frames, because a transaction is usually delivered soon after its frames were read.
+//! Caches the frames (the log's batches of items) that a reader has read recently.
+//!
+//! A transaction is usually delivered soon after its frames were read, so the reader rarely has to fetch them again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,15 +8,15 @@ use bytes::Bytes;
 
 use crate::frame::Position;
 
-/// Bytes of frames that are kept, since what they hold is often told soon after they were read.
-const CACHE_BYTES: usize = 16 * 1024 * 1024;
+const MAX_CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// The newest frames that were read, up to a number of bytes.
+/// Encoded frames by position. Beyond [`MAX_CACHE_BYTES`], the frame that was inserted first is evicted.
 #[derive(Debug, Default)]
 pub(crate) struct FrameCache {
     frames: BTreeMap<Position, Bytes>,
-    oldest: VecDeque<Position>,
-    bytes: usize,
+    /// The keys of `frames`, oldest first.
+    eviction_order: VecDeque<Position>,
+    total_bytes: usize,
 }
 
 impl FrameCache {
@@ -27,14 +29,16 @@ impl FrameCache {
     }
 
     pub(crate) fn put(&mut self, at: Position, frame: Bytes) {
-        self.bytes += frame.len();
+        self.total_bytes += frame.len();
         match self.frames.insert(at, frame) {
-            Some(before) => self.bytes -= before.len(),
-            None => self.oldest.push_back(at),
+            Some(replaced) => self.total_bytes -= replaced.len(),
+            None => self.eviction_order.push_back(at),
         }
-        while self.bytes > CACHE_BYTES {
-            let Some(oldest) = self.oldest.pop_front() else { return };
-            self.bytes -= self.frames.remove(&oldest).map_or(0, |frame| frame.len());
+        while self.total_bytes > MAX_CACHE_BYTES {
+            let Some(oldest) = self.eviction_order.pop_front() else { return };
+            if let Some(evicted) = self.frames.remove(&oldest) {
+                self.total_bytes -= evicted.len();
+            }
         }
     }
 }

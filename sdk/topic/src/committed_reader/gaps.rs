@@ -1,23 +1,26 @@
-//! Ranges of a log that are gone, and that a reader passes without an error.
+//! The lost ranges of a log that a reader is allowed to skip.
+//!
+//! A reader normally fails if a frame (a batch of items) that it needs is missing. If the frame is in one of these
+//! gaps, the reader skips the affected transaction instead.
 
 use serde::{Deserialize, Serialize};
 
 use crate::frame::{Position, TxnMarker};
 
-/// Sorted, disjoint ranges, each from its first position to the one after its last.
+/// The lost ranges of a log. They are sorted, disjoint and half-open: `(from, next)` means `from..next`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Gaps(Vec<(Position, Position)>);
 
 impl Gaps {
-    /// The trimmed part of a log that now begins at `first`.
+    /// Returns the gap that a trim leaves in a log that begins at `first`.
     pub fn below(first: Position) -> Self {
         let mut gaps = Self::default();
         gaps.add(Position::new(1), first);
         gaps
     }
 
-    /// Adds the positions `from..next`.
+    /// Adds the positions `from..next`, and merges them with the ranges that they overlap or touch.
     pub fn add(&mut self, mut from: Position, mut next: Position) {
         if from >= next {
             return;
@@ -25,7 +28,8 @@ impl Gaps {
         self.0.retain(|&(start, end)| {
             let is_apart = end < from || next < start;
             if !is_apart {
-                (from, next) = (from.min(start), next.max(end));
+                from = from.min(start);
+                next = next.max(end);
             }
             is_apart
         });
@@ -33,22 +37,23 @@ impl Gaps {
         self.0.sort_unstable();
     }
 
-    /// The ranges.
+    /// Returns the ranges in ascending order.
     pub fn ranges(&self) -> &[(Position, Position)] {
         &self.0
     }
 
-    /// The position after the gap that contains `at`.
+    /// Returns the position after the gap that contains `at`, or `None` if `at` is in no gap.
     pub fn end_of(&self, at: Position) -> Option<Position> {
         self.0.iter().find(|(from, next)| (from..next).contains(&&at)).map(|(_, next)| *next)
     }
 
-    /// Whether the first or the last frame of this transaction is gone.
-    pub fn has_lost_frames_of(&self, end: &TxnMarker) -> bool {
-        end.first.into_iter().chain(end.prepared.map(|list| list.at)).any(|at| self.end_of(at).is_some())
+    /// Returns whether the first frame or the prepare record of this marker's transaction is in a gap.
+    pub fn has_lost_frames_of(&self, marker: &TxnMarker) -> bool {
+        let is_lost = |at: Position| self.end_of(at).is_some();
+        marker.first.is_some_and(is_lost) || marker.prepared.is_some_and(|record| is_lost(record.at))
     }
 
-    /// The gaps other than the trimmed beginning.
+    /// Returns these gaps without the one at the beginning of the log, which a trim left.
     pub(crate) fn without_trimmed_prefix(&self) -> Self {
         Self(self.0.iter().copied().filter(|(from, _)| *from > Position::new(1)).collect())
     }

@@ -1,4 +1,15 @@
-//! What a reader in the order of the log must know of what stands further on: how a transaction ended, before any of it is told.
+//! Decides which messages a reader in log order may deliver, by reading ahead for commit and abort markers.
+//!
+//! A transaction's messages are stored in numbered chunks, within frames (the log's batches of items). Its prepare
+//! record, which lists those frames, and its marker come later in the log. For each chunk that the reader reaches:
+//!
+//! 1. Find the transaction's first marker after the chunk. If none is known, request more frames and scan them. The
+//!    reader is blocked until the marker appears, as a Pulsar consumer is at the max read position.
+//! 2. If the transaction was aborted, skip the chunk.
+//! 3. If it was committed, fetch its prepare record. Deliver the chunk only if the record lists the chunk's frame.
+//! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end.
+//!
+//! The markers and prepare records in memory are limited. Those that were dropped are read again when needed.
 
 use std::collections::BTreeMap;
 
@@ -11,116 +22,133 @@ use crate::{
     lane_name::LaneName,
 };
 
-/// How many outcomes are remembered, if nothing else is said. Beyond them only those of transactions that had begun by then.
-const MAX_MARKERS: usize = 100_000;
-/// How many positions the lists of transactions that are being told may have together.
-const MAX_LISTED: usize = 500_000;
+/// The default limit on the markers in memory. See [`ReadAhead::cutoff`] for what happens at the limit.
+const DEFAULT_MAX_MARKERS: usize = 100_000;
+/// The limit on the total [weight](CachedRecord::weight) of the prepare records in memory.
+const MAX_RECORDS_WEIGHT: usize = 500_000;
 
-/// See the module.
+/// The markers and prepare records that a reader in log order has found ahead of its cursor.
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     pub(crate) max_markers: usize,
-    /// Transactions with frames in these are passed like aborted ones.
+    /// A transaction that has lost frames to these gaps is skipped as if it were aborted.
     pub(crate) gaps: Gaps,
-    /// By transaction and place: the first behind its messages counts.
-    markers: BTreeMap<(TxnId, Place), Ended>,
-    /// The log was looked through up to here.
+    /// The key includes the marker's location, because only the first marker after a chunk applies to that chunk.
+    markers: BTreeMap<(TxnId, Place), Marker>,
+    /// The position at which the scan for markers continues.
     scanned_to: Position,
-    /// There were too many outcomes by then: those of transactions that begin here or further on are not remembered.
-    bound: Option<Position>,
-    /// What is to be told next is of this transaction, which had no outcome before this position.
+    /// The scan position at which `markers` became full. From then on, the scan keeps only the markers of transactions
+    /// that began before this position. When the reader reaches it, the scan starts again from there.
+    cutoff: Option<Position>,
+    /// The ongoing transaction that blocks the reader, and the position before which it has no marker.
     blocked: Option<(TxnId, Position)>,
-    lists: Lists,
+    records: PrepareRecords,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ended {
-    /// What it holds is listed there.
+enum Marker {
+    /// A commit marker, with the location of the transaction's prepare record.
     Committed(Place),
     Aborted,
 }
 
-/// What becomes of a part of a transaction.
+/// What the reader must do with a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Visibility {
     Deliver,
     Skip,
-    /// It is not known yet. This is needed first.
+    /// The reader must execute this read, and then check the chunk again.
     Needs(Next),
 }
 
 impl ReadAhead {
-    /// For a reader that begins with this item.
-    pub(crate) fn new(begin: Place) -> Self {
-        let whole_from = if begin.item == 0 { begin.at } else { begin.at.next() };
+    /// Creates the state for a reader whose first item is at `start`.
+    pub(crate) fn new(start: Place) -> Self {
+        // A reader that starts within a frame may have missed chunks in that frame.
+        let complete_from = if start.item == 0 { start.at } else { start.at.next() };
         Self {
-            max_markers: MAX_MARKERS,
+            max_markers: DEFAULT_MAX_MARKERS,
             gaps: Gaps::default(),
             markers: BTreeMap::new(),
-            scanned_to: begin.at,
-            bound: None,
+            scanned_to: start.at,
+            cutoff: None,
             blocked: None,
-            lists: Lists { by_place: BTreeMap::new(), positions: 0, whole_from },
+            records: PrepareRecords { by_place: BTreeMap::new(), total_weight: 0, complete_from },
         }
     }
 
-    /// The log was looked through up to here.
+    /// Returns the position at which the scan for markers continues.
     pub(crate) const fn scanned_to(&self) -> Position {
         self.scanned_to
     }
 
-    /// Whether it is known that what is to be told next had no outcome before this position.
+    /// Returns whether the reader is blocked by a transaction that is known to have no marker before `end`.
     pub(crate) fn is_blocked_through(&self, end: Position) -> bool {
-        self.blocked.is_some_and(|(_, seen)| seen >= end)
+        self.blocked.is_some_and(|(_, scanned_to)| scanned_to >= end)
     }
 
-    /// The transaction without whose outcome nothing more is told, if there is one.
+    /// Returns the ongoing transaction that blocks the reader, if there is one.
     pub(crate) fn blocking_txn(&self) -> Option<TxnId> {
         self.blocked.map(|(txn_id, _)| txn_id)
     }
 
-    /// Takes frames of all lanes that follow each other, for a reader that has told everything before `told`. They begin there,
-    /// or where the log was looked through to.
+    /// Records the markers in consecutive frames of the log.
+    ///
+    /// The reader has delivered everything before `cursor_at`. The frames must begin there or at
+    /// [`scanned_to`](Self::scanned_to).
     pub(crate) fn scan_for_markers(
         &mut self,
-        told: Position,
+        cursor_at: Position,
         frames: &[(Position, LaneName, Bytes)],
     ) -> Result<(), Damaged> {
-        self.scanned_to = self.scanned_to.max(told);
+        self.scanned_to = self.scanned_to.max(cursor_at);
         for (at, _, bytes) in frames {
             if *at < self.scanned_to {
                 continue;
             }
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
-            for (item, number) in frame.items.iter().zip(0..) {
-                if let Item::End(end) = item
-                    && self.is_needed(end)
+            for (item, index) in frame.items.iter().zip(0..) {
+                if let Item::End(marker) = item
+                    && self.should_keep(marker)
                 {
-                    let ended = match end.outcome {
-                        Outcome::Committed if self.gaps.has_lost_frames_of(end) => Ended::Aborted,
-                        Outcome::Committed => {
-                            Ended::Committed(end.prepare_record_position().map_err(|damaged| damaged.at(*at))?)
-                        }
-                        Outcome::Aborted => Ended::Aborted,
-                    };
-                    self.markers.insert((end.txn_id, Place { at: *at, item: number }), ended);
+                    self.record_marker(Place { at: *at, item: index }, marker)?;
                 }
             }
             self.scanned_to = at.next();
-            if self.bound.is_none() && self.markers.len() >= self.max_markers {
-                self.markers.retain(|(_, place), _| place.at >= told);
-                self.bound = (self.markers.len() > self.max_markers / 2).then_some(self.scanned_to);
-            }
+            self.enforce_marker_limit(cursor_at);
         }
         Ok(())
     }
 
-    /// An outcome without messages before it tells nothing.
-    fn is_needed(&self, end: &TxnMarker) -> bool {
-        end.first.is_some_and(|first| self.bound.is_none_or(|bound| first < bound))
+    /// Returns whether the marker's transaction has messages, and began before the cutoff if there is one.
+    fn should_keep(&self, marker: &TxnMarker) -> bool {
+        marker.first.is_some_and(|first| self.cutoff.is_none_or(|cutoff| first < cutoff))
     }
 
-    /// What becomes of the part of a transaction that stands at this place.
+    fn record_marker(&mut self, place: Place, marker: &TxnMarker) -> Result<(), Damaged> {
+        let recorded = match marker.outcome {
+            Outcome::Committed if self.gaps.has_lost_frames_of(marker) => Marker::Aborted,
+            Outcome::Committed => {
+                Marker::Committed(marker.prepare_record_position().map_err(|damaged| damaged.at(place.at))?)
+            }
+            Outcome::Aborted => Marker::Aborted,
+        };
+        self.markers.insert((marker.txn_id, place), recorded);
+        Ok(())
+    }
+
+    /// At the limit, drops the markers that the reader has passed. Sets the cutoff if more than half the limit remains.
+    fn enforce_marker_limit(&mut self, cursor_at: Position) {
+        if self.cutoff.is_some() || self.markers.len() < self.max_markers {
+            return;
+        }
+        self.markers.retain(|(_, place), _| place.at >= cursor_at);
+        if self.markers.len() > self.max_markers / 2 {
+            self.cutoff = Some(self.scanned_to);
+        }
+    }
+
+    /// Decides whether to deliver or skip the chunk at `place`, or returns the read that is needed to decide.
     pub(crate) fn check_visibility(
         &mut self,
         place: Place,
@@ -128,196 +156,222 @@ impl ReadAhead {
         cache: &FrameCache,
     ) -> Result<Visibility, Damaged> {
         self.blocked = None;
-        let behind = self.markers.range((data.txn_id, place)..).next();
-        match behind.filter(|((txn_id, _), _)| *txn_id == data.txn_id).map(|(_, ended)| *ended) {
+        match self.first_marker_after(data.txn_id, place) {
             None => {
-                let from = self.look_on(place.at);
+                let from = self.resume_scan(place.at);
                 self.blocked = Some((data.txn_id, from));
                 Ok(Visibility::Needs(Next::Read(from)))
             }
-            Some(Ended::Committed(list)) if list > place => self.lists.check_visibility(place, list, data, cache),
-            Some(Ended::Committed(_) | Ended::Aborted) => Ok(Visibility::Skip),
+            Some(Marker::Committed(record_place)) if record_place > place => {
+                self.records.check_visibility(place, record_place, data, cache)
+            }
+            // A chunk after the prepare record is not part of the committed transaction.
+            Some(Marker::Committed(_) | Marker::Aborted) => Ok(Visibility::Skip),
         }
     }
 
-    /// From where on an outcome is to be looked for that is not known.
-    fn look_on(&mut self, at: Position) -> Position {
-        if self.bound.is_some_and(|bound| bound <= at) {
-            // It may have been seen and not remembered.
+    fn first_marker_after(&self, txn_id: TxnId, place: Place) -> Option<Marker> {
+        let ((found_txn_id, _), marker) = self.markers.range((txn_id, place)..).next()?;
+        (*found_txn_id == txn_id).then_some(*marker)
+    }
+
+    /// Returns the position from which to scan for the unknown marker of the chunk at `chunk_at`.
+    fn resume_scan(&mut self, chunk_at: Position) -> Position {
+        if self.cutoff.is_some_and(|cutoff| cutoff <= chunk_at) {
+            // The scan may have passed the marker without keeping it, so the scan starts again at the chunk.
             self.markers.clear();
-            (self.bound, self.scanned_to) = (None, at);
+            self.cutoff = None;
+            self.scanned_to = chunk_at;
         }
-        self.scanned_to = self.scanned_to.max(at);
+        self.scanned_to = self.scanned_to.max(chunk_at);
         self.scanned_to
     }
 
-    /// The list of a transaction was reached: if it was told, it was told whole.
+    /// Handles the prepare record at `place`. If its transaction was being delivered, checks that the last chunk was
+    /// among those delivered.
     pub(crate) fn check_complete(&mut self, place: Place, prepared: &Prepared) -> Result<(), Damaged> {
-        match self.lists.remove(place).and_then(|list| list.next_chunk) {
-            Some(told) if told != prepared.chunks => {
-                let (txn_id, chunks) = (prepared.txn_id, prepared.chunks);
-                Err(Damaged::new(format!("{txn_id} has {told} parts, and was prepared with {chunks}")).at(place.at))
+        let record = self.records.remove(place);
+        match record.and_then(|record| record.next_chunk) {
+            Some(delivered) if delivered != prepared.chunks => {
+                let Prepared { txn_id, chunks, .. } = prepared;
+                let why = format!("{txn_id} has {delivered} parts, and was prepared with {chunks}");
+                Err(Damaged::new(why).at(place.at))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// The lists of committed transactions that are being told, by their places.
+/// The prepare records of the committed transactions that are being delivered.
 #[derive(Debug)]
-struct Lists {
-    by_place: BTreeMap<Place, List>,
-    positions: usize,
-    /// Of transactions that begin here or further on every part was met.
-    whole_from: Position,
+struct PrepareRecords {
+    by_place: BTreeMap<Place, CachedRecord>,
+    total_weight: usize,
+    /// If a transaction begins at or after this position, all its chunks are counted, starting with chunk 0.
+    complete_from: Position,
 }
 
 #[derive(Debug)]
-struct List {
+struct CachedRecord {
+    /// The positions of the transaction's frames, in ascending order.
     frames: Vec<Position>,
-    /// The part that is due, if that is known.
+    /// The index that the next chunk must have. `None` if earlier chunks may have been delivered without being counted.
     next_chunk: Option<u32>,
 }
 
-impl List {
-    /// What it counts for, with what it takes beside its positions.
+impl CachedRecord {
+    /// Returns the record's memory use in units of one position, including a fixed overhead.
     const fn weight(&self) -> usize {
         self.frames.len() + 8
     }
 }
 
-impl Lists {
-    /// Only what the transaction's list names is told.
+impl PrepareRecords {
+    /// Checks a committed transaction's chunk against the prepare record at `record_place`. The chunk is delivered only
+    /// if the record lists its frame.
     fn check_visibility(
         &mut self,
-        place: Place,
-        list: Place,
+        chunk_place: Place,
+        record_place: Place,
         data: &Data,
         cache: &FrameCache,
     ) -> Result<Visibility, Damaged> {
-        if !self.by_place.contains_key(&list) {
-            let Some(bytes) = cache.get(list.at) else { return Ok(Visibility::Needs(Next::Get(vec![list.at]))) };
-            let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(list.at))?;
-            let (_, frames) = read_prepare_record(&frame, list, data.txn_id)?;
-            self.put(place.at, list, frames);
+        if !self.by_place.contains_key(&record_place) {
+            let Some(bytes) = cache.get(record_place.at) else {
+                return Ok(Visibility::Needs(Next::Get(vec![record_place.at])));
+            };
+            let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(record_place.at))?;
+            let (_, frames) = read_prepare_record(&frame, record_place, data.txn_id)?;
+            self.put(chunk_place.at, record_place, frames);
         }
-        let listed = self.by_place.get_mut(&list).filter(|list| list.frames.binary_search(&place.at).is_ok());
-        let Some(list) = listed else { return Ok(Visibility::Skip) };
-        match list.next_chunk.replace(data.index.saturating_add(1)) {
+        let Some(record) = self.by_place.get_mut(&record_place) else { return Ok(Visibility::Skip) };
+        if record.frames.binary_search(&chunk_place.at).is_err() {
+            return Ok(Visibility::Skip);
+        }
+        let expected_index = record.next_chunk;
+        record.next_chunk = Some(data.index.saturating_add(1));
+        match expected_index {
             Some(expected) if expected != data.index => {
-                let (txn_id, found) = (data.txn_id, data.index);
-                let told = format!("part {expected} of {txn_id} is missing: there is part {found}");
-                Err(Damaged::new(told).at(place.at))
+                let txn_id = data.txn_id;
+                let found = data.index;
+                let why = format!("part {expected} of {txn_id} is missing: there is part {found}");
+                Err(Damaged::new(why).at(chunk_place.at))
             }
             _ => Ok(Visibility::Deliver),
         }
     }
 
-    fn put(&mut self, at: Position, place: Place, frames: Vec<Position>) {
-        let is_whole = frames.first().is_some_and(|first| *first >= self.whole_from);
-        let list = List { frames, next_chunk: is_whole.then_some(0) };
-        if self.positions + list.weight() > MAX_LISTED {
-            // They are read again when they are needed.
+    /// Caches the prepare record at `record_place`, which lists `frames`, for a reader that is at `cursor_at`.
+    fn put(&mut self, cursor_at: Position, record_place: Place, frames: Vec<Position>) {
+        let counts_all_chunks = frames.first().is_some_and(|first| *first >= self.complete_from);
+        let record = CachedRecord { frames, next_chunk: counts_all_chunks.then_some(0) };
+        if self.total_weight + record.weight() > MAX_RECORDS_WEIGHT {
+            // The dropped records are read again when they are needed, but their chunk counts are lost.
             self.by_place.clear();
-            (self.positions, self.whole_from) = (0, at.next());
+            self.total_weight = 0;
+            self.complete_from = cursor_at.next();
         }
-        self.positions += list.weight();
-        self.by_place.insert(place, list);
+        self.total_weight += record.weight();
+        self.by_place.insert(record_place, record);
     }
 
-    fn remove(&mut self, place: Place) -> Option<List> {
-        let list = self.by_place.remove(&place)?;
-        self.positions -= list.weight();
-        Some(list)
+    fn remove(&mut self, place: Place) -> Option<CachedRecord> {
+        let record = self.by_place.remove(&place)?;
+        self.total_weight -= record.weight();
+        Some(record)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::frame::tests::frame_id;
 
     fn id(number: u64) -> TxnId {
         format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap()
     }
 
-    /// Outcomes of transactions that begin at this position.
-    fn ends(at: u64, numbers: std::ops::Range<u64>, first: u64) -> (Position, LaneName, Bytes) {
-        let end = |number| {
+    /// Returns a frame at `at` with abort markers for the transactions `numbers`, which all began at `first`.
+    fn abort_markers(at: u64, numbers: std::ops::Range<u64>, first: u64) -> (Position, LaneName, Bytes) {
+        let marker = |number| {
             let first = Some(Position::new(first));
             Item::End(TxnMarker { txn_id: id(number), outcome: Outcome::Aborted, prepared: None, first })
         };
-        let id = crate::frame::tests::id(at);
-        let frame = Frame { id, after: None, checkpoint: None, items: numbers.map(end).collect() };
+        let frame = Frame { id: frame_id(at), after: None, checkpoint: None, items: numbers.map(marker).collect() };
         (Position::new(at), LaneName::Client("a".parse().unwrap()), frame.encode())
     }
 
-    fn judge(ahead: &mut ReadAhead, at: u64, number: u64) -> Visibility {
+    /// Returns the visibility of a chunk of the transaction `number` at the position `at`.
+    fn visibility(ahead: &mut ReadAhead, at: u64, number: u64) -> Visibility {
         let data = Data { txn_id: id(number), epoch: ratified_protocol::Epoch::FIRST, index: 0, messages: Vec::new() };
         ahead.check_visibility(Place { at: Position::new(at), item: 0 }, &data, &FrameCache::default()).unwrap()
     }
 
     #[test]
-    fn beyond_the_bound_only_outcomes_of_transactions_that_had_begun_are_remembered() {
+    fn at_the_limit_only_markers_of_transactions_before_the_cutoff_are_kept() {
         let first = Position::new(1);
         let mut ahead = ReadAhead::new(Place { at: first, item: 0 });
-        ahead.scan_for_markers(first, &[ends(5, 0..99_999, 1)]).unwrap();
-        assert_eq!((ahead.markers.len(), ahead.bound), (99_999, None));
-        ahead.scan_for_markers(first, &[ends(6, 99_999..100_000, 2)]).unwrap();
-        assert_eq!((ahead.markers.len(), ahead.bound), (100_000, Some(Position::new(7))));
-        ahead.scan_for_markers(first, &[ends(9, 100_000..200_000, 7), ends(10, 200_000..200_001, 6)]).unwrap();
+        ahead.scan_for_markers(first, &[abort_markers(5, 0..99_999, 1)]).unwrap();
+        assert_eq!((ahead.markers.len(), ahead.cutoff), (99_999, None));
+        ahead.scan_for_markers(first, &[abort_markers(6, 99_999..100_000, 2)]).unwrap();
+        assert_eq!((ahead.markers.len(), ahead.cutoff), (100_000, Some(Position::new(7))));
+        ahead
+            .scan_for_markers(first, &[abort_markers(9, 100_000..200_000, 7), abort_markers(10, 200_000..200_001, 6)])
+            .unwrap();
         assert_eq!(ahead.markers.len(), 100_001);
-        assert_eq!(judge(&mut ahead, 6, 200_000), Visibility::Skip);
-        assert_eq!(judge(&mut ahead, 6, 300_000), Visibility::Needs(Next::Read(Position::new(11))));
-        // What was seen and not remembered is looked for again once it is its turn.
-        assert_eq!(judge(&mut ahead, 7, 100_000), Visibility::Needs(Next::Read(Position::new(7))));
-        assert_eq!((ahead.markers.len(), ahead.bound), (0, None));
+        assert_eq!(visibility(&mut ahead, 6, 200_000), Visibility::Skip);
+        assert_eq!(visibility(&mut ahead, 6, 300_000), Visibility::Needs(Next::Read(Position::new(11))));
+        // This marker was scanned but not kept, so the scan starts again when the reader reaches its chunk.
+        assert_eq!(visibility(&mut ahead, 7, 100_000), Visibility::Needs(Next::Read(Position::new(7))));
+        assert_eq!((ahead.markers.len(), ahead.cutoff), (0, None));
     }
 
     #[test]
-    fn outcomes_that_were_passed_make_room() {
+    fn markers_before_the_cursor_are_dropped_at_the_limit() {
         let mut ahead = ReadAhead::new(Place { at: Position::new(1), item: 0 });
         ahead.max_markers = 4;
-        ahead.scan_for_markers(Position::new(1), &[ends(2, 0..3, 1)]).unwrap();
-        ahead.scan_for_markers(Position::new(3), &[ends(3, 3..5, 1)]).unwrap();
-        assert_eq!((ahead.markers.len(), ahead.bound), (2, None));
+        ahead.scan_for_markers(Position::new(1), &[abort_markers(2, 0..3, 1)]).unwrap();
+        ahead.scan_for_markers(Position::new(3), &[abort_markers(3, 3..5, 1)]).unwrap();
+        assert_eq!((ahead.markers.len(), ahead.cutoff), (2, None));
     }
 
     #[test]
-    fn what_the_list_of_its_transaction_does_not_name_is_not_told() {
+    fn chunk_that_the_prepare_record_does_not_list_is_skipped() {
         let place = |at, item| Place { at: Position::new(at), item };
         let data = |index| Data { txn_id: id(1), epoch: ratified_protocol::Epoch::FIRST, index, messages: Vec::new() };
-        let (mut ahead, mut cache) = (ReadAhead::new(place(1, 0)), FrameCache::default());
-        let list = Prepared { txn_id: id(1), chunks: 2, messages: 2, frames: vec![1] };
-        let end = TxnMarker {
+        let mut ahead = ReadAhead::new(place(1, 0));
+        let mut cache = FrameCache::default();
+        let record = Prepared { txn_id: id(1), chunks: 2, messages: 2, frames: vec![1] };
+        let marker = TxnMarker {
             txn_id: id(1),
             outcome: Outcome::Committed,
             prepared: Some(place(5, 1)),
             first: Some(Position::new(1)),
         };
-        let (lane, name) = (LaneName::Client("a".parse().unwrap()), crate::frame::tests::id(1));
-        let frame = |items| Frame { id: name, after: None, checkpoint: None, items }.encode();
-        ahead.scan_for_markers(Position::new(1), &[(Position::new(6), lane, frame(vec![Item::End(end)]))]).unwrap();
+        let lane = LaneName::Client("a".parse().unwrap());
+        let frame = |items| Frame { id: frame_id(1), after: None, checkpoint: None, items }.encode();
+        ahead.scan_for_markers(Position::new(1), &[(Position::new(6), lane, frame(vec![Item::End(marker)]))]).unwrap();
         let get = Visibility::Needs(Next::Get(vec![Position::new(5)]));
         assert_eq!(ahead.check_visibility(place(1, 0), &data(0), &cache), Ok(get));
-        cache.put(Position::new(5), frame(vec![Item::Data(data(1)), Item::Prepared(list.clone())]));
+        cache.put(Position::new(5), frame(vec![Item::Data(data(1)), Item::Prepared(record.clone())]));
         assert_eq!(ahead.check_visibility(place(1, 0), &data(0), &cache), Ok(Visibility::Deliver));
         assert_eq!(ahead.check_visibility(place(3, 0), &data(0), &cache), Ok(Visibility::Skip));
         assert_eq!(ahead.check_visibility(place(5, 0), &data(1), &cache), Ok(Visibility::Deliver));
-        assert_eq!(ahead.check_complete(place(5, 1), &list), Ok(()));
+        assert_eq!(ahead.check_complete(place(5, 1), &record), Ok(()));
         assert_eq!(ahead.check_visibility(place(5, 2), &data(2), &cache), Ok(Visibility::Skip));
     }
 
     #[test]
-    fn lists_are_kept_up_to_their_bound() {
-        let mut lists = ReadAhead::new(Place { at: Position::new(1), item: 0 }).lists;
+    fn cached_prepare_records_are_dropped_at_the_weight_limit() {
+        let mut records = ReadAhead::new(Place { at: Position::new(1), item: 0 }).records;
         let place = |at| Place { at: Position::new(at), item: 0 };
         let frames = |count| (1..=count).map(Position::new).collect();
-        lists.put(Position::new(1), place(900_000), frames(499_983));
-        lists.put(Position::new(1), place(900_001), frames(1));
-        assert_eq!((lists.by_place.len(), lists.positions), (2, 500_000));
-        lists.put(Position::new(1), place(900_002), frames(1));
-        assert_eq!((lists.by_place.len(), lists.positions, lists.whole_from), (1, 9, Position::new(2)));
-        assert!(lists.remove(place(900_002)).is_some());
-        assert_eq!(lists.positions, 0);
+        records.put(Position::new(1), place(900_000), frames(499_983));
+        records.put(Position::new(1), place(900_001), frames(1));
+        assert_eq!((records.by_place.len(), records.total_weight), (2, 500_000));
+        records.put(Position::new(1), place(900_002), frames(1));
+        assert_eq!((records.by_place.len(), records.total_weight, records.complete_from), (1, 9, Position::new(2)));
+        assert!(records.remove(place(900_002)).is_some());
+        assert_eq!(records.total_weight, 0);
     }
 }

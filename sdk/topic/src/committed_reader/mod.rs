@@ -1,4 +1,8 @@
-//! The committed reader: it turns a log's frames into the messages of committed transactions, in one of two orders.
+//! The committed reader: it turns a log's frames into the messages of committed transactions.
+//!
+//! A frame is a batch of items. A transaction's items are its chunks of messages, a prepare record that lists their
+//! frames, and a commit or abort marker. The reader does no I/O: [`Reader::next`] returns either messages or the frames
+//! that the caller must supply. It delivers in one of two orders:
 //!
 //! - In commit order, it delivers a whole transaction when it reaches the commit marker (`commit_order.rs`). An ongoing
 //!   transaction costs the reader nothing and blocks nothing.
@@ -33,10 +37,10 @@ use crate::{
     transaction_buffer::Resume,
 };
 
-/// Bytes of frames that a reader by position keeps until it comes to them, if nothing else is said; others are read again.
-const QUEUED_BYTES: usize = 4 * 1024 * 1024;
-/// How many frames are asked for at once.
-const MAX_WANTED: usize = 16;
+/// The default limit on the frames that a reader in log order queues while it reads ahead. It reads the rest again.
+const DEFAULT_MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum number of frames in one [`Next::Get`].
+const MAX_FRAMES_PER_GET: usize = 16;
 
 /// The delivery order. In both, messages without a transaction are delivered at their log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -54,14 +58,14 @@ pub enum Order {
 pub struct Cursor {
     /// Everything before this frame was delivered.
     pub at: Position,
-    /// The number of its items that were delivered.
+    /// The number of that frame's items that were delivered.
     pub item: u32,
     /// The number of messages delivered from the next item.
     pub skip: u64,
 }
 
 impl Cursor {
-    /// The place before this frame.
+    /// Returns the cursor before the frame at this position.
     pub const fn before(at: Position) -> Self {
         Self { at, item: 0, skip: 0 }
     }
@@ -78,14 +82,14 @@ pub struct Delivered {
     pub txn_id: Option<TxnId>,
 }
 
-/// What a reader does next.
+/// The next step of a [`Reader`], for the caller to execute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     /// Deliver these messages. The cursor is after them.
     Tell(Vec<Delivered>),
-    /// Frames of all lanes are needed from this position on, ascending and without leaving one out.
+    /// Read consecutive frames of all lanes from this position on, and pass them to [`Reader::read`].
     Read(Position),
-    /// These frames are needed.
+    /// Fetch the frames at these positions, and pass each to [`Reader::supply_frame`].
     Get(Vec<Position>),
 }
 
@@ -98,7 +102,7 @@ pub enum ReaderError {
     Trimmed {
         /// The first missing position.
         at: Position,
-        /// The first frame that may still be there.
+        /// The start of the log after the trim.
         first: Position,
     },
     /// The log is damaged.
@@ -110,34 +114,39 @@ pub enum ReaderError {
 #[derive(Debug)]
 pub struct Reader {
     cursor: Cursor,
-    /// What was told of the item that the cursor is at, before this reader began.
-    skip: u64,
+    /// The number of messages of the cursor's item that are still to be dropped, because they were delivered before
+    /// this reader was created.
+    messages_to_skip: u64,
+    /// Consecutive frames from the cursor on, each with its position and its writer's lane.
     frames: VecDeque<(Position, LaneName, Bytes)>,
-    /// How many bytes they have, and up to how many others may join them early.
-    queued: usize,
-    max_queued: usize,
-    /// The first of them.
-    current: Option<Frame>,
-    /// In the order of positions.
+    /// The total size of `frames`.
+    queued_bytes: usize,
+    /// Frames that were read ahead join `frames` only while `queued_bytes` is below this limit.
+    max_queued_bytes: usize,
+    /// The first of `frames`, once it is decoded.
+    current_frame: Option<Frame>,
+    /// `Some` in log order, and `None` in commit order.
     read_ahead: Option<ReadAhead>,
+    /// In commit order, the transaction whose commit marker the cursor is at.
     current_txn: Option<TxnDelivery>,
+    /// Messages of the cursor's item that are ready to be returned.
     ready: VecDeque<Delivered>,
     cache: FrameCache,
     gaps: Gaps,
 }
 
 impl Reader {
-    /// A reader that resumes at this cursor.
+    /// Creates a reader that resumes at this cursor.
     pub fn new(order: Order, cursor: Cursor) -> Self {
-        let begin = Place { at: cursor.at, item: cursor.item };
+        let start = Place { at: cursor.at, item: cursor.item };
         Self {
             cursor,
-            skip: cursor.skip,
+            messages_to_skip: cursor.skip,
             frames: VecDeque::new(),
-            queued: 0,
-            max_queued: QUEUED_BYTES,
-            current: None,
-            read_ahead: (order == Order::Position).then(|| ReadAhead::new(begin)),
+            queued_bytes: 0,
+            max_queued_bytes: DEFAULT_MAX_QUEUED_BYTES,
+            current_frame: None,
+            read_ahead: (order == Order::Position).then(|| ReadAhead::new(start)),
             current_txn: None,
             ready: VecDeque::new(),
             cache: FrameCache::default(),
@@ -156,100 +165,108 @@ impl Reader {
         self
     }
 
-    /// The gaps that it skips.
+    /// Returns the gaps that the reader skips.
     pub const fn gaps(&self) -> &Gaps {
         &self.gaps
     }
 
-    /// Limits the outcomes and frame bytes kept while reading ahead in [`Order::Position`]. The excess is read again.
+    /// Limits the markers and frame bytes kept while reading ahead in [`Order::Position`]. The excess is read again.
     #[must_use]
-    pub fn read_ahead_limits(mut self, outcomes: usize, bytes: usize) -> Self {
-        self.max_queued = bytes;
+    pub fn read_ahead_limits(mut self, max_markers: usize, max_bytes: usize) -> Self {
+        self.max_queued_bytes = max_bytes;
         if let Some(ahead) = &mut self.read_ahead {
-            ahead.max_markers = outcomes;
+            ahead.max_markers = max_markers;
         }
         self
     }
 
-    /// Whether everything decided before `end` was delivered; in [`Order::Position`], up to the first undecided message.
+    /// Returns whether the reader has delivered everything that the frames before `end` allow. In [`Order::Position`],
+    /// that is everything up to the first message of a transaction with no marker before `end`.
     pub fn has_delivered_until(&self, end: Position) -> bool {
         self.cursor.at >= end || self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_blocked_through(end))
     }
 
-    /// The undecided transaction that blocks a reader in [`Order::Position`].
+    /// Returns the client and id of the ongoing transaction that blocks a reader in [`Order::Position`], if any.
     pub fn waits_for(&self) -> Option<(&ClientName, TxnId)> {
         let txn_id = self.read_ahead.as_ref()?.blocking_txn()?;
         self.frames.front().map(|(_, lane, _)| (lane.name(), txn_id))
     }
 
-    /// The position after the last delivered message.
+    /// Returns the cursor after the last delivered message.
     pub const fn cursor(&self) -> Cursor {
         self.cursor
     }
 
-    /// The next step, which delivers at most `most` messages.
+    /// Returns the next step: at most `max_messages` messages, or the frames that the reader needs first.
     ///
     /// # Errors
     /// The log is damaged.
-    pub fn next(&mut self, most: usize) -> Result<Next, ReaderError> {
+    pub fn next(&mut self, max_messages: usize) -> Result<Next, ReaderError> {
         loop {
             if !self.ready.is_empty() {
-                let told: Vec<_> = self.ready.drain(..most.min(self.ready.len())).collect();
-                self.cursor.skip = self.cursor.skip.saturating_add(told.len() as u64);
-                self.advance();
-                return Ok(Next::Tell(told));
+                let count = max_messages.min(self.ready.len());
+                let messages: Vec<_> = self.ready.drain(..count).collect();
+                self.cursor.skip = self.cursor.skip.saturating_add(messages.len() as u64);
+                self.advance_if_item_is_done();
+                return Ok(Next::Tell(messages));
             }
             if let Some(at) = self.current_txn.as_ref().and_then(TxnDelivery::next_needed_frame) {
                 match self.cache.get(at) {
-                    Some(bytes) => self.tell(at, &bytes)?,
-                    None => return Ok(Next::Get(self.missing())),
+                    Some(bytes) => self.enqueue_txn_frame(at, &bytes)?,
+                    None => return Ok(Next::Get(self.uncached_txn_frames())),
                 }
             } else if let Some((at, _, bytes)) = self.frames.front() {
-                if self.current.is_none() {
-                    // Numbers may be left out.
+                if self.current_frame.is_none() {
+                    // The log may skip positions, so the frame can be later than the cursor.
                     self.cursor.at = *at;
-                    self.current = Some(Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?);
+                    self.current_frame = Some(Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?);
                 }
-                if let Some(needed) = self.begin_item()? {
-                    return Ok(needed);
+                if let Some(needed_read) = self.process_item()? {
+                    return Ok(needed_read);
                 }
             } else {
                 return Ok(Next::Read(self.cursor.at));
             }
-            self.advance();
+            self.advance_if_item_is_done();
         }
     }
 
-    /// Supplies frames. `first` is the start of the log, fetched after the read.
+    /// Supplies the frames that [`Next::Read`] requested. `first` is the start of the log, fetched after the read.
     ///
     /// # Errors
-    /// Unread messages were trimmed.
+    /// Unread messages were trimmed, or the log is damaged.
     pub fn read(&mut self, first: Position, frames: Vec<(Position, LaneName, Bytes)>) -> Result<Resume, ReaderError> {
         let Cursor { at, item, skip } = self.cursor;
         if first > at {
             return Err(ReaderError::Trimmed { at, first });
         }
-        let Some((found, ..)) = frames.first() else { return Ok(Resume::Later) };
-        if *found != at && (item, skip) != (0, 0) && self.frames.is_empty() {
+        let Some((first_read, ..)) = frames.first() else { return Ok(Resume::Later) };
+        // The log may skip positions, but not the position of a frame that was partly delivered.
+        let is_within_frame = item != 0 || skip != 0;
+        if *first_read != at && is_within_frame && self.frames.is_empty() {
             return Err(Damaged::new("it was read in part, and is not there any more").at(at).into());
         }
-        frames.iter().for_each(|(at, _, bytes)| self.cache.put(*at, bytes.clone()));
-        let mut is_next = true;
+        for (position, _, bytes) in &frames {
+            self.cache.put(*position, bytes.clone());
+        }
+        let mut should_queue = true;
         if let Some(ahead) = &mut self.read_ahead {
-            // Read for the outcomes in them; they are told in their turn.
-            let follows =
-                |(last, ..): &(Position, _, _)| last.next() == ahead.scanned_to() && self.queued < self.max_queued;
-            is_next = self.frames.back().is_none_or(follows);
+            // If frames are already queued, this read was for markers. Its frames join the queue only if they directly
+            // follow it and the queue is not full. Otherwise they are read again when the cursor reaches them.
+            if let Some((last_queued, ..)) = self.frames.back() {
+                should_queue = last_queued.next() == ahead.scanned_to() && self.queued_bytes < self.max_queued_bytes;
+            }
             ahead.scan_for_markers(at, &frames)?;
         }
-        if is_next {
-            self.queued += frames.iter().map(|(_, _, bytes)| bytes.len()).sum::<usize>();
+        if should_queue {
+            self.queued_bytes += frames.iter().map(|(_, _, bytes)| bytes.len()).sum::<usize>();
             self.frames.extend(frames);
         }
         Ok(Resume::Now)
     }
 
-    /// Supplies a requested frame, or `None` if it is not readable. `first` is as for [`read`](Self::read).
+    /// Supplies a frame that [`Next::Get`] requested, or `None` if it is not readable. `first` is the start of the log,
+    /// fetched after the read.
     ///
     /// # Errors
     /// The frame was trimmed.
@@ -264,41 +281,45 @@ impl Reader {
         }
     }
 
-    fn missing(&self) -> Vec<Position> {
-        let wanted = self.current_txn.as_ref().map(|telling| telling.needed_frames(MAX_WANTED)).unwrap_or_default();
-        wanted.into_iter().filter(|at| !self.cache.contains(*at)).collect()
+    /// Returns the next frames that the current transaction needs and the cache lacks.
+    fn uncached_txn_frames(&self) -> Vec<Position> {
+        let Some(txn) = &self.current_txn else { return Vec::new() };
+        txn.needed_frames(MAX_FRAMES_PER_GET).into_iter().filter(|at| !self.cache.contains(*at)).collect()
     }
 
-    fn tell(&mut self, at: Position, bytes: &Bytes) -> Result<(), ReaderError> {
+    /// Enqueues the messages of the current transaction that are in its next frame.
+    fn enqueue_txn_frame(&mut self, at: Position, bytes: &Bytes) -> Result<(), ReaderError> {
         let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(at))?;
-        let Some(telling) = &mut self.current_txn else { return Ok(()) };
-        let messages = telling.extract_messages(frame)?;
-        let (client, txn_id) = (telling.client.clone(), Some(telling.txn_id));
-        self.deliver(messages, client, txn_id);
+        let Some(txn) = &mut self.current_txn else { return Ok(()) };
+        let messages = txn.extract_messages(frame)?;
+        let client = txn.client.clone();
+        let txn_id = txn.txn_id;
+        self.enqueue_messages(messages, client, Some(txn_id));
         Ok(())
     }
 
-    /// Begins the next item. What is needed before that, if anything is.
-    fn begin_item(&mut self) -> Result<Option<Next>, ReaderError> {
+    /// Processes the item at the cursor: enqueues its messages, or starts the delivery of the transaction it commits.
+    /// Returns `Some` if the caller must execute that read first. The item is then processed again.
+    fn process_item(&mut self) -> Result<Option<Next>, ReaderError> {
         let Some((at, lane, _)) = self.frames.front() else { return Ok(None) };
         let place = Place { at: *at, item: self.cursor.item };
-        let number = usize::try_from(place.item).unwrap_or(usize::MAX);
-        let Some(item) = self.current.as_ref().and_then(|frame| frame.items.get(number)) else { return Ok(None) };
+        let index = usize::try_from(place.item).unwrap_or(usize::MAX);
+        let Some(item) = self.current_frame.as_ref().and_then(|frame| frame.items.get(index)) else { return Ok(None) };
         match (item, &mut self.read_ahead) {
-            (Item::Plain(messages), _) => {
-                let (messages, client) = (messages.clone(), lane.name().clone());
-                self.deliver(messages, client, None);
+            (Item::Plain(messages), _) => self.enqueue_messages(messages.clone(), lane.name().clone(), None),
+            // In commit order, a commit marker delivers its whole transaction.
+            (Item::End(marker), None)
+                if marker.outcome == Outcome::Committed && !self.gaps.has_lost_frames_of(marker) =>
+            {
+                self.current_txn = Some(TxnDelivery::new(lane.name().clone(), marker)?);
             }
-            (Item::End(end), None) if end.outcome == Outcome::Committed && !self.gaps.has_lost_frames_of(end) => {
-                self.current_txn = Some(TxnDelivery::new(lane.name().clone(), end)?);
-            }
+            // In log order, each chunk is delivered at its own position once its transaction is known to be committed.
             (Item::Data(data), Some(ahead)) => match ahead.check_visibility(place, data, &self.cache)? {
                 Visibility::Deliver => {
-                    let (messages, client, txn_id) = (data.messages.clone(), lane.name().clone(), data.txn_id);
-                    self.deliver(messages, client, Some(txn_id));
+                    self.enqueue_messages(data.messages.clone(), lane.name().clone(), Some(data.txn_id));
                 }
                 Visibility::Skip => {}
-                Visibility::Needs(next) => return Ok(Some(next)),
+                Visibility::Needs(read) => return Ok(Some(read)),
             },
             (Item::Prepared(prepared), Some(ahead)) => ahead.check_complete(place, prepared)?,
             _ => {}
@@ -306,28 +327,38 @@ impl Reader {
         Ok(None)
     }
 
-    fn deliver(&mut self, messages: Vec<Message>, client: ClientName, txn_id: Option<TxnId>) {
-        let skipped = self.skip.min(messages.len() as u64);
-        self.skip -= skipped;
-        let rest = messages.into_iter().skip(usize::try_from(skipped).unwrap_or(usize::MAX));
-        self.ready.extend(rest.map(|message| Delivered { message, client: client.clone(), txn_id }));
+    /// Adds messages to `ready`, except those that were delivered before this reader was created.
+    fn enqueue_messages(&mut self, messages: Vec<Message>, client: ClientName, txn_id: Option<TxnId>) {
+        let skipped = self.messages_to_skip.min(messages.len() as u64);
+        self.messages_to_skip -= skipped;
+        let undelivered = messages.into_iter().skip(usize::try_from(skipped).unwrap_or(usize::MAX));
+        self.ready.extend(undelivered.map(|message| Delivered { message, client: client.clone(), txn_id }));
     }
 
-    /// Goes over what is told to its end, so that a place behind it needs nothing of it any more.
-    fn advance(&mut self) {
-        if !self.ready.is_empty()
-            || self.current_txn.as_ref().is_some_and(|telling| telling.next_needed_frame().is_some())
-        {
+    /// Moves the cursor past its item if that has nothing more to deliver.
+    ///
+    /// This happens as soon as the item's last message is returned, so that a reader that resumes from the cursor needs
+    /// none of that item's frames.
+    fn advance_if_item_is_done(&mut self) {
+        let txn_has_more_frames = self.current_txn.as_ref().is_some_and(|txn| txn.next_needed_frame().is_some());
+        if !self.ready.is_empty() || txn_has_more_frames {
             return;
         }
-        let Some((at, ..)) = self.frames.front() else { return };
-        (self.current_txn, self.skip) = (None, 0);
-        let item = self.cursor.item.saturating_add(1);
-        let is_over = self.current.as_ref().is_some_and(|frame| frame.items.len() as u64 <= u64::from(item));
-        self.cursor = if is_over { Cursor::before(at.next()) } else { Cursor { at: *at, item, skip: 0 } };
-        if is_over {
-            self.current = None;
-            self.queued -= self.frames.pop_front().map_or(0, |(_, _, bytes)| bytes.len());
+        let Some(&(at, ..)) = self.frames.front() else { return };
+        self.current_txn = None;
+        self.messages_to_skip = 0;
+
+        let next_item = self.cursor.item.saturating_add(1);
+        let is_frame_done =
+            self.current_frame.as_ref().is_some_and(|frame| frame.items.len() as u64 <= u64::from(next_item));
+        if !is_frame_done {
+            self.cursor = Cursor { at, item: next_item, skip: 0 };
+            return;
+        }
+        self.cursor = Cursor::before(at.next());
+        self.current_frame = None;
+        if let Some((_, _, bytes)) = self.frames.pop_front() {
+            self.queued_bytes -= bytes.len();
         }
     }
 }

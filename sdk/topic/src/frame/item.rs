@@ -1,4 +1,8 @@
-//! What a frame holds.
+//! The items that a frame holds, and the positions that address them. These types define stored bytes.
+//!
+//! A frame is a batch of items that is appended atomically to a lane: the frames of one client or named consumer. A
+//! transaction is stored as chunks of messages ([`Data`]), a prepare record ([`Prepared`]), and a commit or abort
+//! marker ([`TxnMarker`]).
 
 use std::fmt;
 
@@ -15,17 +19,17 @@ use crate::lane_state::LaneState;
 pub struct Position(u64);
 
 impl Position {
-    /// A position from its number; 0 is before every frame.
+    /// Creates a position from its number. 0 is before every frame.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// The position as a number.
+    /// Returns the position as a number.
     pub const fn as_u64(self) -> u64 {
         self.0
     }
 
-    /// The next number, whether or not a frame will ever stand there.
+    /// Returns the following position. The log may skip it, so it need not ever hold a frame.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -38,12 +42,12 @@ impl fmt::Display for Position {
     }
 }
 
-/// The position of an item: its frame and its zero-based index there.
+/// The location of an item in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Place {
-    /// The frame.
+    /// The position of the item's frame.
     pub at: Position,
-    /// The item.
+    /// The item's zero-based index in that frame.
     pub item: u32,
 }
 
@@ -54,12 +58,12 @@ pub struct Message {
     pub key: Option<Bytes>,
     /// Headers, in order.
     pub headers: Vec<(String, Bytes)>,
-    /// The message itself.
+    /// The message body.
     pub payload: Bytes,
 }
 
 impl Message {
-    /// A message without key and headers.
+    /// Creates a message with no key and no headers.
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { key: None, headers: Vec::new(), payload: payload.into() }
     }
@@ -79,69 +83,72 @@ impl Message {
     }
 }
 
-/// A part of a transaction's messages.
+/// A chunk of a transaction's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Data {
     /// The transaction.
     pub txn_id: TxnId,
-    /// The epoch that wrote it.
+    /// The writer's epoch.
     pub epoch: Epoch,
-    /// The zero-based index of the part.
+    /// The chunk's zero-based index in its transaction.
     pub index: u32,
     /// The messages.
     pub messages: Vec<Message>,
 }
 
-/// Lists a transaction's parts. Unlisted data is never delivered.
+/// A prepare record: it lists the frames that hold a transaction's chunks. Readers never deliver an unlisted chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepared {
     /// The transaction.
     pub txn_id: TxnId,
-    /// How many parts there are.
+    /// The number of chunks.
     pub chunks: u32,
-    /// How many messages they have together.
+    /// The total number of messages in the chunks.
     pub messages: u64,
-    /// The earlier frames with parts, each as its distance from the one before, the first from 0. Parts in the same frame as
-    /// this belong to it, too.
+    /// The earlier frames that hold chunks, delta-encoded: `[300, 1]` means positions 300 and 301. The record's own
+    /// frame is implied.
     pub frames: Vec<u64>,
 }
 
 impl Prepared {
-    /// The frames that hold the parts of a transaction that was prepared at `own`, in ascending order. `None` if the list is
-    /// not ascending, which no writer makes.
-    pub fn frames(&self, own: Position) -> Option<Vec<Position>> {
+    /// Returns the positions of the transaction's frames in ascending order. The last is `record_at`, the position of
+    /// this record. Returns `None` if the positions do not ascend, which means that the record is damaged.
+    pub fn frames(&self, record_at: Position) -> Option<Vec<Position>> {
         let mut at = 0_u64;
         let mut frames = Vec::with_capacity(self.frames.len() + 1);
         for distance in &self.frames {
-            at = at.checked_add(*distance).filter(|next| *next > at && *next < own.as_u64())?;
+            at = at.checked_add(*distance)?;
+            if *distance == 0 || at >= record_at.as_u64() {
+                return None;
+            }
             frames.push(Position::new(at));
         }
-        frames.push(own);
+        frames.push(record_at);
         Some(frames)
     }
 }
 
-/// The outcome of a transaction. Only the first that follows its data counts.
+/// A commit or abort marker. Only the first marker after a transaction's data takes effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnMarker {
     /// The transaction.
     pub txn_id: TxnId,
     /// Commit or abort.
     pub outcome: Outcome,
-    /// Where it was prepared, if it was.
+    /// The location of the transaction's prepare record, or `None` if it was not prepared.
     pub prepared: Option<Place>,
-    /// Its first frame, if it has any.
+    /// The position of its first frame, or `None` if it had written nothing.
     pub first: Option<Position>,
 }
 
 impl TxnMarker {
-    /// Where the list of a committed transaction is.
+    /// Returns the location of a committed transaction's prepare record.
     ///
     /// # Errors
-    /// It was committed without having been prepared, which no writer does.
+    /// The marker points to no prepare record. No writer produces such a commit marker.
     pub(crate) fn prepare_record_position(&self) -> Result<Place, Damaged> {
-        let nowhere = || Damaged::new(format!("{} was committed without having been prepared", self.txn_id));
-        self.prepared.ok_or_else(nowhere)
+        let not_prepared = || Damaged::new(format!("{} was committed without having been prepared", self.txn_id));
+        self.prepared.ok_or_else(not_prepared)
     }
 }
 
@@ -149,17 +156,17 @@ impl TxnMarker {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Item {
-    /// A part of a transaction.
+    /// A chunk of a transaction's messages.
     Data(Data),
-    /// The end of its data.
+    /// A prepare record, which follows a transaction's last chunk.
     Prepared(Prepared),
-    /// Its outcome.
+    /// A commit or abort marker.
     End(TxnMarker),
     /// Messages without a transaction.
     Plain(Vec<Message>),
-    /// Older owners write no more.
+    /// A fence: writers with an older epoch may write no more messages.
     Fence(Epoch),
-    /// The lane's state before this frame. Always the first item.
+    /// A snapshot of the lane's state before this frame. It is always the frame's first item.
     Checkpoint(LaneState),
     /// A consumer has read everything before this position.
     Seen(Position),

@@ -1,12 +1,16 @@
-//! Frames: what is appended to a log at once.
+//! The stored format of a frame: a batch of items that is appended to the log atomically.
+//!
+//! Each frame belongs to a lane, which is the frames of one client or named consumer.
 //!
 //! ```text
-//! frame   version u8 = 1  writer [u8; 16]  counter u64  after u64  checkpoint u64  items u32  item*  CRC-32 u32   (big-endian)
+//! frame   version u8 = 1  writer [u8; 16]  counter u64  after u64  checkpoint u64  items u32  item*  CRC-32 u32
 //! item    kind u8  body (postcard)
 //! ```
 //!
-//! `writer` and `counter` identify a frame, so that a writer can find it after a lost response. `after` is the position of the
-//! lane's previous frame and `checkpoint` that of its newest earlier checkpoint; 0 means none.
+//! - The frame's integers are big-endian.
+//! - `writer` and `counter` identify the frame, so that its writer can find it after a lost response.
+//! - `after` is the position of the lane's previous frame, or 0 if there is none.
+//! - `checkpoint` is the position of the lane's newest earlier snapshot, or 0 if there is none.
 
 mod item;
 #[cfg(test)]
@@ -22,14 +26,15 @@ use crate::lane_state::{Consumed, LaneState};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 45;
-const ITEMS_AT: usize = 41;
+const ITEM_COUNT_OFFSET: usize = 41;
 const CHECKSUM_BYTES: usize = 4;
-/// What a frame has beside its items.
+/// The size of a frame without its items.
 pub(crate) const FRAME_OVERHEAD_BYTES: usize = HEADER_BYTES + CHECKSUM_BYTES;
 
+// The stored `kind` byte of each item.
 const DATA: u8 = 1;
 const PREPARED: u8 = 2;
-const END: u8 = 3;
+const MARKER: u8 = 3;
 const PLAIN: u8 = 4;
 const FENCE: u8 = 5;
 const SNAPSHOT: u8 = 6;
@@ -45,23 +50,23 @@ pub struct Damaged {
 }
 
 impl Damaged {
-    /// Damage of this kind.
+    /// Creates an error with this description.
     pub fn new(why: impl Into<String>) -> Self {
         Self { why: why.into(), is_rollback: false }
     }
 
-    /// The log is intact, but lacks a frame that it once had.
+    /// Creates the error for a log that is well-formed, but has lost the frame that was read at `at`.
     pub(crate) fn rollback(at: Position) -> Self {
         let why = format!("the frame read at {at} is missing: the log was rolled back or lost acknowledged writes");
         Self { why, is_rollback: true }
     }
 
-    /// Whether the log has returned to an earlier state.
+    /// Returns whether the log was rolled back to an earlier state.
     pub const fn is_rollback(&self) -> bool {
         self.is_rollback
     }
 
-    /// The same, with its place.
+    /// Adds the position of the damaged frame to the description.
     #[must_use]
     pub fn at(self, position: Position) -> Self {
         Self { why: format!("the frame at {position} is damaged: {}", self.why), ..self }
@@ -71,33 +76,34 @@ impl Damaged {
 /// The unique id of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FrameId {
-    /// Drawn at random by each writer of a lane.
+    /// A random id, chosen by each writer of a lane.
     pub writer: Uuid,
-    /// Ascending for a writer.
+    /// The sequence number of the frame among that writer's frames.
     pub counter: u64,
 }
 
-/// A frame that was read.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// Its name.
+    /// The frame's unique id.
     pub id: FrameId,
-    /// The lane's frame before this one.
+    /// The position of the lane's previous frame, or `None` for its first frame.
     pub after: Option<Position>,
-    /// The lane's newest checkpoint before this frame.
+    /// The position of the lane's newest snapshot before this frame, if there is one.
     pub checkpoint: Option<Position>,
-    /// At least one.
+    /// The items. A valid frame has at least one.
     pub items: Vec<Item>,
 }
 
 impl Frame {
-    /// Reads a frame.
+    /// Decodes a frame and verifies its checksum.
     ///
     /// # Errors
-    /// It is damaged, or of another version.
+    /// The frame is damaged, or has an unsupported version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Damaged> {
-        let whole = bytes.split_last_chunk::<CHECKSUM_BYTES>();
-        let (body, checksum) = whole.ok_or_else(|| Damaged::new("it is too short"))?;
+        let Some((body, checksum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else {
+            return Err(Damaged::new("it is too short"));
+        };
         if crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
             return Err(Damaged::new("its checksum is wrong"));
         }
@@ -108,8 +114,8 @@ impl Frame {
         }
         let writer = Uuid::from_bytes(take(&mut rest)?);
         let counter = u64::from_be_bytes(take(&mut rest)?);
-        let after = position(take(&mut rest)?);
-        let checkpoint = position(take(&mut rest)?);
+        let after = decode_position(take(&mut rest)?);
+        let checkpoint = decode_position(take(&mut rest)?);
         let count = u32::from_be_bytes(take(&mut rest)?);
         let mut items = Vec::new();
         for _ in 0..count {
@@ -121,13 +127,13 @@ impl Frame {
         Ok(Self { id: FrameId { writer, counter }, after, checkpoint, items })
     }
 
-    /// Whether these bytes are an intact frame of any version.
+    /// Returns whether these bytes are an intact frame of any version.
     pub fn has_checksum(bytes: &[u8]) -> bool {
-        let parts = bytes.split_last_chunk::<CHECKSUM_BYTES>().filter(|_| bytes.len() > FRAME_OVERHEAD_BYTES);
-        parts.is_some_and(|(body, checksum)| crc32fast::hash(body) == u32::from_be_bytes(*checksum))
+        let Some((body, checksum)) = bytes.split_last_chunk::<CHECKSUM_BYTES>() else { return false };
+        bytes.len() > FRAME_OVERHEAD_BYTES && crc32fast::hash(body) == u32::from_be_bytes(*checksum)
     }
 
-    /// The state that the frame begins with.
+    /// Returns the snapshot that the frame begins with, if it has one.
     pub fn leading_snapshot(&self) -> Option<&LaneState> {
         match self.items.first() {
             Some(Item::Checkpoint(state)) => Some(state),
@@ -135,36 +141,43 @@ impl Frame {
         }
     }
 
-    /// The consumer's progress, which every frame of its lane records.
+    /// Returns the consumer's progress after this frame. Every frame of a consumer's lane records it.
     pub fn consumed(&self) -> Consumed {
-        let told = self.items.iter().rev().find_map(|item| match item {
+        let newest = self.items.iter().rev().find_map(|item| match item {
             Item::Checkpoint(state) => Some(state.consumed()),
             Item::Seen(position) => Some(Consumed::UpTo(*position)),
             Item::Gone => Some(Consumed::Gone),
             _ => None,
         });
-        told.unwrap_or_default()
+        newest.unwrap_or_default()
     }
 
-    /// Writes a frame as it is.
+    /// Encodes the frame without validating it.
     pub fn encode(&self) -> Bytes {
-        let mut out = FrameWriter::new(self.id, self.after, self.checkpoint);
-        self.items.iter().for_each(|item| out.push(&item.encode()));
-        out.finish()
+        let mut writer = FrameWriter::new(self.id, self.after, self.checkpoint);
+        for item in &self.items {
+            writer.push(&item.encode());
+        }
+        writer.finish()
     }
 }
 
-fn position(bytes: [u8; 8]) -> Option<Position> {
-    Some(Position::new(u64::from_be_bytes(bytes))).filter(|at| *at > Position::default())
+/// Decodes an optional position, where 0 means `None`.
+fn decode_position(bytes: [u8; 8]) -> Option<Position> {
+    match u64::from_be_bytes(bytes) {
+        0 => None,
+        number => Some(Position::new(number)),
+    }
 }
 
+/// Removes the first `N` bytes from `rest` and returns them.
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Damaged> {
-    let (taken, behind) = rest.split_first_chunk::<N>().ok_or_else(|| Damaged::new("it is truncated"))?;
-    *rest = behind;
+    let (taken, remaining) = rest.split_first_chunk::<N>().ok_or_else(|| Damaged::new("it is truncated"))?;
+    *rest = remaining;
     Ok(*taken)
 }
 
-/// Puts encoded items together.
+/// Builds a frame from encoded items.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     bytes: Vec<u8>,
@@ -172,24 +185,24 @@ pub(crate) struct FrameWriter {
 }
 
 impl FrameWriter {
-    pub(crate) fn new(id: FrameId, after: Option<Position>, checkpoint: Option<Position>) -> Self {
+    pub(crate) fn new(id: FrameId, after: Option<Position>, last_snapshot: Option<Position>) -> Self {
         let mut bytes = Vec::with_capacity(FRAME_OVERHEAD_BYTES);
         bytes.push(VERSION);
         bytes.extend_from_slice(id.writer.as_bytes());
         bytes.extend_from_slice(&id.counter.to_be_bytes());
-        for position in [after, checkpoint] {
+        for position in [after, last_snapshot] {
             bytes.extend_from_slice(&position.map_or(0, Position::as_u64).to_be_bytes());
         }
+        // `finish` fills in the item count.
         bytes.extend_from_slice(&[0; 4]);
         Self { bytes, item_count: 0 }
     }
 
-    /// How long the frame is with what was pushed so far.
+    /// Returns the size that the frame would have if it were finished now.
     pub(crate) const fn len(&self) -> usize {
         self.bytes.len() + CHECKSUM_BYTES
     }
 
-    /// The number that the next item gets.
     pub(crate) const fn item_count(&self) -> u32 {
         self.item_count
     }
@@ -200,7 +213,7 @@ impl FrameWriter {
     }
 
     pub(crate) fn finish(mut self) -> Bytes {
-        if let Some(count) = self.bytes.get_mut(ITEMS_AT..HEADER_BYTES) {
+        if let Some(count) = self.bytes.get_mut(ITEM_COUNT_OFFSET..HEADER_BYTES) {
             count.copy_from_slice(&self.item_count.to_be_bytes());
         }
         let checksum = crc32fast::hash(&self.bytes);
@@ -209,7 +222,7 @@ impl FrameWriter {
     }
 }
 
-/// An item as it stands in a frame.
+/// An item in its stored form: the kind byte and the body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EncodedItem(Bytes);
 
@@ -222,27 +235,27 @@ impl EncodedItem {
 impl Item {
     pub(crate) fn encode(&self) -> EncodedItem {
         match self {
-            Self::Data(data) => encode(DATA, data),
-            Self::Prepared(prepared) => encode(PREPARED, prepared),
-            Self::End(end) => encode(END, end),
-            Self::Plain(messages) => encode(PLAIN, messages),
-            Self::Fence(epoch) => encode(FENCE, epoch),
-            Self::Checkpoint(state) => encode(SNAPSHOT, state),
-            Self::Seen(position) => encode(SEEN, position),
-            Self::Gone => encode(GONE, &()),
+            Self::Data(data) => encode_item(DATA, data),
+            Self::Prepared(prepared) => encode_item(PREPARED, prepared),
+            Self::End(marker) => encode_item(MARKER, marker),
+            Self::Plain(messages) => encode_item(PLAIN, messages),
+            Self::Fence(epoch) => encode_item(FENCE, epoch),
+            Self::Checkpoint(state) => encode_item(SNAPSHOT, state),
+            Self::Seen(position) => encode_item(SEEN, position),
+            Self::Gone => encode_item(GONE, &()),
         }
     }
 
     fn decode(rest: &mut &[u8]) -> Result<Self, Damaged> {
         let [kind] = take(rest)?;
         Ok(match kind {
-            DATA => Self::Data(body(rest)?),
-            PREPARED => Self::Prepared(body(rest)?),
-            END => Self::End(body(rest)?),
-            PLAIN => Self::Plain(body(rest)?),
-            FENCE => Self::Fence(body(rest)?),
-            SNAPSHOT => Self::Checkpoint(body(rest)?),
-            SEEN => Self::Seen(body(rest)?),
+            DATA => Self::Data(decode_body(rest)?),
+            PREPARED => Self::Prepared(decode_body(rest)?),
+            MARKER => Self::End(decode_body(rest)?),
+            PLAIN => Self::Plain(decode_body(rest)?),
+            FENCE => Self::Fence(decode_body(rest)?),
+            SNAPSHOT => Self::Checkpoint(decode_body(rest)?),
+            SEEN => Self::Seen(decode_body(rest)?),
             GONE => Self::Gone,
             _ => {
                 return Err(Damaged::new(format!("items of kind {kind} are not supported; upgrade Ratified")));
@@ -251,14 +264,15 @@ impl Item {
     }
 }
 
-fn encode(kind: u8, what: &impl Serialize) -> EncodedItem {
-    // Only sequences of unknown length cannot be written, and no item has one.
-    EncodedItem(postcard::to_extend(what, vec![kind]).unwrap_or_default().into())
+fn encode_item(kind: u8, value: &impl Serialize) -> EncodedItem {
+    // Postcard fails only on a sequence of unknown length, and no item contains one.
+    EncodedItem(postcard::to_extend(value, vec![kind]).unwrap_or_default().into())
 }
 
-fn body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {
-    let (body, behind) = postcard::take_from_bytes(rest).map_err(|error| Damaged::new(error.to_string()))?;
-    *rest = behind;
+/// Decodes an item's body from the start of `rest`, and advances `rest` past it.
+fn decode_body<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, Damaged> {
+    let (body, remaining) = postcard::take_from_bytes(rest).map_err(|error| Damaged::new(error.to_string()))?;
+    *rest = remaining;
     Ok(body)
 }
 

@@ -1,3 +1,5 @@
+//! Pins the stored bytes of frames and items, and checks that malformed frames are rejected.
+
 use std::fmt::Write as _;
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
@@ -5,7 +7,7 @@ use ratified_protocol::{Epoch, Outcome, TxnId};
 use super::*;
 use crate::lane_state::StateChange;
 
-pub(crate) fn id(counter: u64) -> FrameId {
+pub(crate) fn frame_id(counter: u64) -> FrameId {
     FrameId { writer: Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), counter }
 }
 
@@ -24,8 +26,8 @@ fn place(at: u64, item: u32) -> Place {
     Place { at: Position::new(at), item }
 }
 
-/// One of each kind, with the bytes that it is for ever.
-fn items() -> Vec<(Item, &'static str)> {
+/// Returns an item of each kind with its stored bytes in hex. These bytes must never change.
+fn golden_items() -> Vec<(Item, &'static str)> {
     let mut state = LaneState::default();
     state.apply_change(place(300, 1), StateChange::Data(txn_id(), Epoch::new(2)));
     state.apply_change(place(301, 0), StateChange::Prepared(txn_id()));
@@ -34,7 +36,7 @@ fn items() -> Vec<(Item, &'static str)> {
     let message = Message::new("b").with_key("k").with_header("h", "v");
     let data = Data { txn_id: txn_id(), epoch: Epoch::new(2), index: 1, messages: vec![message.clone()] };
     let prepared = Prepared { txn_id: txn_id(), chunks: 2, messages: 5, frames: vec![300, 1] };
-    let end = |outcome, prepared, first| TxnMarker { txn_id: txn_id(), outcome, prepared, first };
+    let marker = |outcome, prepared, first| TxnMarker { txn_id: txn_id(), outcome, prepared, first };
     vec![
         (
             Item::Data(data),
@@ -42,10 +44,10 @@ fn items() -> Vec<(Item, &'static str)> {
         ),
         (Item::Prepared(prepared), concat!("02", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "05", "02ac0201")),
         (
-            Item::End(end(Outcome::Committed, Some(place(301, 1)), Some(Position::new(300)))),
+            Item::End(marker(Outcome::Committed, Some(place(301, 1)), Some(Position::new(300)))),
             concat!("03", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "00", "01ad0201", "01ac02"),
         ),
-        (Item::End(end(Outcome::Aborted, None, None)), "030190f2c47a617c3e9d0a0d0f6b1c2e3f010000"),
+        (Item::End(marker(Outcome::Aborted, None, None)), "030190f2c47a617c3e9d0a0d0f6b1c2e3f010000"),
         (Item::Plain(vec![Message::new("b"), message]), concat!("04", "02", "00000162", "01016b01016801760162")),
         (Item::Fence(Epoch::new(300)), "05ac02"),
         (
@@ -58,8 +60,8 @@ fn items() -> Vec<(Item, &'static str)> {
 }
 
 #[test]
-fn each_item_is_written_as_ever_and_read_back() {
-    for (item, golden) in items() {
+fn each_item_encodes_to_its_golden_bytes_and_round_trips() {
+    for (item, golden) in golden_items() {
         let encoded = item.encode();
         assert_eq!(hex(&encoded.0), golden, "{item:?}");
         let mut rest = &encoded.0[..];
@@ -68,15 +70,15 @@ fn each_item_is_written_as_ever_and_read_back() {
 }
 
 #[test]
-fn a_frame_is_written_as_ever_and_read_back() {
+fn frame_encodes_to_its_golden_bytes_and_round_trips() {
     let frame = Frame {
-        id: id(258),
+        id: frame_id(258),
         after: Some(Position::new(78)),
         checkpoint: Some(Position::new(77)),
-        items: items().into_iter().map(|(item, _)| item).collect(),
+        items: golden_items().into_iter().map(|(item, _)| item).collect(),
     };
     let bytes = frame.encode();
-    let golden: String = items().into_iter().map(|(_, golden)| golden).collect();
+    let golden: String = golden_items().into_iter().map(|(_, golden)| golden).collect();
     let header = "010102030405060708090a0b0c0d0e0f100000000000000102000000000000004e000000000000004d00000009";
     let text = hex(&bytes);
     assert_eq!(text[..text.len() - 8], format!("{header}{golden}"));
@@ -85,34 +87,35 @@ fn a_frame_is_written_as_ever_and_read_back() {
 }
 
 #[test]
-fn a_frame_that_is_cut_changed_or_newer_is_refused() {
-    let frame = Frame { id: id(1), after: None, checkpoint: None, items: vec![Item::Gone] };
+fn truncated_corrupted_or_newer_frame_is_rejected() {
+    let frame = Frame { id: frame_id(1), after: None, checkpoint: None, items: vec![Item::Gone] };
     let bytes = frame.encode();
     for length in 0..bytes.len() {
         assert!(Frame::decode(&bytes[..length]).is_err(), "{length}");
     }
-    for place in 0..bytes.len() {
+    for offset in 0..bytes.len() {
         let mut changed = bytes.to_vec();
-        changed[place] ^= 1;
-        assert!(Frame::decode(&changed).is_err(), "{place}");
+        changed[offset] ^= 1;
+        assert!(Frame::decode(&changed).is_err(), "{offset}");
     }
-    let with = |place: usize, byte: u8| {
+    // Sets one byte and recomputes the checksum. Byte 0 is the version, 44 ends the item count, and 45 is an item kind.
+    let error_with_byte = |offset: usize, byte: u8| {
         let mut changed = bytes[..bytes.len() - 4].to_vec();
-        changed[place] = byte;
+        changed[offset] = byte;
         let checksum = crc32fast::hash(&changed).to_be_bytes();
         changed.extend(checksum);
         Frame::decode(&changed).unwrap_err().to_string()
     };
-    assert_eq!(with(0, 2), "version 2 is not supported; upgrade Ratified");
-    assert_eq!(with(45, 9), "items of kind 9 are not supported; upgrade Ratified");
-    assert_eq!(with(44, 0), "1 bytes remain after 0 items");
-    assert_eq!(with(44, 2), "it is truncated");
+    assert_eq!(error_with_byte(0, 2), "version 2 is not supported; upgrade Ratified");
+    assert_eq!(error_with_byte(45, 9), "items of kind 9 are not supported; upgrade Ratified");
+    assert_eq!(error_with_byte(44, 0), "1 bytes remain after 0 items");
+    assert_eq!(error_with_byte(44, 2), "it is truncated");
 }
 
 #[test]
-fn a_list_of_frames_that_does_not_ascend_is_none() {
-    let list = |frames| Prepared { txn_id: txn_id(), chunks: 1, messages: 1, frames }.frames(Position::new(10));
+fn prepare_record_with_non_ascending_frames_is_invalid() {
+    let decode = |frames| Prepared { txn_id: txn_id(), chunks: 1, messages: 1, frames }.frames(Position::new(10));
     let positions = |numbers: &[u64]| Some(numbers.iter().copied().map(Position::new).collect::<Vec<_>>());
-    assert_eq!((list(vec![]), list(vec![4, 5])), (positions(&[10]), positions(&[4, 9, 10])));
-    assert_eq!((list(vec![4, 6]), list(vec![4, 0]), list(vec![4, u64::MAX])), (None, None, None));
+    assert_eq!((decode(vec![]), decode(vec![4, 5])), (positions(&[10]), positions(&[4, 9, 10])));
+    assert_eq!((decode(vec![4, 6]), decode(vec![4, 0]), decode(vec![4, u64::MAX])), (None, None, None));
 }

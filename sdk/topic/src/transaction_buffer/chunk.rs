@@ -1,4 +1,7 @@
-//! Messages, gathered until an item is full.
+//! Splits a writer's messages into encoded items, before they are submitted to the transaction buffer.
+//!
+//! Each item is small enough for a frame, the unit that the log appends atomically. A [`Chunk`] holds messages of a
+//! transaction, and a [`Batch`] holds messages without one.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -6,22 +9,22 @@ use thiserror::Error;
 use super::limits::Limits;
 use crate::frame::{Data, EncodedItem, Item, Message};
 
-/// What an item has beside its messages, at most: its kind, an id, an epoch, an index, a count.
+/// The maximum size of an item without its messages: its kind, transaction id, epoch, index and message count.
 pub(crate) const ITEM_OVERHEAD_BYTES: usize = 64;
-/// What a length takes, at most, of anything that fits a frame.
+/// The maximum size of the length prefix of any value that fits in a frame.
 const LENGTH_BYTES: usize = 5;
 
 /// A message exceeds the size limit and was not written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a message of {bytes} bytes, including key and headers, exceeds the topic's limit of {max_bytes}; split it")]
 pub struct TooLarge {
-    /// How long it may be.
+    /// The limit, in bytes.
     pub max_bytes: usize,
-    /// How long it is.
+    /// The size of the message, in bytes.
     pub bytes: usize,
 }
 
-/// A part of a transaction, ready to be appended.
+/// Consecutive messages of a transaction, encoded as one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
     pub(crate) txn_id: TxnId,
@@ -32,82 +35,89 @@ pub struct Chunk {
 }
 
 impl Chunk {
-    /// How many bytes it takes in the log.
+    /// Returns the chunk's size in the log.
     pub const fn bytes(&self) -> usize {
         self.encoded.len()
     }
 }
 
-/// Messages without a transaction, ready to be appended.
+/// Messages without a transaction, encoded as one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     pub(crate) encoded: EncodedItem,
 }
 
 impl Batch {
-    /// Cuts messages into as many batches as they need.
+    /// Splits messages into as many batches as the limits require, in order.
     ///
     /// # Errors
-    /// One fits none.
+    /// A message is too large for any batch.
     pub fn cut(messages: impl IntoIterator<Item = Message>, limits: &Limits) -> Result<Vec<Self>, TooLarge> {
-        let (mut filling, mut batches) = (Filling::default(), Vec::new());
-        let batch = |messages| Self { encoded: Item::Plain(messages).encode() };
+        let encode = |messages| Self { encoded: Item::Plain(messages).encode() };
+        let mut pending = PendingMessages::default();
+        let mut batches = Vec::new();
         for message in messages {
-            batches.extend(filling.push(message, limits)?.map(batch));
+            if let Some(full) = pending.push(message, limits)? {
+                batches.push(encode(full));
+            }
         }
-        batches.extend(filling.take().map(batch));
+        if let Some(rest) = pending.take() {
+            batches.push(encode(rest));
+        }
         Ok(batches)
     }
 }
 
-/// The messages of a transaction on their way into chunks.
+/// Splits the messages of one transaction into numbered [`Chunk`]s.
 #[derive(Debug)]
 pub struct Chunks {
     txn_id: TxnId,
     epoch: Epoch,
     limits: Limits,
-    filling: Filling,
+    pending: PendingMessages,
     chunks: u32,
     messages: u64,
 }
 
 impl Chunks {
-    /// Of a transaction without messages.
+    /// Starts a transaction that has no messages yet.
     pub fn new(txn_id: TxnId, epoch: Epoch, limits: Limits) -> Self {
-        Self { txn_id, epoch, limits, filling: Filling::default(), chunks: 0, messages: 0 }
+        Self { txn_id, epoch, limits, pending: PendingMessages::default(), chunks: 0, messages: 0 }
     }
 
-    /// Adds a message, and returns the previous chunk if that is full.
+    /// Adds a message. If it does not fit in the current chunk, returns that chunk and starts a new one.
     ///
     /// # Errors
-    /// The message is too large.
+    /// The message is too large. The messages added earlier are unaffected.
     pub fn push(&mut self, message: Message) -> Result<Option<Chunk>, TooLarge> {
-        let full = self.filling.push(message, &self.limits)?;
-        Ok(full.map(|messages| self.chunk(messages)))
+        let full = self.pending.push(message, &self.limits)?;
+        Ok(full.map(|messages| self.encode_chunk(messages)))
     }
 
-    /// The last, partial chunk.
+    /// Finishes and returns the current chunk, or returns `None` if it has no messages.
     pub fn take(&mut self) -> Option<Chunk> {
-        let messages = self.filling.take()?;
-        Some(self.chunk(messages))
+        let messages = self.pending.take()?;
+        Some(self.encode_chunk(messages))
     }
 
-    /// How many chunks were made.
+    /// Returns the number of chunks returned so far.
     pub const fn chunks(&self) -> u32 {
         self.chunks
     }
 
-    /// How many messages they have together.
+    /// Returns the total number of messages in the chunks returned so far.
     pub const fn messages(&self) -> u64 {
         self.messages
     }
 
-    fn chunk(&mut self, messages: Vec<Message>) -> Chunk {
-        let (txn_id, epoch, index, count) = (self.txn_id, self.epoch, self.chunks, messages.len() as u64);
+    fn encode_chunk(&mut self, messages: Vec<Message>) -> Chunk {
+        let Self { txn_id, epoch, .. } = *self;
+        let index = self.chunks;
+        let message_count = messages.len() as u64;
         self.chunks = self.chunks.saturating_add(1);
-        self.messages = self.messages.saturating_add(count);
+        self.messages = self.messages.saturating_add(message_count);
         let encoded = Item::Data(Data { txn_id, epoch, index, messages }).encode();
-        Chunk { txn_id, epoch, index, message_count: count, encoded }
+        Chunk { txn_id, epoch, index, message_count, encoded }
     }
 }
 
@@ -117,20 +127,23 @@ impl Limits {
     /// # Errors
     /// The message does not fit in an item.
     pub fn check(&self, message: &Message) -> Result<(), TooLarge> {
-        Filling::default().push(message.clone(), self).map(drop)
+        PendingMessages::default().push(message.clone(), self).map(drop)
     }
 }
 
+/// The messages of the item that is being filled.
 #[derive(Debug, Default)]
-struct Filling {
+struct PendingMessages {
     messages: Vec<Message>,
+    /// An upper bound on their encoded size.
     bytes: usize,
 }
 
-impl Filling {
+impl PendingMessages {
+    /// Adds a message. If it does not fit with the earlier messages, removes and returns those.
     fn push(&mut self, message: Message, limits: &Limits) -> Result<Option<Vec<Message>>, TooLarge> {
-        let (bytes, max_bytes) =
-            (max_encoded_bytes(&message), limits.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES));
+        let bytes = max_encoded_bytes(&message);
+        let max_bytes = limits.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES);
         if bytes > max_bytes {
             return Err(TooLarge { max_bytes, bytes });
         }
@@ -148,16 +161,18 @@ impl Filling {
     }
 }
 
+/// Returns an upper bound on a message's encoded size.
 fn max_encoded_bytes(message: &Message) -> usize {
     let key = message.key.as_ref().map_or(0, |key| key.len() + LENGTH_BYTES);
     let headers: usize = message.headers.iter().map(|(name, value)| name.len() + value.len() + 2 * LENGTH_BYTES).sum();
+    // The first byte records whether the message has a key.
     1 + key + LENGTH_BYTES + headers + LENGTH_BYTES + message.payload.len()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::Frame;
+    use crate::frame::{Frame, FrameWriter, tests::frame_id};
 
     fn limits() -> Limits {
         Limits::of_log(1 << 20)
@@ -168,19 +183,19 @@ mod tests {
         Chunks::new(txn_id, Epoch::FIRST, limits())
     }
 
-    /// What a message may have as its payload alone.
-    fn largest() -> usize {
+    /// Returns the largest payload of a message without key and headers. Such a message has 11 bytes of overhead.
+    fn max_payload_bytes() -> usize {
         limits().max_item_bytes - ITEM_OVERHEAD_BYTES - 11
     }
 
     #[test]
-    fn a_message_is_taken_up_to_its_bound_and_one_beyond_it_leaves_the_others_alone() {
+    fn largest_message_is_accepted_and_a_larger_one_is_rejected_without_affecting_the_chunk() {
         let mut chunks = chunks();
         assert_eq!(chunks.push(Message::new(vec![1; 9])), Ok(None));
-        let (bytes, max_bytes) =
-            (limits().max_item_bytes - ITEM_OVERHEAD_BYTES + 1, limits().max_item_bytes - ITEM_OVERHEAD_BYTES);
-        assert_eq!(chunks.push(Message::new(vec![1; largest() + 1])), Err(TooLarge { max_bytes, bytes }));
-        let full = chunks.push(Message::new(vec![1; largest()])).unwrap().unwrap();
+        let max_bytes = limits().max_item_bytes - ITEM_OVERHEAD_BYTES;
+        let bytes = max_bytes + 1;
+        assert_eq!(chunks.push(Message::new(vec![1; max_payload_bytes() + 1])), Err(TooLarge { max_bytes, bytes }));
+        let full = chunks.push(Message::new(vec![1; max_payload_bytes()])).unwrap().unwrap();
         let largest = chunks.take().unwrap();
         assert_eq!((full.index, full.message_count, largest.index, largest.message_count), (0, 1, 1, 1));
         assert!(largest.bytes() <= limits().max_item_bytes, "{}", largest.bytes());
@@ -198,15 +213,15 @@ mod tests {
     }
 
     #[test]
-    fn messages_without_transaction_are_cut_in_order() {
+    fn messages_without_a_transaction_are_split_into_batches_in_order() {
         let messages = (0..5000_u32).map(|n| Message::new(n.to_be_bytes().to_vec()));
         let batches = Batch::cut(messages.clone(), &limits()).unwrap();
         assert_eq!(batches.len(), 2);
         let mut read = Vec::new();
         for batch in batches {
-            let mut out = crate::frame::FrameWriter::new(crate::frame::tests::id(1), None, None);
-            out.push(&batch.encoded);
-            let [Item::Plain(messages)] = &Frame::decode(&out.finish()).unwrap().items[..] else { panic!() };
+            let mut writer = FrameWriter::new(frame_id(1), None, None);
+            writer.push(&batch.encoded);
+            let [Item::Plain(messages)] = &Frame::decode(&writer.finish()).unwrap().items[..] else { panic!() };
             read.extend(messages.clone());
         }
         assert_eq!(read, messages.collect::<Vec<_>>());

@@ -1,10 +1,15 @@
-//! What a writer knows of its lane, and of what it writes there.
+//! The transaction buffer's in-memory view of its lane: the frames of one client or named consumer.
+//!
+//! The view has the lane's state up to the newest frame that the buffer has read or appended. It may be stale, because
+//! other processes also append to the lane. It also has two things that no snapshot stores: the recent outcomes, and
+//! the *open* transactions, which were begun through this buffer and still accept messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ratified_protocol::{Outcome, TxnId};
 
 use super::{
+    chunk::ITEM_OVERHEAD_BYTES,
     limits::Limits,
     request::{LaneResponse, StagedAt},
 };
@@ -13,36 +18,35 @@ use crate::{
     lane_state::{LaneState, StateChange},
 };
 
-/// How many outcomes are remembered, so that a repeated commit need not look for them in the log.
+/// The number of outcomes kept in memory, so that a repeated commit rarely has to search the log for its marker.
 const MAX_RECENT_OUTCOMES: usize = 10_000;
-/// What a distance takes in a list of frames, at most.
-const DISTANCE_BYTES: usize = 10;
+/// The maximum size of one entry in a prepare record's list of frames: a `u64` as a varint.
+const MAX_DISTANCE_BYTES: usize = 10;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct LaneView {
     pub(crate) state: LaneState,
-    /// The newest frame that was read.
+    /// The newest frame that the view includes, or `None` if it includes none.
     pub(crate) head: Option<(Position, FrameId)>,
     pub(crate) last_snapshot: Option<Position>,
-    /// Since the checkpoint.
     items_since_snapshot: u64,
     bytes_since_snapshot: u64,
     recent_outcomes: RecentOutcomes,
-    /// What was aborted before anything of it was here: its writer may only now begin.
+    /// Transactions whose marker ended nothing, typically because the abort came before the first chunk. Their writer
+    /// may still send a late `Begin`, which must be rejected.
     aborted_before_data: RecentOutcomes,
-    /// What was begun here and takes messages.
     open_txns: BTreeMap<TxnId, OpenTxn>,
 }
 
-/// A transaction that takes messages, as far as it stands in the log.
+/// The chunks that an open transaction has appended so far. Its prepare record is built from this.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OpenTxn {
     pub(crate) chunks: u32,
     pub(crate) messages: u64,
-    /// Distances between its frames.
+    /// The positions of its frames, each as the distance from the previous one.
     pub(crate) frame_distances: Vec<u64>,
-    newest: Position,
+    last_frame: Position,
+    /// The encoded size of `frame_distances`.
     listed_bytes: usize,
 }
 
@@ -50,17 +54,18 @@ impl OpenTxn {
     fn record_chunk(&mut self, at: Position, messages: u64) {
         self.chunks = self.chunks.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
-        if at > self.newest {
-            let distance = at.as_u64() - self.newest.as_u64();
+        if at > self.last_frame {
+            let distance = at.as_u64() - self.last_frame.as_u64();
+            // A varint stores 7 bits per byte.
             self.listed_bytes += distance.ilog2() as usize / 7 + 1;
             self.frame_distances.push(distance);
-            self.newest = at;
+            self.last_frame = at;
         }
     }
 
-    /// Whether one frame more can still be listed.
+    /// Returns whether the prepare record can list one more frame without exceeding the size limit of an item.
     pub(crate) const fn has_capacity_for_frame(&self, limits: &Limits) -> bool {
-        self.listed_bytes + 2 * DISTANCE_BYTES + super::chunk::ITEM_OVERHEAD_BYTES <= limits.max_item_bytes
+        self.listed_bytes + 2 * MAX_DISTANCE_BYTES + ITEM_OVERHEAD_BYTES <= limits.max_item_bytes
     }
 }
 
@@ -69,35 +74,40 @@ impl LaneView {
         self.head.map(|(at, _)| at)
     }
 
-    /// Takes the next frame of the lane, written by anybody. The first one may hold what was before it.
-    pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, bytes: usize) {
+    /// Applies the lane's next frame, as read from the log. An empty view first loads the frame's snapshot, if any.
+    pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, frame_bytes: usize) {
         if self.head.is_none() {
             self.state = frame.leading_snapshot().cloned().unwrap_or_default();
             self.last_snapshot = frame.checkpoint;
         }
-        let facts: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
-        self.apply_changes(at, frame.id, bytes, &facts);
+        let changes: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
+        self.apply_changes(at, frame.id, frame_bytes, &changes);
     }
 
-    pub(crate) fn apply_changes(&mut self, at: Position, id: FrameId, bytes: usize, facts: &[StateChange]) {
+    /// Applies the lane's next frame, given as the effect of each of its items.
+    pub(crate) fn apply_changes(&mut self, at: Position, id: FrameId, frame_bytes: usize, changes: &[StateChange]) {
         self.head = Some((at, id));
-        self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(bytes as u64);
-        for (fact, item) in facts.iter().zip(0..) {
+        self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(frame_bytes as u64);
+        for (change, index) in changes.iter().zip(0..) {
             self.items_since_snapshot = self.items_since_snapshot.saturating_add(1);
-            let ended = self.state.apply_change(Place { at, item }, *fact);
-            match fact {
+            let ended = self.state.apply_change(Place { at, item: index }, *change);
+            match change {
                 StateChange::Snapshot(_) => {
-                    (self.last_snapshot, self.items_since_snapshot, self.bytes_since_snapshot) = (Some(at), 0, 0)
+                    self.last_snapshot = Some(at);
+                    self.items_since_snapshot = 0;
+                    self.bytes_since_snapshot = 0;
                 }
                 StateChange::Marker(txn_id, outcome) => {
                     self.open_txns.remove(txn_id);
                     if ended.is_none() {
-                        self.aborted_before_data.extend([(*txn_id, *outcome)]);
+                        self.aborted_before_data.insert(*txn_id, *outcome);
                     }
                 }
                 _ => {}
             }
-            self.recent_outcomes.extend(ended);
+            if let Some((txn_id, outcome)) = ended {
+                self.recent_outcomes.insert(txn_id, outcome);
+            }
         }
     }
 
@@ -105,12 +115,12 @@ impl LaneView {
         self.items_since_snapshot >= limits.checkpoint_items || self.bytes_since_snapshot >= limits.checkpoint_bytes
     }
 
-    /// How a transaction ended, if that is remembered.
+    /// Returns how a transaction ended, or `None` if it has not ended or its outcome is not in memory.
     pub(crate) fn recent_outcome(&self, txn_id: &TxnId) -> Option<Outcome> {
         self.recent_outcomes.by_id.get(txn_id).copied()
     }
 
-    /// Whether it is known to have an outcome, or messages.
+    /// Returns whether the transaction is ongoing or has a recent marker.
     pub(crate) fn is_known(&self, txn_id: &TxnId) -> bool {
         self.state.ongoing().contains_key(txn_id)
             || self.recent_outcomes.by_id.contains_key(txn_id)
@@ -125,23 +135,24 @@ impl LaneView {
         self.open_txns.get(txn_id)
     }
 
-    /// How many transactions there are, written or not.
+    /// Returns the count that limits new transactions: the larger of the numbers of open and of ongoing ones. An open
+    /// transaction becomes ongoing only with its first chunk.
     pub(crate) fn txn_count(&self) -> usize {
         self.open_txns.len().max(self.state.ongoing().len())
     }
 
-    /// It takes no more messages.
+    /// Closes a transaction, so that its further chunks and its prepare are rejected.
     pub(crate) fn close_txn(&mut self, txn_id: &TxnId) {
         self.open_txns.remove(txn_id);
     }
 
     pub(crate) fn record_chunk(&mut self, txn_id: &TxnId, at: Position, messages: u64) {
-        if let Some(writing) = self.open_txns.get_mut(txn_id) {
-            writing.record_chunk(at, messages);
+        if let Some(open_txn) = self.open_txns.get_mut(txn_id) {
+            open_txn.record_chunk(at, messages);
         }
     }
 
-    /// It was prepared by a frame that was taken just now.
+    /// Closes a transaction whose prepare record was just applied, and returns the response to its `Prepare` request.
     pub(crate) fn finish_prepare(&mut self, txn_id: &TxnId) -> LaneResponse {
         self.open_txns.remove(txn_id);
         let txn = self.state.ongoing().get(txn_id);
@@ -149,22 +160,24 @@ impl LaneView {
     }
 }
 
-/// The newest outcomes.
+/// The newest [`MAX_RECENT_OUTCOMES`] outcomes.
 #[derive(Debug, Default)]
 struct RecentOutcomes {
     by_id: BTreeMap<TxnId, Outcome>,
-    oldest: VecDeque<TxnId>,
+    /// The keys of `by_id`, oldest first.
+    eviction_order: VecDeque<TxnId>,
 }
 
-impl Extend<(TxnId, Outcome)> for RecentOutcomes {
-    fn extend<T: IntoIterator<Item = (TxnId, Outcome)>>(&mut self, ends: T) {
-        for (txn_id, outcome) in ends {
-            if self.by_id.insert(txn_id, outcome).is_none() {
-                self.oldest.push_back(txn_id);
-            }
-            if self.oldest.len() > MAX_RECENT_OUTCOMES {
-                self.oldest.pop_front().and_then(|oldest| self.by_id.remove(&oldest));
-            }
+impl RecentOutcomes {
+    fn insert(&mut self, txn_id: TxnId, outcome: Outcome) {
+        let is_new = self.by_id.insert(txn_id, outcome).is_none();
+        if is_new {
+            self.eviction_order.push_back(txn_id);
+        }
+        if self.eviction_order.len() > MAX_RECENT_OUTCOMES
+            && let Some(oldest) = self.eviction_order.pop_front()
+        {
+            self.by_id.remove(&oldest);
         }
     }
 }
@@ -180,8 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_outcomes_are_remembered_up_to_the_bound() {
-        let (mut lane, frame) = (LaneView::default(), crate::frame::tests::id(1));
+    fn oldest_outcome_is_evicted_at_the_limit() {
+        let mut lane = LaneView::default();
+        let frame = crate::frame::tests::frame_id(1);
         for number in 0..=MAX_RECENT_OUTCOMES {
             let at = Position::new(number as u64 + 1);
             lane.apply_changes(
@@ -192,37 +206,37 @@ mod tests {
             );
         }
         assert_eq!((lane.recent_outcome(&id(0)), lane.recent_outcome(&id(1))), (None, Some(Outcome::Committed)));
-        // One that ended nothing changes nothing.
+        // A second marker does not change the outcome.
         lane.apply_changes(Position::new(20_000), frame, 1, &[StateChange::Marker(id(1), Outcome::Aborted)]);
         assert_eq!(lane.recent_outcome(&id(1)), Some(Outcome::Committed));
     }
 
     #[test]
-    fn frames_are_listed_once_each_as_distances() {
-        let mut writing = OpenTxn::default();
+    fn each_frame_is_listed_once_as_a_distance() {
+        let mut open_txn = OpenTxn::default();
         for (at, messages) in [(300, 1), (300, 2), (301, 4)] {
-            writing.record_chunk(Position::new(at), messages);
+            open_txn.record_chunk(Position::new(at), messages);
         }
         assert_eq!(
-            (writing.chunks, writing.messages, writing.frame_distances, writing.listed_bytes),
+            (open_txn.chunks, open_txn.messages, open_txn.frame_distances, open_txn.listed_bytes),
             (3, 7, vec![300, 1], 3)
         );
     }
 
     #[test]
-    fn as_many_frames_are_taken_as_can_be_listed() {
+    fn transaction_accepts_frames_until_its_prepare_record_is_full() {
         let limits = Limits::of_log(Limits::MIN_LOG_FRAME_BYTES);
-        let mut writing = OpenTxn::default();
+        let mut open_txn = OpenTxn::default();
         let mut at = 0;
-        while writing.has_capacity_for_frame(&limits) {
+        while open_txn.has_capacity_for_frame(&limits) {
             at += 1;
-            writing.record_chunk(Position::new(at), 1);
+            open_txn.record_chunk(Position::new(at), 1);
         }
         let prepared = crate::frame::Prepared {
             txn_id: id(1),
-            chunks: writing.chunks,
-            messages: writing.messages,
-            frames: writing.frame_distances,
+            chunks: open_txn.chunks,
+            messages: open_txn.messages,
+            frames: open_txn.frame_distances,
         };
         let bytes = crate::frame::Item::Prepared(prepared).encode().len();
         assert!((24_000..=limits.max_item_bytes).contains(&bytes), "{bytes}");

@@ -1,42 +1,44 @@
-//! The size limits of a lane, which follow from the largest frame that its log accepts.
+//! The size limits of a lane, derived from the largest frame that its log accepts.
+//!
+//! A frame is a batch of items that is appended atomically. A lane is the frames of one client or named consumer.
 
 /// The size limits of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest frame.
+    /// The maximum size of a frame, in bytes.
     pub max_frame_bytes: usize,
-    /// Longest item that holds messages or lists frames.
+    /// The maximum size of a chunk of messages or of a prepare record, in bytes.
     pub max_item_bytes: usize,
-    /// Most messages in one item.
+    /// The maximum number of messages in one item.
     pub max_item_messages: usize,
-    /// Most transactions without outcome: a checkpoint holds them all.
+    /// The maximum number of ongoing transactions. One snapshot must hold them all.
     pub max_ongoing: usize,
-    /// After so many items a checkpoint is due.
+    /// A snapshot is due after this many items.
     pub checkpoint_items: u64,
-    /// After so many bytes a checkpoint is due.
+    /// A snapshot is due after this many bytes of frames.
     pub checkpoint_bytes: u64,
 }
 
 impl Limits {
     /// The smallest frame size that a log must support, in bytes.
     pub const MIN_LOG_FRAME_BYTES: usize = 64 * 1024;
-    /// What a log may add to a frame.
-    const LOG_OWN_BYTES: usize = 16 * 1024;
+    /// The space reserved for the metadata that a log adds to a frame.
+    const LOG_OVERHEAD_BYTES: usize = 16 * 1024;
     const MAX_FRAME_BYTES: usize = 512 * 1024;
-    /// What a transaction takes in a checkpoint, at most.
-    const ONGOING_BYTES: usize = 52;
-    /// What a checkpoint has beside its transactions, and its frame beside it.
+    /// The maximum size of one ongoing transaction in a snapshot.
+    const ONGOING_TXN_BYTES: usize = 52;
+    /// The space reserved for a snapshot's other fields, and for the header and checksum of its frame.
     const SNAPSHOT_OVERHEAD_BYTES: usize = 1024;
 
-    /// The limits for a log with this maximum frame size.
+    /// Returns the limits for a log with this maximum frame size.
     pub fn of_log(max_bytes: usize) -> Self {
-        let max_frame_bytes = Self::MAX_FRAME_BYTES.min(max_bytes.saturating_sub(Self::LOG_OWN_BYTES));
+        let max_frame_bytes = Self::MAX_FRAME_BYTES.min(max_bytes.saturating_sub(Self::LOG_OVERHEAD_BYTES));
+        let txns_per_snapshot = max_frame_bytes.saturating_sub(Self::SNAPSHOT_OVERHEAD_BYTES) / Self::ONGOING_TXN_BYTES;
         Self {
             max_frame_bytes,
             max_item_bytes: max_frame_bytes / 2,
             max_item_messages: 4096,
-            max_ongoing: 10_000
-                .min(max_frame_bytes.saturating_sub(Self::SNAPSHOT_OVERHEAD_BYTES) / Self::ONGOING_BYTES),
+            max_ongoing: txns_per_snapshot.min(10_000),
             checkpoint_items: 10_000,
             checkpoint_bytes: 16 * 1024 * 1024,
         }
@@ -48,10 +50,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_lane_takes_follows_from_what_its_log_takes() {
+    fn limits_scale_with_the_maximum_frame_size_of_the_log() {
         let large = Limits::of_log(8 << 20);
         assert_eq!((large.max_frame_bytes, large.max_item_bytes, large.max_ongoing), (524_288, 262_144, 10_000));
-        let least = Limits::of_log(Limits::MIN_LOG_FRAME_BYTES);
-        assert_eq!((least.max_frame_bytes, least.max_item_bytes, least.max_ongoing), (49_152, 24_576, 925));
+        let smallest = Limits::of_log(Limits::MIN_LOG_FRAME_BYTES);
+        assert_eq!((smallest.max_frame_bytes, smallest.max_item_bytes, smallest.max_ongoing), (49_152, 24_576, 925));
     }
 }

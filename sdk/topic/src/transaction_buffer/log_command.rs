@@ -1,4 +1,7 @@
-//! The commands that a transaction buffer gives to the log, and the log's responses.
+//! The commands that a transaction buffer sends to the log, and the log's responses.
+//!
+//! The buffer does no I/O, so its caller executes each command. A command concerns the buffer's own lane: the frames
+//! (atomically appended batches) of one client or named consumer.
 
 use bytes::Bytes;
 
@@ -7,15 +10,15 @@ use crate::frame::Position;
 /// A request to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// The bounds of the log, and then the last frame of the lane.
+    /// Read the bounds of the log, and then the last frame of the lane.
     Look,
-    /// Frames of the lane from this position on, ascending and without leaving one out.
+    /// Read consecutive frames of the lane from this position on.
     Read(Position),
-    /// Append this to the lane, if its last frame is at `after`.
+    /// Append a frame to the lane, on condition that the lane's last frame is at `after`.
     Append {
-        /// `None`: if it has no frame.
+        /// The expected position of the lane's last frame. `None` expects an empty lane.
         after: Option<Position>,
-        /// The frame.
+        /// The encoded frame.
         frame: Bytes,
     },
 }
@@ -23,33 +26,33 @@ pub enum Command {
 /// A response from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogResponse {
-    /// To [`Command::Look`].
+    /// The response to [`Command::Look`].
     Looked {
-        /// Frames before this position were trimmed. Never older than the command.
+        /// The start of the log: earlier frames were trimmed. This value must be at least as recent as the command.
         first: Position,
-        /// The log has no frame from here on. Never older than the command.
+        /// The end of the log: no frame is at or after it. This value must be at least as recent as the command.
         next: Position,
-        /// The last frame of the lane, or one that was the last a while ago.
+        /// The position and bytes of the lane's last frame, or `None` for an empty lane. This value may be stale.
         last: Option<(Position, Bytes)>,
     },
-    /// To [`Command::Read`]. Empty if no frame is readable yet.
+    /// The response to [`Command::Read`]. It is empty if no frame is readable yet.
     Read(Vec<(Position, Bytes)>),
     /// The frame is durable at this position.
     Appended(Position),
-    /// The lane's last frame is another one. Nothing was appended by this.
+    /// The lane's last frame is not the expected one. This attempt appended nothing.
     Conflict,
-    /// No response: the frame may have been appended, or may be later.
+    /// The append got no response. The frame may have been appended, or may still be appended later.
     Unknown,
-    /// The log rejected the frame, and will never append it.
+    /// The log rejected this attempt, and will never append the frame because of it.
     NotAppended,
-    /// The read failed temporarily.
+    /// A [`Command::Look`] or [`Command::Read`] failed temporarily.
     Unread,
 }
 
-/// When the next command should be given.
+/// When the caller should execute the next command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resume {
-    /// At once.
+    /// Immediately.
     Now,
     /// After a backoff.
     Later,

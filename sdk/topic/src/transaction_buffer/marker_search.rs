@@ -1,4 +1,8 @@
-//! Searches the lane for a transaction's marker, when a commit is repeated and its outcome is no longer in memory.
+//! Searches the log for a transaction's commit or abort marker, to respond to a repeated commit.
+//!
+//! The buffer remembers only recent outcomes. For an older transaction, `validate.rs` starts this search at the prepare
+//! record. The commit request stays at the front of the queue while the buffer reads its lane (its client's frames). If
+//! the search reaches the lane's last frame without finding a marker, `validate.rs` handles the request again.
 
 use bytes::Bytes;
 use ratified_protocol::{Outcome, TxnId};
@@ -12,34 +16,35 @@ use super::{
 use crate::frame::{Damaged, Frame, Item, Position};
 
 impl Buffer {
+    /// Searches the frames of one read. Responds to the commit if they hold its marker, and otherwise records how far
+    /// the search has come.
     pub(super) fn search_for_marker(&mut self, frames: &[(Position, Bytes)]) -> Result<Resume, Damaged> {
         let Some(QueuedRequest { request: LaneRequest::Commit(txn_id, _), .. }) = self.queue.front() else {
             self.phase = Phase::Ready;
             return Ok(Resume::Now);
         };
         let txn_id = *txn_id;
-        let Some((newest, _)) = frames.last() else {
+        let Some(&(last_read, _)) = frames.last() else {
+            // The replica lags, or a trim has removed the frames. A refresh detects the trim.
             self.phase = Phase::Stale;
             return Ok(Resume::Later);
         };
-        let newest = *newest;
-        let outcome = find_outcome(frames, &txn_id)?;
-        self.phase = if outcome.is_some() || Some(newest) >= self.lane.head_position() {
-            Phase::Ready
-        } else {
-            Phase::SearchingMarker(newest.next())
-        };
-        match outcome {
+        match find_outcome(frames, &txn_id)? {
             Some(outcome) => {
-                let settled = match outcome {
+                self.phase = Phase::Ready;
+                let response = match outcome {
                     Outcome::Committed => LaneResponse::CommittedBefore,
                     Outcome::Aborted => LaneResponse::Refused(Rejection::Aborted),
                 };
-                self.responses.extend(self.queue.pop_front().map(|asked| (asked.id, settled)));
+                if let Some(commit) = self.queue.pop_front() {
+                    self.responses.push((commit.id, response));
+                }
             }
             None => {
-                if let Some(asked) = self.queue.front_mut() {
-                    asked.searched_to = Some(newest);
+                let reached_head = Some(last_read) >= self.lane.head_position();
+                self.phase = if reached_head { Phase::Ready } else { Phase::SearchingMarker(last_read.next()) };
+                if let Some(commit) = self.queue.front_mut() {
+                    commit.searched_to = Some(last_read);
                 }
             }
         }
@@ -47,12 +52,12 @@ impl Buffer {
     }
 }
 
-/// The first outcome of a transaction in these frames.
+/// Returns the outcome of the transaction's first marker in these frames, if there is one.
 fn find_outcome(frames: &[(Position, Bytes)], txn_id: &TxnId) -> Result<Option<Outcome>, Damaged> {
     for (at, bytes) in frames {
         let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
         let outcome = frame.items.iter().find_map(|item| match item {
-            Item::End(end) if end.txn_id == *txn_id => Some(end.outcome),
+            Item::End(marker) if marker.txn_id == *txn_id => Some(marker.outcome),
             _ => None,
         });
         if outcome.is_some() {

@@ -1,6 +1,7 @@
 //! The transaction buffer of one lane: it validates requests and batches them into conditional appends.
 //!
-//! A lane is the frames of one client or named consumer. The path of one request:
+//! A frame is a batch of items that is appended atomically. A lane is the frames of one client or named consumer.
+//! The path of one request:
 //!
 //! 1. Queue. The caller submits it (`request.rs`). Messages arrive already encoded, in chunks (`chunk.rs`).
 //! 2. Refresh. If the buffer's view of the lane may be stale, it reads the lane's last frame and replays the frames
@@ -43,43 +44,48 @@ use crate::{
     lane_state::LaneState,
 };
 
+/// Whether the buffer can validate requests, or must read the log first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The lane may have frames that were not read.
+    /// The lane may have frames that the view lacks. The next command starts a refresh.
     Stale,
-    /// Reads from here until the frame at `until` was read.
+    /// A refresh is reading the lane. It continues at `from`, and ends with the frame at `until`.
     Replaying { from: Position, until: Position },
-    /// Everything that was to be seen was read.
+    /// The view includes every frame that the buffer knows of. The buffer validates requests and appends.
     Ready,
-    /// Searches the lane for the outcome that the first of those who wait needs.
+    /// The first queued request is a repeated commit. The search for its marker continues at this position.
     SearchingMarker(Position),
 }
 
 /// Appends to one lane, one frame at a time, and batches waiting requests into the next frame.
 ///
-/// Submit requests with [`ask`](Self::ask), execute each [`command`](Self::command), pass its response to
-/// [`heard`](Self::heard), and collect results from [`settled`](Self::settled).
+/// Submit requests with [`submit`](Self::submit). Execute each [`command`](Self::command) on the log, and pass the
+/// log's response to [`handle_log_response`](Self::handle_log_response). Collect the results of the requests from
+/// [`take_responses`](Self::take_responses).
 #[derive(Debug)]
 pub struct Buffer {
     limits: Limits,
+    /// Together with `frame_counter`, this gives each frame a unique id.
     writer: Uuid,
     frame_counter: u64,
     lane: LaneView,
     phase: Phase,
-    /// Looks begun, and the newest complete one.
+    /// Refreshes are numbered from 1, so that a request can wait for one that started after it was submitted.
     refreshes_started: u64,
     last_completed_refresh: u64,
+    /// The end of the log at the last refresh.
     log_end: Position,
-    /// It was looked at when it had no frame: what is there now was never read.
+    /// A refresh found the lane empty. The first replay must then read every frame, and not skip to a snapshot.
     was_seen_empty: bool,
     queue: VecDeque<QueuedRequest>,
     in_flight: Option<InFlightFrame>,
+    /// The caller is executing a command.
     is_awaiting_log: bool,
     responses: Vec<(RequestId, LaneResponse)>,
 }
 
 impl Buffer {
-    /// A buffer that has not loaded its lane. `writer` must be random.
+    /// Creates a buffer, which loads its lane on the first request. `writer` must be random.
     pub fn new(writer: Uuid, limits: Limits) -> Self {
         Self {
             limits,
@@ -98,32 +104,33 @@ impl Buffer {
         }
     }
 
-    /// The lane's state as last read.
+    /// Returns the lane's state as last read. It may be stale.
     pub const fn state(&self) -> &LaneState {
         &self.lane.state
     }
 
-    /// The number of queued requests. Keep it below a few thousand.
+    /// Returns the number of queued requests. Keep it below a few thousand.
     pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
     /// Queues a request. A transaction's requests run in order.
-    pub fn submit(&mut self, ticket: RequestId, intent: LaneRequest) {
+    pub fn submit(&mut self, id: RequestId, request: LaneRequest) {
         self.queue.push_back(QueuedRequest {
-            id: ticket,
-            request: intent,
+            id,
+            request,
             refreshes_at_submit: self.refreshes_started,
             searched_to: None,
         });
     }
 
-    /// The results since the last call.
+    /// Returns the responses that have become available since the last call.
     pub fn take_responses(&mut self) -> Vec<(RequestId, LaneResponse)> {
         std::mem::take(&mut self.responses)
     }
 
-    /// The next command, unless a response is outstanding or the queue is empty.
+    /// Returns the next command for the log. Returns `None` while the previous command awaits its response, or if no
+    /// request needs the log.
     pub fn command(&mut self) -> Option<Command> {
         if self.is_awaiting_log || (self.queue.is_empty() && self.in_flight.is_none()) {
             return None;
@@ -135,8 +142,9 @@ impl Buffer {
                 if self.in_flight.is_none() {
                     self.build_next_frame();
                 }
+                // Building the frame changes the phase if the first request needs a read instead.
                 match (&self.in_flight, self.phase) {
-                    (Some(sent), _) => Command::Append { after: sent.after, frame: sent.bytes.clone() },
+                    (Some(in_flight), _) => Command::Append { after: in_flight.after, frame: in_flight.bytes.clone() },
                     (None, Phase::Stale) => self.start_refresh(),
                     (None, Phase::SearchingMarker(from)) => Command::Read(from),
                     (None, _) => return None,
@@ -152,55 +160,62 @@ impl Buffer {
         Command::Look
     }
 
-    /// Makes a frame of what waits, or finds what must be known before.
+    /// Validates queued requests in order, and batches their items into the frame in flight.
+    ///
+    /// Stops at the first request that does not fit, or that must wait. If that request needs a read and the frame is
+    /// still empty, changes the phase to start the read.
     fn build_next_frame(&mut self) {
         let id = FrameId { writer: self.writer, counter: self.frame_counter };
-        let mut draft = NextFrame::new(id, &self.lane, self.limits.max_frame_bytes);
-        while let Some(asked) = self.queue.pop_front() {
-            let judge = Validator {
+        let mut next_frame = NextFrame::new(id, &self.lane, self.limits.max_frame_bytes);
+        while let Some(queued) = self.queue.pop_front() {
+            let validator = Validator {
                 lane: &self.lane,
                 limits: &self.limits,
-                next_frame: &draft,
+                next_frame: &next_frame,
                 last_completed_refresh: self.last_completed_refresh,
                 log_end: self.log_end,
             };
-            match judge.validate(&asked) {
-                Action::Respond(settled) => {
-                    self.track_unwritten_request(&asked.request, &settled);
-                    self.responses.push((asked.id, settled));
+            match validator.validate(&queued) {
+                Action::Respond(response) => {
+                    self.track_unwritten_request(&queued.request, &response);
+                    self.responses.push((queued.id, response));
                     continue;
                 }
-                Action::Append(item, fact) => {
-                    if draft.is_empty() && self.lane.is_snapshot_due(&self.limits) {
-                        draft.push_snapshot(&self.lane.state);
+                Action::Append(item, change) => {
+                    if next_frame.is_empty() && self.lane.is_snapshot_due(&self.limits) {
+                        next_frame.push_snapshot(&self.lane.state);
                     }
-                    if draft.has_capacity_for(&item) {
-                        draft.push_item(&item, fact);
-                        draft.add_request(asked);
+                    if next_frame.has_capacity_for(&item) {
+                        next_frame.push_item(&item, change);
+                        next_frame.add_request(queued);
                         continue;
                     }
                 }
-                Action::AppendSnapshot(state) if draft.is_empty() => {
-                    draft.push_snapshot(&state);
-                    draft.add_request(asked);
+                Action::AppendSnapshot(state) if next_frame.is_empty() => {
+                    next_frame.push_snapshot(&state);
+                    next_frame.add_request(queued);
                     continue;
                 }
-                Action::Refresh if draft.is_empty() => self.phase = Phase::Stale,
-                Action::SearchMarker(from) if draft.is_empty() => self.phase = Phase::SearchingMarker(from),
+                Action::Refresh if next_frame.is_empty() => self.phase = Phase::Stale,
+                Action::SearchMarker(from) if next_frame.is_empty() => self.phase = Phase::SearchingMarker(from),
                 _ => {}
             }
-            self.queue.push_front(asked);
+            // The request is validated again after the append or the read.
+            self.queue.push_front(queued);
             break;
         }
-        if !draft.is_empty() {
+        if !next_frame.is_empty() {
             self.frame_counter += 1;
-            self.in_flight = Some(draft.finish());
+            self.in_flight = Some(next_frame.finish());
         }
     }
 
-    /// What follows for a transaction that takes messages from something that is settled without being written.
-    fn track_unwritten_request(&mut self, intent: &LaneRequest, settled: &LaneResponse) {
-        match (intent, settled) {
+    /// Updates the open transactions for a request that ended without a write.
+    ///
+    /// A successful `Begin` opens its transaction. An unwritten chunk or prepare closes it, so that a transaction with
+    /// missing messages cannot continue.
+    fn track_unwritten_request(&mut self, request: &LaneRequest, response: &LaneResponse) {
+        match (request, response) {
             (LaneRequest::Begin(txn_id, _), LaneResponse::Done) => self.lane.begin_txn(*txn_id),
             (LaneRequest::Data(chunk), _) => self.lane.close_txn(&chunk.txn_id),
             (LaneRequest::Prepare { txn_id, .. }, _) => self.lane.close_txn(txn_id),
@@ -208,16 +223,17 @@ impl Buffer {
         }
     }
 
-    /// Supplies the response to the last command.
+    /// Handles the log's response to the last command, and returns when to execute the next one.
     ///
     /// # Errors
     /// The log is damaged or was replaced. The caller must stop.
-    pub fn handle_log_response(&mut self, heard: LogResponse) -> Result<Resume, Damaged> {
+    pub fn handle_log_response(&mut self, log_response: LogResponse) -> Result<Resume, Damaged> {
         self.is_awaiting_log = false;
-        match heard {
+        match log_response {
             LogResponse::Looked { first, next, last } => self.handle_lane_head(first, next, last),
             LogResponse::Read(frames) => self.handle_frames(&frames),
             LogResponse::Appended(at) => {
+                // Positions are never reused, unless the log was rolled back.
                 if self.lane.head_position() >= Some(at) {
                     return Err(Damaged::rollback(at));
                 }
@@ -228,28 +244,37 @@ impl Buffer {
                 self.phase = Phase::Stale;
                 Ok(Resume::Now)
             }
-            LogResponse::NotAppended if self.in_flight.as_ref().is_some_and(|sent| !sent.may_be_appended) => {
-                for asked in self.in_flight.take().into_iter().flat_map(|sent| sent.requests) {
-                    self.track_unwritten_request(&asked.request, &LaneResponse::NotWritten);
-                    self.responses.push((asked.id, LaneResponse::NotWritten));
-                }
+            LogResponse::NotAppended if self.in_flight.as_ref().is_some_and(|in_flight| !in_flight.may_be_appended) => {
+                self.fail_append();
                 Ok(Resume::Now)
             }
+            // This attempt or an earlier one may have succeeded. A refresh finds out.
             LogResponse::Unknown | LogResponse::NotAppended => {
                 self.phase = Phase::Stale;
-                self.in_flight.iter_mut().for_each(|sent| sent.may_be_appended = true);
+                if let Some(in_flight) = &mut self.in_flight {
+                    in_flight.may_be_appended = true;
+                }
                 Ok(Resume::Later)
             }
             LogResponse::Unread => Ok(Resume::Later),
         }
     }
 
-    /// The frame under way stands in the log, at this position.
+    /// Discards the frame in flight, which the log has certainly not appended, and responds to its requests.
+    fn fail_append(&mut self) {
+        let Some(in_flight) = self.in_flight.take() else { return };
+        for queued in in_flight.requests {
+            self.track_unwritten_request(&queued.request, &LaneResponse::NotWritten);
+            self.responses.push((queued.id, LaneResponse::NotWritten));
+        }
+    }
+
+    /// Applies the frame in flight, which the log has appended at `at`, and responds to its requests.
     fn complete_append(&mut self, at: Position) {
-        let Some(sent) = self.in_flight.take() else { return };
-        self.lane.apply_changes(at, sent.id, sent.bytes.len(), &sent.changes);
-        for asked in sent.requests {
-            let settled = match &asked.request {
+        let Some(in_flight) = self.in_flight.take() else { return };
+        self.lane.apply_changes(at, in_flight.id, in_flight.bytes.len(), &in_flight.changes);
+        for queued in in_flight.requests {
+            let response = match &queued.request {
                 LaneRequest::Data(chunk) => {
                     self.lane.record_chunk(&chunk.txn_id, at, chunk.message_count);
                     LaneResponse::Done
@@ -258,11 +283,12 @@ impl Buffer {
                 LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,
+                    // The commit appended a snapshot instead of a marker, to confirm that the transaction is missing.
                     _ => LaneResponse::Refused(Rejection::Lost),
                 },
                 _ => LaneResponse::Done,
             };
-            self.responses.push((asked.id, settled));
+            self.responses.push((queued.id, response));
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The next frame, while it is filled.
+//! Batches validated requests into the next frame, the unit that the log appends atomically.
+//!
+//! A request starts as a [`QueuedRequest`]. Once it is validated, its item joins the [`NextFrame`]. The finished frame
+//! is an [`InFlightFrame`] until the buffer knows whether the log has appended it to the lane (the frames of one client
+//! or named consumer).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,111 +18,126 @@ use crate::{
     lane_state::{LaneState, StateChange},
 };
 
-/// Something that was asked for and is not settled.
+/// A submitted request that has no response yet.
 #[derive(Debug)]
 pub(crate) struct QueuedRequest {
     pub(crate) id: RequestId,
     pub(crate) request: LaneRequest,
-    /// How often the writer had begun to look at the lane by then.
+    /// The number of refreshes of the lane that had started when the request was submitted. Only a later refresh gives
+    /// a view that is newer than the request.
     pub(crate) refreshes_at_submit: u64,
-    /// No outcome of the transaction stands in the lane up to here.
+    /// For a repeated commit: the search for its marker has found none up to and including this position.
     pub(crate) searched_to: Option<Position>,
 }
 
-/// A frame on its way, and whom it is for.
+/// A finished frame whose append is not confirmed yet, and the requests that wait for it.
 #[derive(Debug)]
 pub(crate) struct InFlightFrame {
     pub(crate) id: FrameId,
-    /// The last frame that its writer had read.
+    /// The condition of the append: the lane's last frame when this one was built. `None` if the lane was empty.
     pub(crate) after: Option<Position>,
     pub(crate) bytes: Bytes,
+    /// The effect of each item, so that the buffer can apply the frame without decoding it.
     pub(crate) changes: Vec<StateChange>,
     pub(crate) requests: Vec<QueuedRequest>,
-    /// An answer was lost: it may have landed whatever is said later.
+    /// An attempt got no response. That attempt may succeed even if the log rejects a retry.
     pub(crate) may_be_appended: bool,
 }
 
-/// See the module. What is decided about an item holds for the state before the frame: what touches a transaction that was ended,
-/// or a client that was fenced, in the same frame, waits for the next one.
+/// The frame that is being filled.
+///
+/// Requests are validated against the lane's state *before* this frame. So once the frame prepares or ends a
+/// transaction, any further chunk, prepare or marker of that transaction waits for the following frame. After a fence,
+/// those of every transaction wait.
 pub(crate) struct NextFrame {
     id: FrameId,
     after: Option<Position>,
-    out: FrameWriter,
+    writer: FrameWriter,
     max_bytes: usize,
     changes: Vec<StateChange>,
     requests: Vec<QueuedRequest>,
-    data_counts: BTreeMap<TxnId, (u32, u64)>,
-    closed: BTreeSet<TxnId>,
-    is_closed: bool,
+    data_counts: BTreeMap<TxnId, DataCounts>,
+    /// The transactions that this frame prepares or ends.
+    closed_txns: BTreeSet<TxnId>,
+    has_fence: bool,
+}
+
+/// How much data of one transaction a frame holds.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct DataCounts {
+    pub(crate) chunks: u32,
+    pub(crate) messages: u64,
 }
 
 impl NextFrame {
-    /// A frame behind the last one of this lane.
+    /// Starts an empty frame that follows the lane's last known frame.
     pub(crate) fn new(id: FrameId, lane: &LaneView, max_bytes: usize) -> Self {
         let after = lane.head_position();
         Self {
             id,
             after,
-            out: FrameWriter::new(id, after, lane.last_snapshot),
+            writer: FrameWriter::new(id, after, lane.last_snapshot),
             max_bytes,
             changes: Vec::new(),
             requests: Vec::new(),
             data_counts: BTreeMap::new(),
-            closed: BTreeSet::new(),
-            is_closed: false,
+            closed_txns: BTreeSet::new(),
+            has_fence: false,
         }
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.out.item_count() == 0
+        self.writer.item_count() == 0
     }
 
-    /// Whether nothing more may be decided about this transaction, or at all, by the state before the frame.
+    /// Returns whether this transaction's requests must wait for the following frame.
     pub(crate) fn is_closed_for(&self, txn_id: &TxnId) -> bool {
-        self.is_closed || self.closed.contains(txn_id)
+        self.has_fence || self.closed_txns.contains(txn_id)
     }
 
-    /// Chunks and messages of this transaction that are in the frame.
-    pub(crate) fn data_counts(&self, txn_id: &TxnId) -> Option<(u32, u64)> {
+    /// Returns how much of this transaction's data the frame holds, or `None` if it holds none.
+    pub(crate) fn data_counts(&self, txn_id: &TxnId) -> Option<DataCounts> {
         self.data_counts.get(txn_id).copied()
     }
 
-    /// Transactions with messages in the frame.
+    /// Returns the number of transactions with messages in the frame.
     pub(crate) fn txn_count(&self) -> usize {
         self.data_counts.len()
     }
 
     pub(crate) const fn has_capacity_for(&self, item: &EncodedItem) -> bool {
-        self.out.len() + item.len() <= self.max_bytes
+        self.writer.len() + item.len() <= self.max_bytes
     }
 
-    /// Begins the frame with what is known.
+    /// Adds a snapshot of the lane's state. The frame must be empty, because a snapshot is always the first item.
     pub(crate) fn push_snapshot(&mut self, state: &LaneState) {
         self.push_item(&Item::Checkpoint(state.clone()).encode(), StateChange::Snapshot(state.trimmed_below()));
     }
 
-    pub(crate) fn push_item(&mut self, item: &EncodedItem, fact: StateChange) {
-        match fact {
-            StateChange::Prepared(txn_id) | StateChange::Marker(txn_id, _) => drop(self.closed.insert(txn_id)),
-            StateChange::Fence(_) => self.is_closed = true,
+    pub(crate) fn push_item(&mut self, item: &EncodedItem, change: StateChange) {
+        match change {
+            StateChange::Prepared(txn_id) | StateChange::Marker(txn_id, _) => {
+                self.closed_txns.insert(txn_id);
+            }
+            StateChange::Fence(_) => self.has_fence = true,
             StateChange::Data(..) | StateChange::Snapshot(_) | StateChange::Consumed(_) | StateChange::Plain => {}
         }
-        self.out.push(item);
-        self.changes.push(fact);
+        self.writer.push(item);
+        self.changes.push(change);
     }
 
-    /// Whom what was put is for.
-    pub(crate) fn add_request(&mut self, asked: QueuedRequest) {
-        if let LaneRequest::Data(chunk) = &asked.request {
-            let (chunks, messages) = self.data_counts.entry(chunk.txn_id).or_default();
-            *chunks = chunks.saturating_add(1);
-            *messages = messages.saturating_add(chunk.message_count);
+    /// Attaches the request whose item was just pushed. It gets its response when the frame is appended.
+    pub(crate) fn add_request(&mut self, queued: QueuedRequest) {
+        if let LaneRequest::Data(chunk) = &queued.request {
+            let counts = self.data_counts.entry(chunk.txn_id).or_default();
+            counts.chunks = counts.chunks.saturating_add(1);
+            counts.messages = counts.messages.saturating_add(chunk.message_count);
         }
-        self.requests.push(asked);
+        self.requests.push(queued);
     }
 
     pub(crate) fn finish(self) -> InFlightFrame {
-        let Self { id, after, out, changes: facts, requests: asked, .. } = self;
-        InFlightFrame { id, after, bytes: out.finish(), changes: facts, requests: asked, may_be_appended: false }
+        let Self { id, after, writer, changes, requests, .. } = self;
+        InFlightFrame { id, after, bytes: writer.finish(), changes, requests, may_be_appended: false }
     }
 }

@@ -1,6 +1,12 @@
-//! Brings the buffer's view of its lane up to date: at the start, after a conflict and after a lost response.
+//! Refreshes the buffer's view of its lane: at the start, after a conflict, after a lost response, or for a request.
 //!
-//! A new buffer replays the lane from its newest snapshot. Later it reads only the frames that it has not seen.
+//! A lane is the frames (atomically appended batches) of one client or named consumer. Its last frame is its *head*.
+//!
+//! 1. Read the log's bounds and the lane's head. Fail if the log has lost a frame that the buffer has seen.
+//! 2. Replay the frames up to the head. A new buffer starts at the lane's newest snapshot, and any other buffer at the
+//!    last frame that it has seen. If a trim has removed frames in between, discard the view and start again.
+//! 3. Resolve the frame in flight, if there is one. If the replay found it, it was appended. If another frame took its
+//!    place, its requests are validated again. Otherwise it is resent unchanged.
 
 use bytes::Bytes;
 
@@ -13,86 +19,105 @@ use super::{
 };
 use crate::frame::{Damaged, Frame, Position};
 
-/// How a frame stands to what was read of its lane.
+/// How a frame that was read relates to the buffer's view.
 enum FrameContinuity {
-    /// It is the next one.
+    /// The frame is the next one to apply.
     Next,
-    /// It was read.
+    /// The view already includes the frame.
     Known,
-    /// What was between was trimmed meanwhile.
+    /// A trim has removed frames between the view's head and this frame.
     Gap,
 }
 
 impl Buffer {
+    /// Handles the log's bounds and the lane's head (step 1), and starts a replay if the view lacks frames.
     pub(super) fn handle_lane_head(
         &mut self,
-        first: Position,
-        next: Position,
-        last: Option<(Position, Bytes)>,
+        log_start: Position,
+        log_end: Position,
+        head: Option<(Position, Bytes)>,
     ) -> Result<Resume, Damaged> {
-        self.log_end = next;
-        let Some((known, id)) = self.lane.head else { return self.start_replay(first, last) };
-        if next <= known {
-            return Err(Damaged::rollback(known));
+        self.log_end = log_end;
+        let Some((known_at, known_id)) = self.lane.head else { return self.start_first_replay(log_start, head) };
+        if log_end <= known_at {
+            return Err(Damaged::rollback(known_at));
         }
-        if first > known {
+        if log_start > known_at {
             self.reset_after_trim();
             return Ok(Resume::Now);
         }
-        match last {
-            Some((at, _)) if at > known => {
-                self.phase = Phase::Replaying { from: known, until: at };
+        match head {
+            Some((at, _)) if at > known_at => {
+                // The replay includes the known frame, to verify that the log still holds it.
+                self.phase = Phase::Replaying { from: known_at, until: at };
                 Ok(Resume::Now)
             }
-            Some((at, bytes)) if at == known => {
-                let found = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-                if found.id == id { Ok(self.finish_refresh()) } else { Err(Damaged::rollback(known)) }
+            Some((at, bytes)) if at == known_at => {
+                let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
+                if frame.id == known_id { Ok(self.finish_refresh()) } else { Err(Damaged::rollback(known_at)) }
             }
+            // The response is older than the view, so it came from a lagging replica.
             _ => Ok(Resume::Later),
         }
     }
 
-    /// Begins to read a lane of which nothing was read: from its newest checkpoint, unless something was decided when it was
-    /// empty.
-    fn start_replay(&mut self, first: Position, last: Option<(Position, Bytes)>) -> Result<Resume, Damaged> {
-        let Some((at, bytes)) = last else {
+    /// Starts to load a lane of which the view has no frame.
+    ///
+    /// The replay normally starts at the newest snapshot. If the buffer has seen the lane empty, it may have accepted
+    /// requests on that basis. It must then see every frame since, so the replay starts at the beginning of the log.
+    fn start_first_replay(&mut self, log_start: Position, head: Option<(Position, Bytes)>) -> Result<Resume, Damaged> {
+        let Some((at, bytes)) = head else {
             self.was_seen_empty = true;
             return Ok(self.finish_refresh());
         };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-        if frame.leading_snapshot().is_some() && !self.was_seen_empty {
+        if self.can_load_snapshot_from(&frame) {
             self.lane.apply_frame(at, &frame, bytes.len());
             return Ok(self.finish_refresh());
         }
-        let from = frame.checkpoint.filter(|_| !self.was_seen_empty).unwrap_or(first);
+        let from = match frame.checkpoint {
+            Some(snapshot_at) if !self.was_seen_empty => snapshot_at,
+            _ => log_start,
+        };
         self.phase = Phase::Replaying { from, until: at };
         Ok(Resume::Now)
     }
 
-    /// Everything was read that was to be seen. A frame that has not landed by now never will if something else stands where it
-    /// belongs; else it is sent again as it is, so that it lands once at most.
+    /// Returns whether an empty view may start at this frame, and skip the lane's earlier frames.
+    fn can_load_snapshot_from(&self, frame: &Frame) -> bool {
+        frame.leading_snapshot().is_some() && !self.was_seen_empty
+    }
+
+    /// Marks the view as up to date, and resolves a frame in flight that the replay did not find (step 3).
     fn finish_refresh(&mut self) -> Resume {
         self.phase = Phase::Ready;
         self.last_completed_refresh = self.refreshes_started;
         match self.in_flight.take() {
-            Some(sent) if sent.after == self.lane.head_position() => {
-                self.in_flight = Some(sent);
+            // The earlier attempt may still arrive. The retry has the same condition, so at most one of them succeeds.
+            Some(in_flight) if in_flight.after == self.lane.head_position() => {
+                self.in_flight = Some(in_flight);
                 Resume::Later
             }
-            Some(sent) => {
-                sent.requests.into_iter().rev().for_each(|asked| self.queue.push_front(asked));
+            // Another frame has taken its place, so this frame can never be appended.
+            Some(in_flight) => {
+                for queued in in_flight.requests.into_iter().rev() {
+                    self.queue.push_front(queued);
+                }
                 Resume::Now
             }
-            None if self.queue.front().is_some_and(|asked| self.is_prepared_after_lane_head(asked)) => Resume::Later,
+            // The next request will need another refresh. Back off, so that a lagging replica can catch up.
+            None if self.queue.front().is_some_and(|queued| self.is_prepared_after_lane_head(queued)) => Resume::Later,
             None => Resume::Now,
         }
     }
 
-    /// It was prepared behind everything that is to be seen of the lane.
-    fn is_prepared_after_lane_head(&self, asked: &QueuedRequest) -> bool {
-        matches!(&asked.request, LaneRequest::Commit(_, staged) if Some(staged.prepared.at) > self.lane.head_position())
+    /// Returns whether the request is a commit whose prepare record is later than every frame in the view.
+    fn is_prepared_after_lane_head(&self, queued: &QueuedRequest) -> bool {
+        let LaneRequest::Commit(_, staged) = &queued.request else { return false };
+        Some(staged.prepared.at) > self.lane.head_position()
     }
 
+    /// Handles the frames of one read: replays them (step 2), or passes them to the search for a marker.
     pub(super) fn handle_frames(&mut self, frames: &[(Position, Bytes)]) -> Result<Resume, Damaged> {
         let until = match self.phase {
             Phase::Replaying { until, .. } => until,
@@ -100,6 +125,7 @@ impl Buffer {
             Phase::Stale | Phase::Ready => return Ok(Resume::Now),
         };
         if frames.is_empty() {
+            // The replica lags, or a trim has removed the frames. Step 1 detects the trim.
             self.phase = Phase::Stale;
             return Ok(Resume::Later);
         }
@@ -111,28 +137,30 @@ impl Buffer {
                     self.reset_after_trim();
                     return Ok(Resume::Later);
                 }
-                FrameContinuity::Next if self.in_flight.as_ref().is_some_and(|sent| sent.id == frame.id) => {
+                // This is the buffer's own frame: the append succeeded, but its response was lost.
+                FrameContinuity::Next if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.id == frame.id) => {
                     self.complete_append(*at)
                 }
                 FrameContinuity::Next => self.lane.apply_frame(*at, &frame, bytes.len()),
             }
         }
-        let last = self.lane.head_position().unwrap_or_default();
-        if last >= until {
+        let head = self.lane.head_position().unwrap_or_default();
+        if head >= until {
             return Ok(self.finish_refresh());
         }
-        self.phase = Phase::Replaying { from: last.next(), until };
+        self.phase = Phase::Replaying { from: head.next(), until };
         Ok(Resume::Now)
     }
 
-    /// How a frame stands to what was read. Nothing was: then it must be the lane's first one, or say what was before it.
+    /// Determines how a frame relates to the view. Fails if the frame contradicts the view.
     fn classify_frame(&self, at: Position, frame: &Frame) -> Result<FrameContinuity, Damaged> {
-        let Some((known, id)) = self.lane.head else {
-            let says_all = frame.leading_snapshot().is_some() && !self.was_seen_empty;
-            return Ok(if frame.after.is_none() || says_all { FrameContinuity::Next } else { FrameContinuity::Gap });
+        let Some((known, known_id)) = self.lane.head else {
+            // An empty view must start at the lane's first frame or at a snapshot.
+            let can_start_here = frame.after.is_none() || self.can_load_snapshot_from(frame);
+            return Ok(if can_start_here { FrameContinuity::Next } else { FrameContinuity::Gap });
         };
         if at <= known {
-            return if frame.id == id { Ok(FrameContinuity::Known) } else { Err(Damaged::rollback(known)) };
+            return if frame.id == known_id { Ok(FrameContinuity::Known) } else { Err(Damaged::rollback(known)) };
         }
         match frame.after {
             Some(after) if after == known => Ok(FrameContinuity::Next),
@@ -141,17 +169,20 @@ impl Buffer {
         }
     }
 
-    /// What was known was trimmed away, with outcomes that nobody here has read: everything is read anew, and whoever writes a
-    /// transaction must stop.
+    /// Discards the view after a trim has removed frames that the buffer had not read, so that the lane is reloaded.
+    ///
+    /// Those frames may have held markers. All open transactions are therefore closed, and their writers must stop.
     fn reset_after_trim(&mut self) {
         self.lane = LaneView::default();
         self.was_seen_empty = false;
         self.phase = Phase::Stale;
-        for asked in self.in_flight.take().into_iter().flat_map(|sent| sent.requests).rev() {
-            if matches!(asked.request, LaneRequest::Plain(_)) {
-                self.responses.push((asked.id, LaneResponse::Refused(Rejection::Unknown)));
+        let Some(in_flight) = self.in_flight.take() else { return };
+        for queued in in_flight.requests.into_iter().rev() {
+            // The frame may have been appended and trimmed. A retry could duplicate messages without a transaction.
+            if matches!(queued.request, LaneRequest::Plain(_)) {
+                self.responses.push((queued.id, LaneResponse::Refused(Rejection::Unknown)));
             } else {
-                self.queue.push_front(QueuedRequest { searched_to: None, ..asked });
+                self.queue.push_front(QueuedRequest { searched_to: None, ..queued });
             }
         }
     }

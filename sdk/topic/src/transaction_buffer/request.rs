@@ -1,4 +1,8 @@
-//! What may be asked of a lane, and what becomes of it.
+//! The requests that a transaction buffer accepts, and its responses. `validate.rs` has the rules for each request.
+//!
+//! A request goes to one lane: the frames (atomically appended batches) of one client or named consumer. A writer sends
+//! `Begin`, `Data` for each chunk of messages, and `Prepare`. After the coordinator's decision, any process sends
+//! `Commit` or `Abort`. A client's *owner* is the process with its newest epoch.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -12,9 +16,9 @@ pub type RequestId = u64;
 /// The location of a prepared transaction, which lets another process commit it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagedAt {
-    /// Its first frame.
+    /// The position of the transaction's first frame.
     pub first: Position,
-    /// The item that lists its frames.
+    /// The location of its prepare record, which lists its frames.
     pub prepared: Place,
 }
 
@@ -24,38 +28,38 @@ pub struct StagedAt {
 pub enum LaneRequest {
     /// Fence owners with a smaller epoch.
     Fence(Epoch),
-    /// Is this epoch fenced? Nothing is written.
+    /// Check that this epoch is not fenced. Writes nothing.
     CheckFence(Epoch),
-    /// Forget the owner's epoch, because the next owner has another coordinator.
+    /// Clear the owner's epoch, because the next owner gets its epochs from another coordinator.
     ResetFence,
-    /// Messages of this transaction will come. Nothing is written.
+    /// Open a transaction for writing through this buffer. Writes nothing.
     Begin(TxnId, Epoch),
-    /// A part of a transaction that was begun here.
+    /// Append a chunk of messages to a transaction that was begun through this buffer.
     Data(Chunk),
-    /// Prepare a transaction after its last message.
+    /// Append a transaction's prepare record, after its last chunk.
     Prepare {
         /// The transaction.
         txn_id: TxnId,
         /// The writer's epoch.
         epoch: Epoch,
-        /// How many chunks were made.
+        /// The number of chunks that the writer has submitted.
         chunks: u32,
-        /// How many messages they have.
+        /// The total number of messages in those chunks.
         messages: u64,
     },
-    /// Apply a commit decision.
+    /// Append a commit marker, unless the transaction already has a marker.
     Commit(TxnId, StagedAt),
-    /// Apply an abort decision, even if nothing is staged.
+    /// Append an abort marker, even if the lane has no messages of the transaction.
     Abort(TxnId),
-    /// Which transactions have messages here and no outcome?
+    /// List the ongoing transactions: those with messages in the lane and no marker.
     List,
-    /// Messages without a transaction.
+    /// Append messages without a transaction.
     Plain(Batch),
-    /// The consumer has read everything before this position.
+    /// Record that the consumer has read everything before this position.
     Seen(Position),
     /// Unregister the consumer.
     Gone,
-    /// Frames before this position are to be trimmed.
+    /// Check that the lane needs no frame before this position, and record the coming trim in a snapshot.
     Trim(Position),
 }
 
@@ -64,19 +68,19 @@ pub enum LaneRequest {
 pub enum LaneResponse {
     /// The request succeeded.
     Done,
-    /// The transaction is prepared; `None`: it has no messages, and nothing was written.
+    /// The transaction is prepared. `None` means that it has no messages, so nothing was written.
     Prepared(Option<StagedAt>),
-    /// This request committed the transaction.
+    /// This request appended the commit marker.
     CommittedNow,
-    /// It was committed before.
+    /// The transaction was already committed.
     CommittedBefore,
-    /// The undecided transactions, in ascending order.
+    /// The response to [`LaneRequest::List`]: the ongoing transactions, in ascending order.
     Staged(Vec<TxnId>),
-    /// The lane allows the trim; its checkpoint is at this position.
+    /// The lane allows the trim. The snapshot that records it is at this position.
     Trimmable(Position),
     /// The log rejected the frame. Nothing was written.
     NotWritten,
-    /// The request was rejected.
+    /// The buffer rejected the request.
     Refused(Rejection),
 }
 
@@ -84,31 +88,31 @@ pub enum LaneResponse {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Rejection {
-    /// The writer must stop: its transaction takes no more messages.
+    /// The transaction accepts no more messages. The writer must stop.
     #[error("the transaction was ended, prepared or begun by another writer; restart the job")]
     Closed,
-    /// The writer must stop: its client has a newer owner.
+    /// The client has a newer owner, with this epoch. The writer must stop.
     #[error("fenced by a newer owner with epoch {0}; run only one process per client name")]
     Fenced(Epoch),
-    /// The caller may try again once transactions were ended.
+    /// The lane has too many ongoing transactions. The caller may retry after some have ended.
     #[error("the client has reached its limit of {0} undecided transactions; commit or abort some")]
     Full(usize),
-    /// The writer must stop, and make smaller transactions.
+    /// A prepare record could not list another frame. The writer must stop, and use smaller transactions.
     #[error("the transaction has too many frames; checkpoint more often")]
     TooManyFrames,
-    /// The decision was made twice, and differently.
+    /// The transaction to commit has an abort marker, so it received two conflicting decisions.
     #[error("cannot commit a transaction that was aborted in the topic")]
     Aborted,
-    /// The transaction is neither staged nor committed.
+    /// The transaction to commit is neither ongoing nor committed.
     #[error("the transaction is lost: the log holds neither its messages nor its outcome")]
     Lost,
-    /// The handle is not of this transaction, or not of this log.
+    /// The commit's [`StagedAt`] belongs to another transaction or to another log.
     #[error("the transaction was not prepared at the position in its handle: the topic was restored")]
     StagedElsewhere,
-    /// The lane needs the log from this position on.
+    /// The trim would remove too much: the lane needs the log from this position on.
     #[error("the log is needed from {0} on")]
     NeededFrom(Position),
-    /// Whether it was written is not known, and cannot be found out: the log was trimmed meanwhile.
+    /// The messages may or may not have been written. A trim has removed the frames that would show which.
     #[error("the write's result is unknown because the log was trimmed meanwhile; a retry may duplicate it")]
     Unknown,
 }

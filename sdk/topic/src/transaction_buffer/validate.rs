@@ -1,4 +1,9 @@
-//! What may be appended: every rule of a lane, by what was read of it.
+//! Validates each request to a transaction buffer, and chooses whether to respond, append or read the log first.
+//!
+//! The validator uses the buffer's cached view of its lane (the frames of one client or named consumer), and the frame
+//! that is being filled. The view may be stale. That is safe for a request that appends: the append is conditional on
+//! the lane's last frame, and after a conflict the request is validated again. Some requests that append nothing, such
+//! as `List`, first wait for a *refresh*, which reads the frames that the view lacks.
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
@@ -14,144 +19,155 @@ use crate::{
     lane_state::{LaneState, StateChange},
 };
 
-/// What is to be done about something that was asked for.
+/// The buffer's next action for a request. After the last three, the request stays queued and is validated again.
 pub(crate) enum Action {
-    /// Nothing has to be written.
+    /// Respond immediately, without writing.
     Respond(LaneResponse),
-    /// This is appended.
+    /// Add this item, which has this effect on the lane, to the next frame.
     Append(EncodedItem, StateChange),
-    /// This begins the next frame.
+    /// Start the next frame with a snapshot of this state.
     AppendSnapshot(Box<LaneState>),
-    /// The frame as it is goes first.
+    /// Append the frame that is being filled first, because the result may depend on it.
     WaitForNextFrame,
-    /// The lane must be looked at anew.
+    /// Refresh the view of the lane.
     Refresh,
-    /// The lane must be searched for the outcome, from this position.
+    /// Search the lane for the transaction's marker, from this position on.
     SearchMarker(Position),
 }
 
-/// By what is decided.
+/// The state against which a request is validated.
 pub(crate) struct Validator<'a> {
     pub(crate) lane: &'a LaneView,
     pub(crate) limits: &'a Limits,
     pub(crate) next_frame: &'a NextFrame,
-    /// The number of the newest look at the lane that is complete.
+    /// The sequence number of the newest refresh that has completed.
     pub(crate) last_completed_refresh: u64,
-    /// The log has no frame from here on.
+    /// The end of the log at the last refresh: no frame was at or after this position.
     pub(crate) log_end: Position,
 }
 
 impl Validator<'_> {
-    pub(crate) fn validate(&self, asked: &QueuedRequest) -> Action {
-        match &asked.request {
+    pub(crate) fn validate(&self, queued: &QueuedRequest) -> Action {
+        match &queued.request {
             LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
             LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
-            LaneRequest::CheckFence(epoch) => self.fenced(*epoch).map_or(Action::Respond(LaneResponse::Done), reject),
-            LaneRequest::ResetFence => self.reset_fence(asked),
-            LaneRequest::Begin(txn_id, epoch) => Action::Respond(self.begin(txn_id, *epoch)),
+            LaneRequest::CheckFence(epoch) => match self.check_fence(*epoch) {
+                Ok(()) => Action::Respond(LaneResponse::Done),
+                Err(rejection) => reject(rejection),
+            },
+            LaneRequest::ResetFence => self.reset_fence(queued),
+            LaneRequest::Begin(txn_id, epoch) => self.begin(txn_id, *epoch),
             LaneRequest::Data(chunk) => self.data(chunk),
             LaneRequest::Prepare { txn_id, epoch, chunks, messages } => {
-                self.prepare(*txn_id, *epoch, (*chunks, *messages))
+                self.prepare(*txn_id, *epoch, *chunks, *messages)
             }
-            LaneRequest::Commit(txn_id, staged) => self.commit(asked, txn_id, staged),
+            LaneRequest::Commit(txn_id, staged) => self.commit(queued, txn_id, staged),
             LaneRequest::Abort(txn_id) => self.abort(*txn_id),
-            LaneRequest::List if !self.next_frame.is_empty() => Action::WaitForNextFrame,
-            LaneRequest::List if self.last_completed_refresh <= asked.refreshes_at_submit => Action::Refresh,
-            LaneRequest::List => {
-                Action::Respond(LaneResponse::Staged(self.lane.state.ongoing().keys().copied().collect()))
-            }
+            LaneRequest::List => self.list(queued),
             LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
             LaneRequest::Seen(position) => append(&Item::Seen(*position)),
             LaneRequest::Gone => append(&Item::Gone),
-            LaneRequest::Trim(below) => self.trim(asked, *below),
+            LaneRequest::Trim(below) => self.trim(queued, *below),
         }
     }
 
-    fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> LaneResponse {
-        if let Some(refusal) = self.fenced(epoch) {
-            return LaneResponse::Refused(refusal);
+    /// Returns whether the view may be older than the request: no refresh that started after the request has completed.
+    const fn needs_refresh(&self, queued: &QueuedRequest) -> bool {
+        self.last_completed_refresh <= queued.refreshes_at_submit
+    }
+
+    /// Rejects a writer whose epoch is older than that of the client's current owner.
+    fn check_fence(&self, epoch: Epoch) -> Result<(), Rejection> {
+        let owner = self.lane.state.owner();
+        if owner > epoch { Err(Rejection::Fenced(owner)) } else { Ok(()) }
+    }
+
+    fn reset_fence(&self, queued: &QueuedRequest) -> Action {
+        if !self.next_frame.is_empty() {
+            return Action::WaitForNextFrame;
+        }
+        if self.needs_refresh(queued) {
+            return Action::Refresh;
+        }
+        let state = &self.lane.state;
+        if state.owner() < Epoch::FIRST {
+            // The lane has no owner, so there is nothing to reset.
+            return Action::Respond(LaneResponse::Done);
+        }
+        match state.fence_after_reset() {
+            Some(fence) => append(&Item::Fence(fence)),
+            None => reject(Rejection::Fenced(state.owner())),
+        }
+    }
+
+    fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> Action {
+        if let Err(rejection) = self.check_fence(epoch) {
+            return reject(rejection);
         }
         if self.lane.is_known(txn_id) || self.next_frame.data_counts(txn_id).is_some() {
-            return LaneResponse::Refused(Rejection::Closed);
+            return reject(Rejection::Closed);
         }
         if self.lane.txn_count() >= self.limits.max_ongoing {
-            return LaneResponse::Refused(Rejection::Full(self.lane.txn_count()));
+            return reject(Rejection::Full(self.lane.txn_count()));
         }
-        LaneResponse::Done
+        Action::Respond(LaneResponse::Done)
     }
 
-    fn fenced(&self, epoch: Epoch) -> Option<Rejection> {
-        let owner = self.lane.state.owner();
-        (owner > epoch).then_some(Rejection::Fenced(owner))
-    }
-
-    fn reset_fence(&self, asked: &QueuedRequest) -> Action {
-        let state = &self.lane.state;
-        if !self.next_frame.is_empty() {
-            Action::WaitForNextFrame
-        } else if self.last_completed_refresh <= asked.refreshes_at_submit {
-            Action::Refresh
-        } else if state.owner() < Epoch::FIRST {
-            Action::Respond(LaneResponse::Done)
-        } else {
-            state
-                .fence_after_reset()
-                .map_or(reject(Rejection::Fenced(state.owner())), |fence| append(&Item::Fence(fence)))
-        }
-    }
-
-    /// What was ended, prepared or fenced takes no more: nobody would end it again.
+    /// Validates a chunk of messages. A transaction that was ended, prepared or fenced accepts no more chunks: a late
+    /// chunk could make it ongoing again, and no second marker would ever end it.
     fn data(&self, chunk: &Chunk) -> Action {
         let txn_id = &chunk.txn_id;
         if self.next_frame.is_closed_for(txn_id) {
             return Action::WaitForNextFrame;
         }
-        if let Some(refusal) = self.fenced(chunk.epoch) {
-            return reject(refusal);
+        if let Err(rejection) = self.check_fence(chunk.epoch) {
+            return reject(rejection);
         }
-        let drafted = self.next_frame.data_counts(txn_id);
-        let Some(writing) = self.lane.open_txn(txn_id) else { return reject(Rejection::Closed) };
-        if chunk.index != writing.chunks.saturating_add(drafted.unwrap_or_default().0) {
+        let batched = self.next_frame.data_counts(txn_id);
+        let Some(open_txn) = self.lane.open_txn(txn_id) else { return reject(Rejection::Closed) };
+        let expected_index = open_txn.chunks.saturating_add(batched.unwrap_or_default().chunks);
+        if chunk.index != expected_index {
             return reject(Rejection::Closed);
         }
-        if !writing.has_capacity_for_frame(self.limits) {
+        if !open_txn.has_capacity_for_frame(self.limits) {
             return reject(Rejection::TooManyFrames);
         }
+        // The first chunk makes the transaction ongoing, and all ongoing transactions must fit in one snapshot.
         let ongoing = self.lane.state.ongoing();
-        let is_new = drafted.is_none() && !ongoing.contains_key(txn_id);
-        if is_new && ongoing.len() + self.next_frame.txn_count() >= self.limits.max_ongoing {
+        let is_first_chunk = batched.is_none() && !ongoing.contains_key(txn_id);
+        if is_first_chunk && ongoing.len() + self.next_frame.txn_count() >= self.limits.max_ongoing {
             return reject(Rejection::Full(ongoing.len()));
         }
         Action::Append(chunk.encoded.clone(), StateChange::Data(*txn_id, chunk.epoch))
     }
 
-    /// Only what stands in the log whole is prepared.
-    fn prepare(&self, txn_id: TxnId, epoch: Epoch, made: (u32, u64)) -> Action {
+    /// Validates a prepare. All `chunks` and `messages` that the writer submitted must be in the log or in the next
+    /// frame, so that an incomplete transaction is never prepared.
+    fn prepare(&self, txn_id: TxnId, epoch: Epoch, chunks: u32, messages: u64) -> Action {
         if self.next_frame.is_closed_for(&txn_id) {
             return Action::WaitForNextFrame;
         }
-        if let Some(refusal) = self.fenced(epoch) {
-            return reject(refusal);
+        if let Err(rejection) = self.check_fence(epoch) {
+            return reject(rejection);
         }
-        let Some(writing) = self.lane.open_txn(&txn_id) else { return reject(Rejection::Closed) };
-        let (chunks, messages) = self.next_frame.data_counts(&txn_id).unwrap_or_default();
-        if made != (writing.chunks.saturating_add(chunks), writing.messages.saturating_add(messages)) {
+        let Some(open_txn) = self.lane.open_txn(&txn_id) else { return reject(Rejection::Closed) };
+        let batched = self.next_frame.data_counts(&txn_id).unwrap_or_default();
+        let is_complete = chunks == open_txn.chunks.saturating_add(batched.chunks)
+            && messages == open_txn.messages.saturating_add(batched.messages);
+        if !is_complete {
             return reject(Rejection::Closed);
         }
-        let (chunks, messages) = made;
         if chunks == 0 {
             return Action::Respond(LaneResponse::Prepared(None));
         }
-        append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: writing.frame_distances.clone() }))
+        append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: open_txn.frame_distances.clone() }))
     }
 
-    /// A transaction that is not ongoing was committed before, if that can be read; else it is lost. That nothing is there to
-    /// read is believed only once something could be appended behind it.
-    fn commit(&self, asked: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
+    /// Validates a commit. Appends the marker if the transaction is ongoing and was prepared at `staged`.
+    fn commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         if self.next_frame.is_closed_for(txn_id) {
             return Action::WaitForNextFrame;
         }
-        let last = self.lane.head_position().unwrap_or_default();
         if let Some(txn) = self.lane.state.ongoing().get(txn_id) {
             if txn.prepared == Some(staged.prepared) {
                 return append(&Item::End(TxnMarker {
@@ -161,35 +177,49 @@ impl Validator<'_> {
                     first: Some(txn.first),
                 }));
             }
-            if last >= staged.prepared.at {
+            // The mismatch counts only if the view reaches the position of the prepare record.
+            if self.lane.head_position().unwrap_or_default() >= staged.prepared.at {
                 return reject(Rejection::StagedElsewhere);
             }
         }
+        self.resolve_commit(queued, txn_id, staged)
+    }
+
+    /// Handles a commit of a transaction that the view does not show as prepared. Either the view is stale, or the
+    /// transaction has already ended, or it is lost.
+    fn resolve_commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         match self.lane.recent_outcome(txn_id) {
             Some(Outcome::Committed) => return Action::Respond(LaneResponse::CommittedBefore),
             Some(Outcome::Aborted) => return reject(Rejection::Aborted),
             None => {}
         }
-        if staged.prepared.at < self.lane.state.trimmed_below() {
+        let prepared_at = staged.prepared.at;
+        // A trim never passes an ongoing transaction, so this one's decision was applied before the trim.
+        if prepared_at < self.lane.state.trimmed_below() {
             return Action::Respond(LaneResponse::CommittedBefore);
         }
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
         }
-        if self.last_completed_refresh <= asked.refreshes_at_submit {
+        if self.needs_refresh(queued) {
             return Action::Refresh;
         }
-        if last < staged.prepared.at {
-            return if self.log_end <= staged.prepared.at { reject(Rejection::Lost) } else { Action::Refresh };
+        let head = self.lane.head_position().unwrap_or_default();
+        if head < prepared_at {
+            // The log's end is never stale, but the lane's last frame may come from a lagging replica.
+            return if self.log_end <= prepared_at { reject(Rejection::Lost) } else { Action::Refresh };
         }
-        match asked.searched_to {
-            Some(scanned) if scanned >= last => Action::AppendSnapshot(Box::new(self.lane.state.clone())),
-            Some(scanned) => Action::SearchMarker(scanned.next()),
-            None => Action::SearchMarker(staged.prepared.at),
+        match queued.searched_to {
+            None => Action::SearchMarker(prepared_at),
+            Some(searched_to) if searched_to < head => Action::SearchMarker(searched_to.next()),
+            // The search found no marker, but a stale read could have hidden it. Only a successful conditional append
+            // proves that the view is complete. The buffer therefore reports the loss after it has appended a snapshot.
+            Some(_) => Action::AppendSnapshot(Box::new(self.lane.state.clone())),
         }
     }
 
-    /// Also when nothing is here: messages may be on their way, and must find that they come too late.
+    /// Validates an abort. Appends the marker even if the lane has no messages of the transaction: a chunk may still be
+    /// in flight, and the marker makes its conditional append fail.
     fn abort(&self, txn_id: TxnId) -> Action {
         if self.next_frame.is_closed_for(&txn_id) || self.next_frame.data_counts(&txn_id).is_some() {
             return Action::WaitForNextFrame;
@@ -206,26 +236,41 @@ impl Validator<'_> {
         }))
     }
 
-    /// Every lane says before a trim that it knows of it. So none is cut whole: an empty lane would take what a dead writer sent.
-    fn trim(&self, asked: &QueuedRequest, below: Position) -> Action {
+    fn list(&self, queued: &QueuedRequest) -> Action {
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
         }
-        // What says that it was trimmed must stand behind all that was.
+        if self.needs_refresh(queued) {
+            return Action::Refresh;
+        }
+        Action::Respond(LaneResponse::Staged(self.lane.state.ongoing().keys().copied().collect()))
+    }
+
+    /// Validates a trim of the frames before `below`, and records it in a snapshot.
+    ///
+    /// Every lane appends such a snapshot before the trim, so a trim never empties a lane. An empty lane would accept a
+    /// dead writer's delayed append whose condition is that the lane is empty.
+    fn trim(&self, queued: &QueuedRequest, below: Position) -> Action {
+        if !self.next_frame.is_empty() {
+            return Action::WaitForNextFrame;
+        }
+        // The snapshot must come after all trimmed frames, so the trim may not reach beyond the end of the log.
         if below > self.log_end {
-            return if self.last_completed_refresh <= asked.refreshes_at_submit {
-                Action::Refresh
-            } else {
-                reject(Rejection::NeededFrom(self.log_end))
-            };
-        }
-        match self.lane.state.needed_from() {
-            Some(needed) if needed < below => reject(Rejection::NeededFrom(needed)),
-            _ if self.lane.state.trimmed_below() >= below => {
-                Action::Respond(LaneResponse::Trimmable(self.lane.last_snapshot.unwrap_or_default()))
+            if self.needs_refresh(queued) {
+                return Action::Refresh;
             }
-            _ => Action::AppendSnapshot(Box::new(self.lane.state.with_trimmed_below(below))),
+            return reject(Rejection::NeededFrom(self.log_end));
         }
+        if let Some(needed) = self.lane.state.needed_from()
+            && needed < below
+        {
+            return reject(Rejection::NeededFrom(needed));
+        }
+        if self.lane.state.trimmed_below() >= below {
+            // An earlier snapshot already covers this trim.
+            return Action::Respond(LaneResponse::Trimmable(self.lane.last_snapshot.unwrap_or_default()));
+        }
+        Action::AppendSnapshot(Box::new(self.lane.state.with_trimmed_below(below)))
     }
 }
 
@@ -233,6 +278,6 @@ fn append(item: &Item) -> Action {
     Action::Append(item.encode(), item.into())
 }
 
-const fn reject(refusal: Rejection) -> Action {
-    Action::Respond(LaneResponse::Refused(refusal))
+const fn reject(rejection: Rejection) -> Action {
+    Action::Respond(LaneResponse::Refused(rejection))
 }
