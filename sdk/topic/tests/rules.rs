@@ -1,4 +1,7 @@
-//! The rules of a lane and of reading, one by one, on a log in memory.
+//! Tests each rule of the transaction buffer and of the committed reader, on an in-memory log.
+//!
+//! The log has one lane (the frames of one client), and a frame is a batch of items that is appended atomically. Each
+//! [`Buffer`] stands for one process that writes to that lane.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -28,76 +31,87 @@ fn lane() -> LaneName {
     LaneName::Client("a".parse().unwrap())
 }
 
-/// One lane, with positions from 1.
+/// A log with one lane and no faults. The frame at index 0 has position 1.
 #[derive(Default)]
-struct Log(Vec<Bytes>);
+struct Log {
+    frames: Vec<Bytes>,
+}
 
 impl Log {
-    fn positions(&self) -> impl Iterator<Item = (Position, Bytes)> {
-        self.0.iter().zip(1..).map(|(frame, at)| (Position::new(at), frame.clone()))
+    fn entries(&self) -> impl Iterator<Item = (Position, Bytes)> {
+        self.frames.iter().zip(1..).map(|(frame, at)| (Position::new(at), frame.clone()))
     }
 
-    fn answer(&mut self, command: Command) -> LogResponse {
-        let next = Position::new(self.0.len() as u64 + 1);
+    fn execute(&mut self, command: Command) -> LogResponse {
+        let next = Position::new(self.frames.len() as u64 + 1);
         match command {
-            Command::Look => LogResponse::Looked { first: Position::new(1), next, last: self.positions().last() },
-            Command::Read(from) => LogResponse::Read(self.positions().filter(|(at, _)| *at >= from).collect()),
-            Command::Append { after, frame } if after == self.positions().last().map(|(at, _)| at) => {
-                self.0.push(frame);
+            Command::Look => LogResponse::Looked { first: Position::new(1), next, last: self.entries().last() },
+            Command::Read(from) => LogResponse::Read(self.entries().filter(|(at, _)| *at >= from).collect()),
+            Command::Append { after, frame } if after == self.entries().last().map(|(at, _)| at) => {
+                self.frames.push(frame);
                 LogResponse::Appended(next)
             }
             Command::Append { .. } => LogResponse::Conflict,
         }
     }
 
-    /// Until nobody waits.
-    fn settle(&mut self, buffer: &mut Buffer) -> Vec<LaneResponse> {
+    /// Executes the buffer's commands until it has none, and returns its responses.
+    fn run_until_idle(&mut self, buffer: &mut Buffer) -> Vec<LaneResponse> {
         while let Some(command) = buffer.command() {
-            buffer.handle_log_response(self.answer(command)).unwrap();
+            buffer.handle_log_response(self.execute(command)).unwrap();
         }
-        buffer.take_responses().into_iter().map(|(_, settled)| settled).collect()
+        buffer.take_responses().into_iter().map(|(_, response)| response).collect()
     }
 
-    fn ask(&mut self, buffer: &mut Buffer, intent: LaneRequest) -> LaneResponse {
-        buffer.submit(0, intent);
-        self.settle(buffer).pop().unwrap()
+    /// Submits a request, runs the buffer, and returns the request's response.
+    fn request(&mut self, buffer: &mut Buffer, request: LaneRequest) -> LaneResponse {
+        buffer.submit(0, request);
+        self.run_until_idle(buffer).pop().unwrap()
     }
 
-    fn items(&self) -> Vec<usize> {
-        self.0.iter().map(|frame| Frame::decode(frame).unwrap().items.len()).collect()
+    fn items_per_frame(&self) -> Vec<usize> {
+        self.frames.iter().map(|frame| Frame::decode(frame).unwrap().items.len()).collect()
     }
 }
 
-fn buffer(number: u128) -> Buffer {
-    Buffer::new(Uuid::from_u128(number), limits())
+fn buffer(writer_id: u128) -> Buffer {
+    Buffer::new(Uuid::from_u128(writer_id), limits())
 }
 
-/// Begins a transaction and asks for its messages and their end.
-fn write(buffer: &mut Buffer, txn_id: TxnId, payloads: &[&'static str]) {
+/// Submits a whole transaction: its begin, one chunk for each payload, and its prepare.
+fn submit_txn(buffer: &mut Buffer, txn_id: TxnId, payloads: &[&'static str]) {
     buffer.submit(0, LaneRequest::Begin(txn_id, EPOCH));
     let mut chunks = Chunks::new(txn_id, EPOCH, limits());
     for payload in payloads {
         chunks.push(Message::new(*payload)).unwrap();
         buffer.submit(0, LaneRequest::Data(chunks.take().unwrap()));
     }
-    let (chunks, messages) = (chunks.chunks(), chunks.messages());
-    buffer.submit(0, LaneRequest::Prepare { txn_id, epoch: EPOCH, chunks, messages });
+    submit_prepare(buffer, txn_id, &chunks);
 }
 
-fn staged(settled: &[LaneResponse]) -> StagedAt {
-    match settled.last() {
+fn submit_prepare(buffer: &mut Buffer, txn_id: TxnId, chunks: &Chunks) {
+    let request = LaneRequest::Prepare { txn_id, epoch: EPOCH, chunks: chunks.chunks(), messages: chunks.messages() };
+    buffer.submit(0, request);
+}
+
+/// Returns the location in the last response, which must be that of a successful prepare.
+fn staged_at(responses: &[LaneResponse]) -> StagedAt {
+    match responses.last() {
         Some(LaneResponse::Prepared(Some(staged))) => *staged,
-        other => panic!("{other:?}"),
+        other => panic!("expected a prepared transaction, but got {other:?}"),
     }
 }
 
 #[test]
-fn all_who_wait_share_one_frame() {
-    let (mut log, mut buffer) = (Log::default(), buffer(1));
-    (1..=3).for_each(|number| write(&mut buffer, id(number), &["x", "y"]));
-    let settled = log.settle(&mut buffer);
-    assert_eq!((log.items(), settled.len()), (vec![9], 12));
-    let staged = settled.into_iter().filter_map(|settled| match settled {
+fn queued_requests_are_batched_into_one_frame() {
+    let mut log = Log::default();
+    let mut buffer = buffer(1);
+    for number in 1..=3 {
+        submit_txn(&mut buffer, id(number), &["x", "y"]);
+    }
+    let responses = log.run_until_idle(&mut buffer);
+    assert_eq!((log.items_per_frame(), responses.len()), (vec![9], 12));
+    let staged = responses.into_iter().filter_map(|response| match response {
         LaneResponse::Prepared(Some(staged)) => Some(staged),
         _ => None,
     });
@@ -105,144 +119,167 @@ fn all_who_wait_share_one_frame() {
         buffer.submit(0, LaneRequest::Commit(id(number), staged));
     }
     assert_eq!(
-        log.settle(&mut buffer),
+        log.run_until_idle(&mut buffer),
         [LaneResponse::CommittedNow, LaneResponse::CommittedNow, LaneResponse::CommittedNow]
     );
-    assert_eq!(log.items(), [9, 3]);
+    assert_eq!(log.items_per_frame(), [9, 3]);
 }
 
 #[test]
-fn a_transaction_without_messages_leaves_no_trace() {
-    let (mut log, mut buffer) = (Log::default(), buffer(1));
-    write(&mut buffer, id(1), &[]);
-    assert_eq!(log.settle(&mut buffer), [LaneResponse::Done, LaneResponse::Prepared(None)]);
-    assert!(log.0.is_empty());
+fn transaction_without_messages_writes_nothing() {
+    let mut log = Log::default();
+    let mut buffer = buffer(1);
+    submit_txn(&mut buffer, id(1), &[]);
+    assert_eq!(log.run_until_idle(&mut buffer), [LaneResponse::Done, LaneResponse::Prepared(None)]);
+    assert!(log.frames.is_empty());
 }
 
 #[test]
-fn a_frame_without_an_answer_is_sent_again_as_it_is_and_lands_once() {
-    for has_landed in [true, false] {
-        let (mut log, mut buffer) = (Log::default(), buffer(1));
-        log.ask(&mut buffer, LaneRequest::Fence(EPOCH));
+fn frame_with_a_lost_response_is_appended_exactly_once() {
+    for was_appended in [true, false] {
+        let mut log = Log::default();
+        let mut buffer = buffer(1);
+        log.request(&mut buffer, LaneRequest::Fence(EPOCH));
         let batch = Batch::cut([Message::new("x")], &limits()).unwrap().pop().unwrap();
         buffer.submit(0, LaneRequest::Plain(batch));
         let sent = buffer.command().unwrap();
-        if has_landed {
-            log.answer(sent.clone());
+        if was_appended {
+            log.execute(sent.clone());
         }
         buffer.handle_log_response(LogResponse::Unknown).unwrap();
         assert_eq!(buffer.command(), Some(Command::Look));
-        buffer.handle_log_response(log.answer(Command::Look)).unwrap();
-        if !has_landed {
+        buffer.handle_log_response(log.execute(Command::Look)).unwrap();
+        if !was_appended {
             assert_eq!(buffer.command(), Some(sent.clone()));
-            buffer.handle_log_response(log.answer(sent)).unwrap();
+            buffer.handle_log_response(log.execute(sent)).unwrap();
         }
-        assert_eq!((log.settle(&mut buffer), log.items()), (vec![LaneResponse::Done], vec![1, 1]));
+        assert_eq!((log.run_until_idle(&mut buffer), log.items_per_frame()), (vec![LaneResponse::Done], vec![1, 1]));
     }
 }
 
 #[test]
-fn a_commit_is_told_apart_by_what_the_lane_says() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    write(&mut ours, id(1), &["x"]);
-    let committed = staged(&log.settle(&mut ours));
-    write(&mut ours, id(2), &["y"]);
-    let aborted = staged(&log.settle(&mut ours));
+fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    submit_txn(&mut writer, id(1), &["x"]);
+    let committed = staged_at(&log.run_until_idle(&mut writer));
+    submit_txn(&mut writer, id(2), &["y"]);
+    let aborted = staged_at(&log.run_until_idle(&mut writer));
     assert_eq!(
-        log.ask(&mut ours, LaneRequest::Commit(id(1), aborted)),
+        log.request(&mut writer, LaneRequest::Commit(id(1), aborted)),
         LaneResponse::Refused(Rejection::StagedElsewhere)
     );
-    assert_eq!(log.ask(&mut ours, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedNow);
-    assert_eq!(log.ask(&mut ours, LaneRequest::Abort(id(2))), LaneResponse::Done);
-    // Neither of these who look at the lane later remembers anything.
+    assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedNow);
+    assert_eq!(log.request(&mut writer, LaneRequest::Abort(id(2))), LaneResponse::Done);
+    // A new buffer must recover each outcome from the log.
     for number in 2..=3 {
         let mut other = buffer(number);
-        assert_eq!(log.ask(&mut other, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedBefore);
-        assert_eq!(log.ask(&mut other, LaneRequest::Commit(id(2), aborted)), LaneResponse::Refused(Rejection::Aborted));
-        let frames = log.0.len();
-        assert_eq!(log.ask(&mut other, LaneRequest::Commit(id(3), committed)), LaneResponse::Refused(Rejection::Lost));
-        assert_eq!(log.0.len(), frames + 1, "absence is believed behind a frame of one's own");
+        assert_eq!(log.request(&mut other, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedBefore);
+        assert_eq!(
+            log.request(&mut other, LaneRequest::Commit(id(2), aborted)),
+            LaneResponse::Refused(Rejection::Aborted)
+        );
+        let frames = log.frames.len();
+        assert_eq!(
+            log.request(&mut other, LaneRequest::Commit(id(3), committed)),
+            LaneResponse::Refused(Rejection::Lost)
+        );
+        assert_eq!(log.frames.len(), frames + 1, "the buffer must append a frame before it reports a loss");
     }
 }
 
 #[test]
-fn an_abort_forestalls_what_was_not_written_yet() {
-    let (mut log, mut ours, mut other) = (Log::default(), buffer(1), buffer(2));
-    assert_eq!(log.ask(&mut ours, LaneRequest::Begin(id(1), EPOCH)), LaneResponse::Done);
-    assert_eq!(log.ask(&mut other, LaneRequest::Abort(id(1))), LaneResponse::Done);
+fn abort_before_the_first_chunk_rejects_that_chunk() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    let mut other = buffer(2);
+    assert_eq!(log.request(&mut writer, LaneRequest::Begin(id(1), EPOCH)), LaneResponse::Done);
+    assert_eq!(log.request(&mut other, LaneRequest::Abort(id(1))), LaneResponse::Done);
     let mut chunks = Chunks::new(id(1), EPOCH, limits());
     chunks.push(Message::new("x")).unwrap();
-    assert_eq!(log.ask(&mut ours, LaneRequest::Data(chunks.take().unwrap())), LaneResponse::Refused(Rejection::Closed));
-    assert_eq!(log.ask(&mut ours, LaneRequest::List), LaneResponse::Staged(Vec::new()));
-}
-
-#[test]
-fn an_older_owner_writes_no_more_and_its_outcomes_still_count() {
-    let (mut log, mut ours, mut newer) = (Log::default(), buffer(1), buffer(2));
-    write(&mut ours, id(1), &["x"]);
-    let staged = staged(&log.settle(&mut ours));
-    log.ask(&mut newer, LaneRequest::Fence(Epoch::new(2)));
-    write(&mut ours, id(2), &["y"]);
-    let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(2)));
-    assert_eq!(log.settle(&mut ours), [LaneResponse::Done, fenced.clone(), fenced]);
-    assert_eq!(log.ask(&mut ours, LaneRequest::Commit(id(1), staged)), LaneResponse::CommittedNow);
-}
-
-#[test]
-fn transactions_without_outcome_are_taken_up_to_their_bound() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    let most = limits().max_ongoing as u64;
-    (1..=most).for_each(|number| write(&mut ours, id(number), &["x"]));
-    assert!(log.settle(&mut ours).iter().all(|settled| !matches!(settled, LaneResponse::Refused(_))));
     assert_eq!(
-        log.ask(&mut ours, LaneRequest::Begin(id(most + 1), EPOCH)),
+        log.request(&mut writer, LaneRequest::Data(chunks.take().unwrap())),
+        LaneResponse::Refused(Rejection::Closed)
+    );
+    assert_eq!(log.request(&mut writer, LaneRequest::List), LaneResponse::Staged(Vec::new()));
+}
+
+#[test]
+fn fenced_owner_cannot_write_but_can_still_commit() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    let mut new_owner = buffer(2);
+    submit_txn(&mut writer, id(1), &["x"]);
+    let staged = staged_at(&log.run_until_idle(&mut writer));
+    log.request(&mut new_owner, LaneRequest::Fence(Epoch::new(2)));
+    submit_txn(&mut writer, id(2), &["y"]);
+    let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(2)));
+    assert_eq!(log.run_until_idle(&mut writer), [LaneResponse::Done, fenced.clone(), fenced]);
+    assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), staged)), LaneResponse::CommittedNow);
+}
+
+#[test]
+fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    let max_ongoing = limits().max_ongoing as u64;
+    for number in 1..=max_ongoing {
+        submit_txn(&mut writer, id(number), &["x"]);
+    }
+    assert!(log.run_until_idle(&mut writer).iter().all(|response| !matches!(response, LaneResponse::Refused(_))));
+    assert_eq!(
+        log.request(&mut writer, LaneRequest::Begin(id(max_ongoing + 1), EPOCH)),
         LaneResponse::Refused(Rejection::Full(10_000))
     );
-    // All of them fit a checkpoint, which is due by now.
-    log.ask(&mut ours, LaneRequest::Abort(id(1)));
-    let frames: Vec<_> = log.0.iter().map(|frame| Frame::decode(frame).unwrap()).collect();
-    let checkpoint = frames.iter().rev().find_map(Frame::leading_snapshot).unwrap();
-    assert_eq!(checkpoint.ongoing().len(), 10_000);
-    assert_eq!(log.ask(&mut ours, LaneRequest::Begin(id(most + 1), EPOCH)), LaneResponse::Done);
+    // A snapshot is due with the next frame, and must hold all ongoing transactions.
+    log.request(&mut writer, LaneRequest::Abort(id(1)));
+    let frames: Vec<_> = log.frames.iter().map(|frame| Frame::decode(frame).unwrap()).collect();
+    let snapshot = frames.iter().rev().find_map(Frame::leading_snapshot).unwrap();
+    assert_eq!(snapshot.ongoing().len(), 10_000);
+    assert_eq!(log.request(&mut writer, LaneRequest::Begin(id(max_ongoing + 1), EPOCH)), LaneResponse::Done);
     let mut other = buffer(2);
-    let LaneResponse::Staged(staged) = log.ask(&mut other, LaneRequest::List) else { panic!() };
-    assert_eq!((staged.len(), staged[0]), (9_999, id(2)));
+    let LaneResponse::Staged(ongoing) = log.request(&mut other, LaneRequest::List) else { panic!() };
+    assert_eq!((ongoing.len(), ongoing[0]), (9_999, id(2)));
 }
 
 #[test]
-fn a_log_that_was_put_back_is_refused() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    (1..=3).for_each(|epoch| drop(log.ask(&mut ours, LaneRequest::Fence(Epoch::new(epoch)))));
-    log.0.truncate(1);
-    ours.submit(0, LaneRequest::Fence(Epoch::new(4)));
+fn buffer_detects_a_rolled_back_log() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    for epoch in 1..=3 {
+        log.request(&mut writer, LaneRequest::Fence(Epoch::new(epoch)));
+    }
+    log.frames.truncate(1);
+    writer.submit(0, LaneRequest::Fence(Epoch::new(4)));
     let mut step = || {
-        let command = ours.command()?;
-        Some(ours.handle_log_response(log.answer(command)))
+        let command = writer.command()?;
+        Some(writer.handle_log_response(log.execute(command)))
     };
-    let refused = std::iter::from_fn(&mut step).find_map(Result::err);
-    let told = refused.unwrap().to_string();
-    assert!(told.starts_with("the frame read at 3 is missing"), "{told}");
+    let error = std::iter::from_fn(&mut step).find_map(Result::err);
+    let message = error.unwrap().to_string();
+    assert!(message.starts_with("the frame read at 3 is missing"), "{message}");
 }
 
-/// What a reader tells from here on, so many at once, and where it is then.
-fn read(log: &Log, reader: &mut Reader, most: usize) -> Vec<(String, Option<TxnId>)> {
+/// Returns the payload and transaction of the reader's next messages, at most `max_messages` of them. The result is
+/// empty if the reader has reached the end of the log or is blocked.
+fn read(log: &Log, reader: &mut Reader, max_messages: usize) -> Vec<(String, Option<TxnId>)> {
     loop {
-        match reader.next(most).unwrap() {
-            Next::Tell(told) => {
+        match reader.next(max_messages).unwrap() {
+            Next::Tell(messages) => {
                 let text = |payload: &Bytes| String::from_utf8(payload.to_vec()).unwrap();
-                return told.iter().map(|told| (text(&told.message.payload), told.txn_id)).collect();
+                return messages.iter().map(|delivered| (text(&delivered.message.payload), delivered.txn_id)).collect();
             }
             Next::Read(from) => {
-                let frames: Vec<_> = log.positions().filter(|(at, _)| *at >= from).collect();
+                let frames: Vec<_> = log.entries().filter(|(at, _)| *at >= from).collect();
                 if frames.is_empty() {
                     return Vec::new();
                 }
                 let frames = frames.into_iter().map(|(at, frame)| (at, lane(), frame)).collect();
                 reader.read(Position::new(1), frames).unwrap();
             }
-            Next::Get(wanted) => {
-                for at in wanted {
-                    let frame = log.positions().find(|(found, _)| *found == at).map(|(_, frame)| frame);
+            Next::Get(positions) => {
+                for at in positions {
+                    let frame = log.entries().find(|(found, _)| *found == at).map(|(_, frame)| frame);
                     reader.supply_frame(at, frame, Position::new(1)).unwrap();
                 }
             }
@@ -251,15 +288,16 @@ fn read(log: &Log, reader: &mut Reader, most: usize) -> Vec<(String, Option<TxnI
 }
 
 #[test]
-fn a_transaction_is_told_at_its_outcome_and_from_the_middle_after_a_restart() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    write(&mut ours, id(1), &["a", "b", "c"]);
-    let first = staged(&log.settle(&mut ours));
-    write(&mut ours, id(2), &["never"]);
-    log.settle(&mut ours);
+fn commit_order_delivers_at_the_marker_and_resumes_within_a_transaction() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    submit_txn(&mut writer, id(1), &["a", "b", "c"]);
+    let first = staged_at(&log.run_until_idle(&mut writer));
+    submit_txn(&mut writer, id(2), &["never"]);
+    log.run_until_idle(&mut writer);
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
-    log.ask(&mut ours, LaneRequest::Plain(batch));
-    log.ask(&mut ours, LaneRequest::Commit(id(1), first));
+    log.request(&mut writer, LaneRequest::Plain(batch));
+    log.request(&mut writer, LaneRequest::Commit(id(1), first));
     let of_first = |text: &str| (text.to_owned(), Some(id(1)));
 
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
@@ -273,148 +311,155 @@ fn a_transaction_is_told_at_its_outcome_and_from_the_middle_after_a_restart() {
 }
 
 #[test]
-fn a_reader_behind_a_trim_says_so() {
+fn reader_fails_if_its_position_was_trimmed() {
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(4)));
     reader.read(Position::new(4), Vec::new()).unwrap();
-    let (at, first) = (Position::new(4), Position::new(5));
+    let at = Position::new(4);
+    let first = Position::new(5);
     assert_eq!(reader.read(first, Vec::new()), Err(ReaderError::Trimmed { at, first }));
 }
 
 #[test]
-fn a_transaction_that_is_not_whole_is_not_told() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    write(&mut ours, id(1), &["a", "b"]);
-    let staged = staged(&log.settle(&mut ours));
-    log.ask(&mut ours, LaneRequest::Commit(id(1), staged));
-    let mut frame = Frame::decode(&log.0[0]).unwrap();
+fn commit_order_detects_a_missing_chunk() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    submit_txn(&mut writer, id(1), &["a", "b"]);
+    let staged = staged_at(&log.run_until_idle(&mut writer));
+    log.request(&mut writer, LaneRequest::Commit(id(1), staged));
+    let mut frame = Frame::decode(&log.frames[0]).unwrap();
     assert!(matches!(frame.items.remove(1), Item::Data(_)));
-    // The list has moved up, and the outcome names its place.
+    // Insert a filler, so that the prepare record keeps the index that the commit marker points to.
     frame.items.insert(0, Item::Gone);
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
-    let frames = [frame.encode(), log.0[1].clone()];
+    let frames = [frame.encode(), log.frames[1].clone()];
     let frames = frames.into_iter().zip(1..).map(|(frame, at)| (Position::new(at), lane(), frame)).collect();
     reader.read(Position::new(1), frames).unwrap();
-    let told = format!("the frame at 1 is damaged: {} has 1 messages, and was prepared with 2", id(1));
-    assert_eq!(reader.next(9).unwrap_err().to_string(), told);
+    let expected = format!("the frame at 1 is damaged: {} has 1 messages, and was prepared with 2", id(1));
+    assert_eq!(reader.next(9).unwrap_err().to_string(), expected);
 }
 
-/// One part of a transaction that was begun.
-fn part(buffer: &mut Buffer, chunks: &mut Chunks, payloads: &[&'static str]) {
-    payloads.iter().for_each(|payload| drop(chunks.push(Message::new(*payload)).unwrap()));
+/// Submits one chunk with these payloads, for a transaction that was begun.
+fn submit_chunk(buffer: &mut Buffer, chunks: &mut Chunks, payloads: &[&'static str]) {
+    for payload in payloads {
+        chunks.push(Message::new(*payload)).unwrap();
+    }
     buffer.submit(0, LaneRequest::Data(chunks.take().unwrap()));
 }
 
 fn prepare(log: &mut Log, buffer: &mut Buffer, txn_id: TxnId, chunks: &Chunks) -> StagedAt {
-    let (chunks, messages) = (chunks.chunks(), chunks.messages());
-    buffer.submit(0, LaneRequest::Prepare { txn_id, epoch: EPOCH, chunks, messages });
-    staged(&log.settle(buffer))
+    submit_prepare(buffer, txn_id, chunks);
+    staged_at(&log.run_until_idle(buffer))
 }
 
-/// Everything that is told now.
+/// Returns the payloads of all messages that the reader can deliver.
 fn read_all(log: &Log, reader: &mut Reader) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut payloads = Vec::new();
     loop {
         let more = read(log, reader, 9);
         if more.is_empty() {
-            return told;
+            return payloads;
         }
-        told.extend(more.into_iter().map(|(text, _)| text));
+        payloads.extend(more.into_iter().map(|(text, _)| text));
     }
 }
 
 #[test]
-fn by_position_messages_are_told_where_they_stand_up_to_the_first_without_outcome() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
+fn log_order_delivers_up_to_the_first_ongoing_transaction() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
     let [mut first, mut second] = [id(1), id(2)].map(|txn_id| Chunks::new(txn_id, EPOCH, limits()));
-    ours.submit(0, LaneRequest::Begin(id(1), EPOCH));
-    ours.submit(0, LaneRequest::Begin(id(2), EPOCH));
-    part(&mut ours, &mut first, &["a 1", "a 2", "a 3"]);
-    part(&mut ours, &mut second, &["b 1"]);
-    log.settle(&mut ours);
-    part(&mut ours, &mut first, &["a 4"]);
-    let first = prepare(&mut log, &mut ours, id(1), &first);
+    writer.submit(0, LaneRequest::Begin(id(1), EPOCH));
+    writer.submit(0, LaneRequest::Begin(id(2), EPOCH));
+    submit_chunk(&mut writer, &mut first, &["a 1", "a 2", "a 3"]);
+    submit_chunk(&mut writer, &mut second, &["b 1"]);
+    log.run_until_idle(&mut writer);
+    submit_chunk(&mut writer, &mut first, &["a 4"]);
+    let first = prepare(&mut log, &mut writer, id(1), &first);
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
-    log.ask(&mut ours, LaneRequest::Plain(batch));
-    part(&mut ours, &mut second, &["b 2"]);
-    let second = prepare(&mut log, &mut ours, id(2), &second);
-    write(&mut ours, id(3), &["never"]);
-    log.settle(&mut ours);
-    write(&mut ours, id(4), &["last"]);
-    let last = staged(&log.settle(&mut ours));
+    log.request(&mut writer, LaneRequest::Plain(batch));
+    submit_chunk(&mut writer, &mut second, &["b 2"]);
+    let second = prepare(&mut log, &mut writer, id(2), &second);
+    submit_txn(&mut writer, id(3), &["never"]);
+    log.run_until_idle(&mut writer);
+    submit_txn(&mut writer, id(4), &["last"]);
+    let last = staged_at(&log.run_until_idle(&mut writer));
 
-    let begin = Cursor::before(Position::new(1));
-    let mut reader = Reader::new(Order::Position, begin);
-    log.ask(&mut ours, LaneRequest::Commit(id(2), second));
-    log.ask(&mut ours, LaneRequest::Commit(id(4), last));
-    assert_eq!(read_all(&log, &mut reader), [""; 0], "the first has no outcome");
-    let end = Position::new(log.0.len() as u64 + 1);
+    let start = Cursor::before(Position::new(1));
+    let mut reader = Reader::new(Order::Position, start);
+    log.request(&mut writer, LaneRequest::Commit(id(2), second));
+    log.request(&mut writer, LaneRequest::Commit(id(4), last));
+    assert_eq!(read_all(&log, &mut reader), [""; 0], "the ongoing first transaction must block the reader");
+    let end = Position::new(log.frames.len() as u64 + 1);
     assert_eq!(
         (reader.cursor(), reader.has_delivered_until(end), reader.has_delivered_until(end.next())),
-        (begin, true, false)
+        (start, true, false)
     );
     assert_eq!(reader.waits_for(), Some((lane().name(), id(1))));
 
-    log.ask(&mut ours, LaneRequest::Commit(id(1), first));
+    log.request(&mut writer, LaneRequest::Commit(id(1), first));
     assert_eq!(read(&log, &mut reader, 2), [("a 1".to_owned(), Some(id(1))), ("a 2".to_owned(), Some(id(1)))]);
-    assert_eq!(reader.cursor(), Cursor { skip: 2, ..begin });
+    assert_eq!(reader.cursor(), Cursor { skip: 2, ..start });
     let mut reader = Reader::new(Order::Position, reader.cursor());
     assert_eq!(read_all(&log, &mut reader), ["a 3", "b 1", "a 4", "plain", "b 2"]);
 
-    log.ask(&mut ours, LaneRequest::Abort(id(3)));
+    log.request(&mut writer, LaneRequest::Abort(id(3)));
     assert_eq!(read_all(&log, &mut reader), ["last"]);
     assert_eq!(reader.waits_for(), None);
-    let whole = ["a 1", "a 2", "a 3", "b 1", "a 4", "plain", "b 2", "last"];
-    for (outcomes, bytes) in [(100, 1 << 20), (1, 0)] {
-        let mut reader = Reader::new(Order::Position, begin).read_ahead_limits(outcomes, bytes);
-        assert_eq!(read_all(&log, &mut reader), whole);
-        assert!(reader.has_delivered_until(Position::new(log.0.len() as u64 + 1)));
+    let all_committed = ["a 1", "a 2", "a 3", "b 1", "a 4", "plain", "b 2", "last"];
+    for (max_markers, max_bytes) in [(100, 1 << 20), (1, 0)] {
+        let mut reader = Reader::new(Order::Position, start).read_ahead_limits(max_markers, max_bytes);
+        assert_eq!(read_all(&log, &mut reader), all_committed);
+        assert!(reader.has_delivered_until(Position::new(log.frames.len() as u64 + 1)));
     }
 }
 
 #[test]
-fn by_position_frames_are_kept_up_to_their_bound_and_read_again_beyond_it() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
-    write(&mut ours, id(1), &["a"]);
-    let staged = staged(&log.settle(&mut ours));
+fn log_order_reads_frames_again_beyond_the_read_ahead_limit() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    submit_txn(&mut writer, id(1), &["a"]);
+    let staged = staged_at(&log.run_until_idle(&mut writer));
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
-    log.ask(&mut ours, LaneRequest::Plain(batch));
-    log.ask(&mut ours, LaneRequest::Commit(id(1), staged));
-    for (more, expected) in [(0, [1, 2, 3, 2, 3, 4]), (1, [1, 2, 3, 3, 4, 4])] {
-        let begin = Cursor::before(Position::new(1));
-        let mut reader = Reader::new(Order::Position, begin).read_ahead_limits(9, log.0[0].len() + more);
-        let mut asked = Vec::new();
-        while asked.len() < expected.len() {
+    log.request(&mut writer, LaneRequest::Plain(batch));
+    log.request(&mut writer, LaneRequest::Commit(id(1), staged));
+    // A limit of exactly the first frame's size lets no further frame be queued. One more byte admits the second.
+    for (extra_bytes, expected) in [(0, [1, 2, 3, 2, 3, 4]), (1, [1, 2, 3, 3, 4, 4])] {
+        let start = Cursor::before(Position::new(1));
+        let mut reader = Reader::new(Order::Position, start).read_ahead_limits(9, log.frames[0].len() + extra_bytes);
+        let mut read_positions = Vec::new();
+        while read_positions.len() < expected.len() {
             let Next::Read(from) = reader.next(9).unwrap() else { continue };
-            asked.push(from.as_u64());
-            let frame = log.positions().find(|(at, _)| *at == from);
+            read_positions.push(from.as_u64());
+            let frame = log.entries().find(|(at, _)| *at == from);
             let frames = frame.map(|(at, frame)| (at, lane(), frame)).into_iter().collect();
             reader.read(Position::new(1), frames).unwrap();
         }
-        assert_eq!(asked, expected);
+        assert_eq!(read_positions, expected);
     }
 }
 
 #[test]
-fn by_position_a_part_that_is_missing_is_noticed() {
-    let (mut log, mut ours) = (Log::default(), buffer(1));
+fn log_order_detects_a_missing_chunk() {
+    let mut log = Log::default();
+    let mut writer = buffer(1);
     let mut chunks = Chunks::new(id(1), EPOCH, limits());
-    ours.submit(0, LaneRequest::Begin(id(1), EPOCH));
-    part(&mut ours, &mut chunks, &["a"]);
-    log.settle(&mut ours);
-    part(&mut ours, &mut chunks, &["b"]);
-    let staged = prepare(&mut log, &mut ours, id(1), &chunks);
-    log.ask(&mut ours, LaneRequest::Commit(id(1), staged));
+    writer.submit(0, LaneRequest::Begin(id(1), EPOCH));
+    submit_chunk(&mut writer, &mut chunks, &["a"]);
+    log.run_until_idle(&mut writer);
+    submit_chunk(&mut writer, &mut chunks, &["b"]);
+    let staged = prepare(&mut log, &mut writer, id(1), &chunks);
+    log.request(&mut writer, LaneRequest::Commit(id(1), staged));
     let missing = format!("part 0 of {} is missing: there is part 1", id(1));
     let too_few = format!("{} has 1 parts, and was prepared with 2", id(1));
-    for (damaged, told) in [(0, missing), (1, too_few)] {
-        let mut frames = log.0.clone();
-        let mut frame = Frame::decode(&frames[damaged]).unwrap();
+    for (damaged_index, reason) in [(0, missing), (1, too_few)] {
+        let mut frames = log.frames.clone();
+        let mut frame = Frame::decode(&frames[damaged_index]).unwrap();
         assert!(matches!(std::mem::replace(&mut frame.items[0], Item::Gone), Item::Data(_)));
-        frames[damaged] = frame.encode();
+        frames[damaged_index] = frame.encode();
         let mut reader = Reader::new(Order::Position, Cursor::before(Position::new(1)));
         let frames = frames.into_iter().zip(1..).map(|(frame, at)| (Position::new(at), lane(), frame)).collect();
         reader.read(Position::new(1), frames).unwrap();
-        let refused = std::iter::from_fn(|| Some(reader.next(9))).find_map(Result::err).unwrap();
-        assert_eq!(refused.to_string(), format!("the frame at 2 is damaged: {told}"));
+        let error = std::iter::from_fn(|| Some(reader.next(9))).find_map(Result::err).unwrap();
+        assert_eq!(error.to_string(), format!("the frame at 2 is damaged: {reason}"));
     }
 }

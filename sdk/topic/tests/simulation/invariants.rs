@@ -1,4 +1,4 @@
-//! What must hold in every run.
+//! The invariants of every run. The simulated coordinator's records are the reference model.
 //!
 //! - A consumer receives each committed transaction once, complete and in order, and receives nothing else.
 //! - A consumer in log order never passes a message of an ongoing transaction.
@@ -17,19 +17,20 @@ use crate::model::{
 };
 
 impl Simulation {
+    /// Checks the log and the delivered messages at the end of a run.
     pub(crate) fn check_final_state(&self) -> Result<(), String> {
         let mut invariants = Invariants::default();
         for frame in &self.log.frames {
             invariants.check_frame(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
         }
-        for reading in &self.consumers {
-            reading.check_delivered(&self.log, &self.coordinator)?;
+        for consumer in &self.consumers {
+            consumer.check_delivered(&self.log, &self.coordinator)?;
         }
         for client in 0..CLIENTS {
-            let hanging =
-                invariants.state(&client_lane(client)).map(|state| state.ongoing().clone()).unwrap_or_default();
-            if !hanging.is_empty() {
-                return Err(format!("nobody will ever end {:?}", hanging.keys()));
+            if let Some(state) = invariants.state(&client_lane(client))
+                && !state.ongoing().is_empty()
+            {
+                return Err(format!("these transactions will never get a marker: {:?}", state.ongoing().keys()));
             }
         }
         Ok(())
@@ -37,47 +38,50 @@ impl Simulation {
 }
 
 impl Consumer {
-    /// Whether what was told is what was committed, in this order.
-    pub(crate) fn check_delivered(&self, log: &Log, truth: &Coordinator) -> Result<(), String> {
+    /// Checks that the consumer has received exactly the committed messages, in its order.
+    pub(crate) fn check_delivered(&self, log: &Log, coordinator: &Coordinator) -> Result<(), String> {
         match self.order {
-            Order::Commit => truth.check_commit_order(&self.delivered),
-            Order::Position => truth.check_log_order(&self.delivered, log),
+            Order::Commit => coordinator.check_commit_order(&self.delivered),
+            Order::Position => coordinator.check_log_order(&self.delivered, log),
         }
     }
 
-    pub(crate) fn check_max_read_position(&mut self, log: &Log, truth: &Coordinator) -> Result<(), String> {
-        let told = self.reader.cursor().at;
-        for frame in log.frames.iter().filter(|frame| frame.at >= self.checked_to && frame.at < told) {
+    /// Checks that the cursor has passed no message of an undecided transaction since the last check.
+    pub(crate) fn check_max_read_position(&mut self, log: &Log, coordinator: &Coordinator) -> Result<(), String> {
+        let cursor_at = self.reader.cursor().at;
+        for frame in log.frames.iter().filter(|frame| frame.at >= self.checked_to && frame.at < cursor_at) {
             for item in Frame::decode(&frame.bytes).unwrap().items {
                 if let Item::Data(data) = item
-                    && !truth.is_decided(&data.txn_id)
+                    && !coordinator.is_decided(&data.txn_id)
                 {
-                    return Err(format!("{} has no outcome, and was passed at {}", data.txn_id, frame.at));
+                    return Err(format!("the reader passed the undecided {} at {}", data.txn_id, frame.at));
                 }
             }
         }
-        self.checked_to = self.checked_to.max(told);
+        self.checked_to = self.checked_to.max(cursor_at);
         Ok(())
     }
 }
 
 impl Coordinator {
-    /// Whether this may be told now.
-    pub(crate) fn check_committed(&self, told: &Delivered) -> Result<(), String> {
-        let txn_id = told.txn_id.ok_or("a message without transaction")?;
+    /// Checks that a delivered message belongs to a committed transaction.
+    pub(crate) fn check_committed(&self, delivered: &Delivered) -> Result<(), String> {
+        let txn_id = delivered.txn_id.ok_or("a message without a transaction was delivered")?;
         match self.txns[&txn_id].state {
             TxnState::Committed(_) => Ok(()),
-            state => Err(format!("phantom: {txn_id} is told and is {state:?}")),
+            state => Err(format!("{txn_id} was delivered, but is {state:?}")),
         }
     }
 
-    /// Whether what was told is what was committed: each transaction once, whole and in order.
-    pub(crate) fn check_commit_order(&self, told: &[(TxnId, u64)]) -> Result<(), String> {
+    /// Checks that each committed transaction was delivered once, with all its messages together and in order, and that
+    /// nothing else was delivered.
+    pub(crate) fn check_commit_order(&self, delivered: &[(TxnId, u64)]) -> Result<(), String> {
+        // Group consecutive messages. A transaction that was interleaved or repeated forms more than one group.
         let mut by_txn: Vec<(TxnId, Vec<u64>)> = Vec::new();
-        for (txn_id, number) in told {
+        for (txn_id, payload) in delivered {
             match by_txn.last_mut() {
-                Some((last, numbers)) if last == txn_id => numbers.push(*number),
-                _ => by_txn.push((*txn_id, vec![*number])),
+                Some((last_txn_id, payloads)) if last_txn_id == txn_id => payloads.push(*payload),
+                _ => by_txn.push((*txn_id, vec![*payload])),
             }
         }
         by_txn.sort();
@@ -87,36 +91,42 @@ impl Coordinator {
             return Ok(());
         }
         let lost = committed.iter().find(|txn| !by_txn.contains(txn));
-        let doubled = by_txn.iter().find(|txn| by_txn.iter().filter(|other| other.0 == txn.0).count() > 1);
-        Err(format!("lost or changed: {lost:?}, doubled: {doubled:?}"))
+        let group_count = |txn_id: &TxnId| by_txn.iter().filter(|(other, _)| other == txn_id).count();
+        let duplicated = by_txn.iter().find(|(txn_id, _)| group_count(txn_id) > 1);
+        Err(format!("lost or changed: {lost:?}, duplicated: {duplicated:?}"))
     }
 
-    /// Whether what was told is what was committed, each message where it stands in the log.
-    pub(crate) fn check_log_order(&self, told: &[(TxnId, u64)], log: &Log) -> Result<(), String> {
+    /// Checks that exactly the committed messages were delivered, in the order in which the log holds them.
+    pub(crate) fn check_log_order(&self, delivered: &[(TxnId, u64)], log: &Log) -> Result<(), String> {
         let mut committed = Vec::new();
         for item in log.frames.iter().flat_map(|frame| Frame::decode(&frame.bytes).unwrap().items) {
             if let Item::Data(data) = item
                 && matches!(self.txns[&data.txn_id].state, TxnState::Committed(_))
             {
-                let number = |payload: &[u8]| u64::from_be_bytes(payload.try_into().unwrap());
-                committed.extend(data.messages.iter().map(|message| (data.txn_id, number(&message.payload))));
+                let decode = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().unwrap());
+                committed.extend(data.messages.iter().map(|message| (data.txn_id, decode(&message.payload))));
             }
         }
-        let differs = (0..committed.len().max(told.len())).find(|place| committed.get(*place) != told.get(*place));
-        differs.map_or(Ok(()), |place| {
-            let (expected, found) = (committed.get(place), told.get(place));
-            Err(format!("by position, message {place} is {expected:?}, and {found:?} was told"))
-        })
+        for index in 0..committed.len().max(delivered.len()) {
+            let expected = committed.get(index);
+            let found = delivered.get(index);
+            if expected != found {
+                return Err(format!("in log order, message {index} should be {expected:?}, but is {found:?}"));
+            }
+        }
+        Ok(())
     }
 }
 
+/// Checks the response to a commit or abort against the coordinator's decision, and records that the marker is written.
 pub(crate) fn check_and_record_applied(
     txn_id: TxnId,
-    settled: &LaneResponse,
-    truth: &mut Coordinator,
+    response: &LaneResponse,
+    coordinator: &mut Coordinator,
 ) -> Result<(), String> {
-    let txn = truth.txns.get_mut(&txn_id).unwrap();
-    match (txn.state, settled) {
+    let txn = coordinator.txns.get_mut(&txn_id).unwrap();
+    match (txn.state, response) {
+        // The decision stays unapplied, so a later event retries it.
         (_, LaneResponse::NotWritten) => {}
         (TxnState::Committed(_), LaneResponse::CommittedNow) => {
             txn.commit_count += 1;
@@ -128,10 +138,10 @@ pub(crate) fn check_and_record_applied(
         (TxnState::Committed(_), LaneResponse::CommittedBefore) | (TxnState::Aborted, LaneResponse::Done) => {
             txn.is_applied = true
         }
-        (TxnState::Committed(_), LaneResponse::Refused(refusal @ (Rejection::Lost | Rejection::Aborted))) => {
-            return Err(format!("{txn_id} was committed, and is said to be lost: {refusal}"));
+        (TxnState::Committed(_), LaneResponse::Refused(rejection @ (Rejection::Lost | Rejection::Aborted))) => {
+            return Err(format!("{txn_id} was committed, but is reported as lost: {rejection}"));
         }
-        (state, settled) => return Err(format!("{state:?} {txn_id} has become {settled:?}")),
+        (state, response) => return Err(format!("unexpected response for {txn_id}, which is {state:?}: {response:?}")),
     }
     Ok(())
 }

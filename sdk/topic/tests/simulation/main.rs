@@ -1,7 +1,8 @@
 //! A deterministic simulation of one topic whose log responds late, with stale data or not at all.
 //!
-//! Owners, zombie owners, committers of other clients' transactions, consumers and trims share the log. Each committed
-//! transaction must be delivered once and complete, and nothing else may be. A seed determines the whole run.
+//! Writers, fenced zombie writers, consumers and trims share the log, and any writer may end any client's transactions.
+//! Each committed transaction must be delivered exactly once and completely, and no other message may be delivered.
+//! A seed determines the whole run.
 //!
 //! - `model/` has the simulated processes, the coordinator and the log.
 //! - `faults/` has the log's faults, and the seeded defects that the simulation must find within a number of seeds.
@@ -22,27 +23,27 @@ mod rng;
 use faults::defects::Defect;
 use model::Simulation;
 
-/// Seeds of each run of the tests.
+/// The number of seeds to run without a seeded defect.
 const SEEDS: u64 = 400;
 
-/// The first seed, and what it has found.
-fn find(fault: Option<Defect>, seeds: u64) -> Option<(u64, String)> {
-    (0..seeds).find_map(|seed| Simulation::run(seed, fault).err().map(|found| (seed, found)))
+/// Runs the seeds `0..seeds`, and returns the first that violates an invariant, with a description of the violation.
+fn first_violation(defect: Option<Defect>, seeds: u64) -> Option<(u64, String)> {
+    (0..seeds).find_map(|seed| Simulation::run(seed, defect).err().map(|violation| (seed, violation)))
 }
 
 #[test]
-fn what_was_committed_is_told_once_and_whole_and_nothing_else_is() {
-    assert_eq!(find(None, SEEDS), None);
+fn consumers_receive_exactly_the_committed_transactions() {
+    assert_eq!(first_violation(None, SEEDS), None);
 }
 
 #[test]
-fn each_fault_is_found_within_its_seeds() {
+fn each_seeded_defect_is_detected_within_its_seeds() {
     let mut missed = Vec::new();
-    for (fault, seeds) in Defect::ALL {
-        match find(Some(fault), seeds) {
-            Some((seed, found)) => println!("{fault:?}: seed {seed} of {seeds}: {found}"),
-            None => missed.push(fault),
+    for (defect, seeds) in Defect::ALL {
+        match first_violation(Some(defect), seeds) {
+            Some((seed, violation)) => println!("{defect:?}: seed {seed} of {seeds}: {violation}"),
+            None => missed.push(defect),
         }
     }
-    assert_eq!(missed, [], "not found");
+    assert_eq!(missed, [], "these defects were not detected");
 }

@@ -1,4 +1,7 @@
-//! What a writer, a reader or a trim could do wrong. Each rule of a lane is there for one of these.
+//! Seeded defects: deliberate bugs in a writer, a reader or a trim, which the simulation must detect.
+//!
+//! Each defect breaks one rule of the protocol, and so shows why that rule exists. The model injects them around the
+//! code under test, mostly by changing or misplacing frames (the log's batches of items).
 
 use bytes::Bytes;
 use ratified_protocol::Outcome;
@@ -7,35 +10,34 @@ use ratified_topic::{
     frame::{Item, TxnMarker},
 };
 
-/// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
-    /// Frames are appended whatever stands before them.
+    /// The log ignores the condition of an append.
     AppendsUnconditionally,
-    /// A frame without an answer is appended again, behind what is there now.
+    /// A writer that gets no response appends its frame again, without a condition.
     RetriesBlindly,
-    /// A frame that came too late is appended nevertheless: nobody looks for outcomes in between.
+    /// After a conflict, a writer appends its messages without checking whether a marker has ended the transaction.
     IgnoresMarkers,
-    /// A transaction that is not to be seen is taken for lost.
+    /// A committer reports a transaction as lost because its stale view lacks that transaction.
     TrustsStaleRead,
-    /// A checkpoint stands behind what it does not know of.
+    /// A snapshot is the last item of its frame, so it follows items that it does not include.
     WritesSnapshotLast,
-    /// Two committers both write the outcome.
+    /// A committer appends a commit marker without checking for an existing one.
     CommitsTwice,
-    /// A trim takes what transactions without outcome need.
+    /// A trim removes frames of ongoing transactions.
     TrimsOngoing,
-    /// A trim takes messages that were committed and not yet told.
+    /// A trim removes committed messages that a consumer has not received.
     TrimsUnread,
-    /// A trim does not tell the lanes.
+    /// A trim does not record itself in a snapshot for each client and consumer.
     TrimsWithoutSnapshots,
-    /// A reader goes on although a frame is not to be seen yet.
+    /// A reader skips a frame that its lagging replica does not return.
     SkipsMissingFrame,
-    /// A reader by position takes what has no outcome for aborted.
+    /// A reader in log order treats ongoing transactions as aborted.
     SkipsOngoing,
 }
 
 impl Defect {
-    /// Each, and the seeds within which it is found: at least three times what it took.
+    /// Every defect, with the number of seeds within which it must be detected: at least three times the number needed.
     pub(crate) const ALL: [(Self, u64); 11] = [
         (Self::AppendsUnconditionally, 20),
         (Self::RetriesBlindly, 20),
@@ -51,7 +53,7 @@ impl Defect {
     ];
 }
 
-/// The same frame, with its checkpoint at the end.
+/// Returns the frame with its snapshot, if it has one, moved to the end.
 pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
     if matches!(frame.items[0], Item::Checkpoint(_)) {
@@ -60,15 +62,16 @@ pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
     frame.encode()
 }
 
-/// The same frame, with an outcome for each transaction that has messages in it.
+/// Returns the frame at `at` with an abort marker added for each chunk of messages in it.
 pub(crate) fn add_abort_markers(at: Position, bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
-    let ends = frame.items.iter().filter_map(|item| match item {
+    let txn_ids = frame.items.iter().filter_map(|item| match item {
         Item::Data(data) => Some(data.txn_id),
         _ => None,
     });
-    let end = |txn_id| Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first: Some(at) });
-    let ends: Vec<_> = ends.map(end).collect();
-    frame.items.extend(ends);
+    let abort_marker =
+        |txn_id| Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first: Some(at) });
+    let markers: Vec<_> = txn_ids.map(abort_marker).collect();
+    frame.items.extend(markers);
     frame.encode()
 }

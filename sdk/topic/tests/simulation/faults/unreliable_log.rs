@@ -1,50 +1,89 @@
-//! Executes a buffer's commands on the log, and injects stale reads, failed reads, and lost, late or rejected appends.
+//! Executes a transaction buffer's commands on the simulated log, and injects faults.
+//!
+//! A read may be stale or fail. An append may be lost, delayed or rejected, or may lose its response. This file also
+//! injects the seeded defects that concern appends (`defects.rs`).
 
-use ratified_topic::{Command, Frame, LaneName, LogResponse, frame::Item};
+use bytes::Bytes;
+use ratified_topic::{Command, Frame, LaneName, LogResponse, Position, frame::Item};
 
 use super::defects::{self, Defect};
-use crate::{model::log::Log, rng::Rng};
+use crate::{
+    model::log::{DelayedAppend, Log},
+    rng::Rng,
+};
 
 pub(crate) fn execute_with_faults(
-    fault: Option<Defect>,
+    defect: Option<Defect>,
     lane: &LaneName,
     command: Command,
     log: &mut Log,
     rng: &mut Rng,
-    is_calm: bool,
+    is_fault_free: bool,
 ) -> LogResponse {
-    let horizon = log.draw_replica_end(rng, is_calm);
-    let has_trouble = !is_calm && rng.chance_per_mille(200);
+    let replica_end = log.draw_replica_end(rng, is_fault_free);
+    let has_fault = !is_fault_free && rng.chance_per_mille(200);
     match command {
-        Command::Look | Command::Read(_) if has_trouble => LogResponse::Unread,
-        Command::Look => LogResponse::Looked { first: log.first, next: log.end(), last: log.last(lane, horizon) },
-        Command::Read(from) => LogResponse::Read(log.read_lane(lane, from, horizon)),
-        Command::Append { after, frame } => {
-            let frame =
-                if fault == Some(Defect::WritesSnapshotLast) { defects::move_snapshot_last(&frame) } else { frame };
-            if has_trouble {
-                match rng.below(4) {
-                    0 => drop(log.append(lane, after, &frame)),
-                    1 => log.delayed_appends.push((lane.clone(), after, frame.clone())),
-                    2 => return LogResponse::NotAppended,
-                    _ => {}
-                }
-                if fault == Some(Defect::RetriesBlindly) {
-                    return LogResponse::Appended(log.append_unconditionally(lane, &frame));
-                }
-                return LogResponse::Unknown;
+        Command::Look | Command::Read(_) if has_fault => LogResponse::Unread,
+        Command::Look => LogResponse::Looked { first: log.first, next: log.end(), last: log.last(lane, replica_end) },
+        Command::Read(from) => LogResponse::Read(log.read_lane(lane, from, replica_end)),
+        Command::Append { after, mut frame } => {
+            if defect == Some(Defect::WritesSnapshotLast) {
+                frame = defects::move_snapshot_last(&frame);
             }
-            let holds_data = || Frame::decode(&frame).unwrap().items.iter().any(|item| matches!(item, Item::Data(_)));
-            match log.append(lane, after, &frame) {
-                Some(at) => LogResponse::Appended(at),
-                None if fault == Some(Defect::AppendsUnconditionally) => {
-                    LogResponse::Appended(log.append_unconditionally(lane, &frame))
-                }
-                None if fault == Some(Defect::IgnoresMarkers) && holds_data() => {
-                    LogResponse::Appended(log.append_unconditionally(lane, &frame))
-                }
-                None => LogResponse::Conflict,
+            if has_fault {
+                append_with_fault(defect, lane, after, &frame, log, rng)
+            } else {
+                append(defect, lane, after, &frame, log)
             }
         }
+    }
+}
+
+fn append_with_fault(
+    defect: Option<Defect>,
+    lane: &LaneName,
+    after: Option<Position>,
+    frame: &Bytes,
+    log: &mut Log,
+    rng: &mut Rng,
+) -> LogResponse {
+    match rng.below(4) {
+        // The log executes the append, but its response is lost.
+        0 => {
+            log.append(lane, after, frame);
+        }
+        // The append reaches the log later.
+        1 => log.delayed_appends.push(DelayedAppend { lane: lane.clone(), after, frame: frame.clone() }),
+        2 => return LogResponse::NotAppended,
+        // The append never reaches the log.
+        _ => {}
+    }
+    if defect == Some(Defect::RetriesBlindly) {
+        return LogResponse::Appended(log.append_unconditionally(lane, frame));
+    }
+    LogResponse::Unknown
+}
+
+fn append(
+    defect: Option<Defect>,
+    lane: &LaneName,
+    after: Option<Position>,
+    frame: &Bytes,
+    log: &mut Log,
+) -> LogResponse {
+    if let Some(at) = log.append(lane, after, frame) {
+        return LogResponse::Appended(at);
+    }
+    let ignores_conflict = match defect {
+        Some(Defect::AppendsUnconditionally) => true,
+        Some(Defect::IgnoresMarkers) => {
+            Frame::decode(frame).unwrap().items.iter().any(|item| matches!(item, Item::Data(_)))
+        }
+        _ => false,
+    };
+    if ignores_conflict {
+        LogResponse::Appended(log.append_unconditionally(lane, frame))
+    } else {
+        LogResponse::Conflict
     }
 }

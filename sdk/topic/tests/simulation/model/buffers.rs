@@ -1,4 +1,6 @@
-//! The buffers of one process, carried out one command at a time on a log that is not always heard.
+//! The transaction buffers of a simulated process: one for each lane (a client's or consumer's frames) it writes.
+//!
+//! Executing a command on the log and handling its response are separate steps, so other processes can run in between.
 
 use std::collections::BTreeMap;
 
@@ -13,57 +15,59 @@ use crate::{
 
 struct Lane {
     buffer: Buffer,
-    /// What the log has answered and nobody has heard yet.
-    heard: Option<LogResponse>,
+    /// The log's response to the last command, until the buffer handles it.
+    pending_response: Option<LogResponse>,
 }
 
-/// See the module.
 pub(crate) struct Buffers {
     defect: Option<Defect>,
     lanes: BTreeMap<LaneName, Lane>,
-    tickets: RequestId,
+    last_request_id: RequestId,
 }
 
+/// Returns small limits, so that a short run takes snapshots and reaches the limit on ongoing transactions.
 pub(crate) fn limits() -> Limits {
     Limits { checkpoint_items: 15, max_ongoing: 6, ..Limits::of_log(1 << 20) }
 }
 
 impl Buffers {
-    pub(crate) fn new(fault: Option<Defect>) -> Self {
-        Self { defect: fault, lanes: BTreeMap::new(), tickets: 0 }
+    pub(crate) fn new(defect: Option<Defect>) -> Self {
+        Self { defect, lanes: BTreeMap::new(), last_request_id: 0 }
     }
 
-    fn lane(&mut self, lane: &LaneName, rng: &mut Rng) -> &mut Lane {
-        self.lanes.entry(lane.clone()).or_insert_with(|| {
+    /// Returns the lane. Its first use creates its buffer, with a random writer id.
+    fn lane(&mut self, name: &LaneName, rng: &mut Rng) -> &mut Lane {
+        self.lanes.entry(name.clone()).or_insert_with(|| {
             let writer = Uuid::from_u128(u128::from(rng.next_u64()));
-            Lane { buffer: Buffer::new(writer, limits()), heard: None }
+            Lane { buffer: Buffer::new(writer, limits()), pending_response: None }
         })
     }
 
-    pub(crate) fn submit(&mut self, lane: &LaneName, intent: LaneRequest, rng: &mut Rng) -> RequestId {
-        self.tickets += 1;
-        let ticket = self.tickets;
-        self.lane(lane, rng).buffer.submit(ticket, intent);
-        ticket
+    pub(crate) fn submit(&mut self, lane: &LaneName, request: LaneRequest, rng: &mut Rng) -> RequestId {
+        self.last_request_id += 1;
+        let request_id = self.last_request_id;
+        self.lane(lane, rng).buffer.submit(request_id, request);
+        request_id
     }
 
     pub(crate) fn buffer(&mut self, lane: &LaneName, rng: &mut Rng) -> &Buffer {
         &self.lane(lane, rng).buffer
     }
 
-    /// One step of one lane: a command is carried out, or its answer heard.
+    /// Advances a random buffer: handles its pending log response, or else executes its next command. Returns the
+    /// responses to the requests that this completes.
     pub(crate) fn step(
         &mut self,
         log: &mut Log,
         rng: &mut Rng,
-        is_calm: bool,
+        is_fault_free: bool,
     ) -> Result<Vec<(RequestId, LaneResponse)>, String> {
-        let place = rng.below(self.lanes.len());
-        let Some((name, lane)) = self.lanes.iter_mut().nth(place) else { return Ok(Vec::new()) };
-        if let Some(heard) = lane.heard.take() {
-            lane.buffer.handle_log_response(heard).map_err(|damaged| damaged.to_string())?;
+        let index = rng.below(self.lanes.len());
+        let Some((name, lane)) = self.lanes.iter_mut().nth(index) else { return Ok(Vec::new()) };
+        if let Some(response) = lane.pending_response.take() {
+            lane.buffer.handle_log_response(response).map_err(|damaged| damaged.to_string())?;
         } else if let Some(command) = lane.buffer.command() {
-            lane.heard = Some(execute_with_faults(self.defect, name, command, log, rng, is_calm));
+            lane.pending_response = Some(execute_with_faults(self.defect, name, command, log, rng, is_fault_free));
         }
         Ok(lane.buffer.take_responses())
     }

@@ -1,4 +1,7 @@
-//! A named consumer that keeps its place with what it was told, dies, and goes on from there.
+//! A simulated named consumer, which reads committed messages and may crash.
+//!
+//! It saves its cursor atomically with the messages that it has received, and a crash rolls back to that save. It also
+//! records the saved position in the log, so that trims keep the messages that it still needs.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Cursor, LaneName, LaneRequest, LaneResponse, Next, Order, Position, Reader, RequestId};
@@ -12,31 +15,37 @@ use crate::{
 pub(crate) struct Consumer {
     defect: Option<Defect>,
     pub(crate) order: Order,
-    /// It remembers next to nothing of what is ahead.
-    is_forgetful: bool,
+    /// The reader has tiny read-ahead limits, so it often has to read markers and frames again.
+    has_small_read_ahead: bool,
     pub(crate) reader: Reader,
     buffers: Buffers,
+    /// The transaction and payload of each message received, in order.
     pub(crate) delivered: Vec<(TxnId, u64)>,
-    /// What survives: the place, and how much was told by then.
-    saved: (Cursor, usize),
-    asked: Option<RequestId>,
-    /// Nothing before this has no outcome.
+    /// The cursor that survives a crash.
+    saved_cursor: Cursor,
+    /// The length of `delivered` at `saved_cursor`.
+    saved_count: usize,
+    /// The request to record progress that awaits its response.
+    pending_request: Option<RequestId>,
+    /// The check of the max read position has found no undecided transaction before this position.
     pub(crate) checked_to: Position,
+    /// The log has recorded this consumer's progress at least once.
     pub(crate) is_registered: bool,
 }
 
 impl Consumer {
-    pub(crate) fn new(order: Order, is_forgetful: bool, fault: Option<Defect>) -> Self {
+    pub(crate) fn new(order: Order, has_small_read_ahead: bool, defect: Option<Defect>) -> Self {
         let cursor = Cursor::before(Position::new(1));
         Self {
-            defect: fault,
+            defect,
             order,
-            is_forgetful,
-            reader: reader(order, is_forgetful, cursor),
-            buffers: Buffers::new(fault),
+            has_small_read_ahead,
+            reader: new_reader(order, has_small_read_ahead, cursor),
+            buffers: Buffers::new(defect),
             delivered: Vec::new(),
-            saved: (cursor, 0),
-            asked: None,
+            saved_cursor: cursor,
+            saved_count: 0,
+            pending_request: None,
             checked_to: Position::new(1),
             is_registered: false,
         }
@@ -48,67 +57,75 @@ impl Consumer {
     }
 
     pub(crate) fn crash_and_restart(&mut self) {
-        self.reader = reader(self.order, self.is_forgetful, self.saved.0);
-        self.delivered.truncate(self.saved.1);
+        self.reader = new_reader(self.order, self.has_small_read_ahead, self.saved_cursor);
+        self.delivered.truncate(self.saved_count);
         self.buffers = Buffers::new(self.defect);
-        self.asked = None;
+        self.pending_request = None;
     }
 
     pub(crate) fn save_position(&mut self, rng: &mut Rng) {
-        self.saved = (self.reader.cursor(), self.delivered.len());
-        if self.asked.is_none() {
-            self.asked = Some(self.buffers.submit(&self.lane(), LaneRequest::Seen(self.saved.0.at), rng));
+        self.saved_cursor = self.reader.cursor();
+        self.saved_count = self.delivered.len();
+        if self.pending_request.is_none() {
+            let request = LaneRequest::Seen(self.saved_cursor.at);
+            self.pending_request = Some(self.buffers.submit(&self.lane(), request, rng));
         }
     }
 
+    /// Advances the request to record progress, and then executes one step of the reader.
     pub(crate) fn step(
         &mut self,
         log: &mut Log,
-        truth: &Coordinator,
+        coordinator: &Coordinator,
         rng: &mut Rng,
-        is_calm: bool,
+        is_fault_free: bool,
     ) -> Result<(), String> {
-        for (ticket, settled) in self.buffers.step(log, rng, is_calm)? {
-            if self.asked == Some(ticket) {
-                self.asked = None;
-                self.is_registered |= settled == LaneResponse::Done;
+        for (request_id, response) in self.buffers.step(log, rng, is_fault_free)? {
+            if self.pending_request == Some(request_id) {
+                self.pending_request = None;
+                if response == LaneResponse::Done {
+                    self.is_registered = true;
+                }
             }
         }
-        let horizon = log.draw_replica_end(rng, is_calm);
-        match self.reader.next(1 + rng.below(4)).map_err(|error| error.to_string())? {
+        let replica_end = log.draw_replica_end(rng, is_fault_free);
+        let max_messages = 1 + rng.below(4);
+        match self.reader.next(max_messages).map_err(|error| error.to_string())? {
             Next::Tell(messages) => {
-                for message in messages {
-                    truth.check_committed(&message)?;
-                    let number = u64::from_be_bytes(message.message.payload[..].try_into().unwrap());
-                    self.delivered.push((message.txn_id.unwrap(), number));
+                for delivered in messages {
+                    coordinator.check_committed(&delivered)?;
+                    let payload = u64::from_be_bytes(delivered.message.payload[..].try_into().unwrap());
+                    self.delivered.push((delivered.txn_id.unwrap(), payload));
                 }
             }
             Next::Read(from) => {
-                let mut frames = log.read(from, horizon, 5);
-                if self.defect == Some(Defect::SkipsMissingFrame) && horizon < log.end() && frames.len() > 1 {
+                let mut frames = log.read(from, replica_end, 5);
+                if self.defect == Some(Defect::SkipsMissingFrame) && replica_end < log.end() && frames.len() > 1 {
                     frames.remove(0);
                 }
                 if self.defect == Some(Defect::SkipsOngoing) && self.order == Order::Position {
-                    frames.iter_mut().for_each(|(at, _, bytes)| *bytes = defects::add_abort_markers(*at, bytes));
+                    for (at, _, bytes) in &mut frames {
+                        *bytes = defects::add_abort_markers(*at, bytes);
+                    }
                 }
                 self.reader.read(log.first, frames).map_err(|error| error.to_string())?;
             }
-            Next::Get(wanted) => {
-                for at in wanted {
-                    self.reader.supply_frame(at, log.get(at, horizon), log.first).map_err(|error| error.to_string())?;
+            Next::Get(positions) => {
+                for at in positions {
+                    let frame = log.get(at, replica_end);
+                    self.reader.supply_frame(at, frame, log.first).map_err(|error| error.to_string())?;
                 }
             }
         }
-        if self.order == Order::Position { self.check_max_read_position(log, truth) } else { Ok(()) }
+        if self.order == Order::Position { self.check_max_read_position(log, coordinator) } else { Ok(()) }
     }
 
-    /// Whether everything was read.
-    pub(crate) fn is_done(&self, log: &Log) -> bool {
+    pub(crate) fn has_read_all(&self, log: &Log) -> bool {
         self.reader.cursor().at >= log.end()
     }
 }
 
-fn reader(order: Order, is_forgetful: bool, cursor: Cursor) -> Reader {
+fn new_reader(order: Order, has_small_read_ahead: bool, cursor: Cursor) -> Reader {
     let reader = Reader::new(order, cursor);
-    if is_forgetful { reader.read_ahead_limits(3, 500) } else { reader }
+    if has_small_read_ahead { reader.read_ahead_limits(3, 500) } else { reader }
 }

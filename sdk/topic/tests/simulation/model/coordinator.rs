@@ -1,4 +1,7 @@
-//! What the coordinator knows, and what readers were told.
+//! The simulated transaction coordinator, which is also the reference model.
+//!
+//! It records the state and the messages of every transaction. The checks in `invariants.rs` compare the messages that
+//! consumers receive with these records.
 
 use std::collections::BTreeMap;
 
@@ -17,28 +20,36 @@ pub(crate) enum TxnState {
 pub(crate) struct Txn {
     pub(crate) client: usize,
     pub(crate) state: TxnState,
+    /// The payloads, in order. Each is a unique number.
     pub(crate) messages: Vec<u64>,
-    /// Somebody has heard that the outcome is applied.
+    /// A process has received confirmation that the log has the transaction's marker, or the log needs none.
     pub(crate) is_applied: bool,
+    /// The number of requests that report having appended the commit marker. It must not exceed 1.
     pub(crate) commit_count: u32,
 }
 
 #[derive(Default)]
 pub(crate) struct Coordinator {
     pub(crate) txns: BTreeMap<TxnId, Txn>,
+    /// The current epoch of each client.
     pub(crate) epochs: Vec<u64>,
+    /// The counter from which transaction ids and payloads are taken.
     pub(crate) last_number: u64,
 }
 
 impl Coordinator {
-    /// A new owner: what was open is aborted.
+    /// Registers a new owner of the client: aborts the client's open transactions, and returns the next epoch.
     pub(crate) fn open(&mut self, client: usize) -> Epoch {
         self.epochs[client] += 1;
-        let open = self.txns.values_mut().filter(|txn| txn.client == client && txn.state == TxnState::Open);
-        open.for_each(|txn| txn.state = TxnState::Aborted);
+        for txn in self.txns.values_mut() {
+            if txn.client == client && txn.state == TxnState::Open {
+                txn.state = TxnState::Aborted;
+            }
+        }
         Epoch::new(self.epochs[client])
     }
 
+    /// Begins a transaction, or returns `None` if the epoch is fenced.
     pub(crate) fn begin(&mut self, client: usize, epoch: Epoch) -> Option<TxnId> {
         if epoch.as_u64() != self.epochs[client] {
             return None;
@@ -50,12 +61,14 @@ impl Coordinator {
         Some(txn_id)
     }
 
+    /// Records a new message of the transaction, and returns its payload.
     pub(crate) fn add_message(&mut self, txn_id: &TxnId) -> u64 {
         self.last_number += 1;
         self.txns.get_mut(txn_id).unwrap().messages.push(self.last_number);
         self.last_number
     }
 
+    /// Marks the transaction as prepared, unless it was aborted or the epoch is fenced.
     pub(crate) fn prepare(&mut self, txn_id: &TxnId, epoch: Epoch, staged: StagedAt) {
         let txn = self.txns.get_mut(txn_id).unwrap();
         if txn.state == TxnState::Open && epoch.as_u64() == self.epochs[txn.client] {
@@ -63,10 +76,11 @@ impl Coordinator {
         }
     }
 
-    /// The outcomes that nobody knows to be applied.
+    /// Returns the decided transactions whose marker no process has confirmed yet.
     pub(crate) fn unapplied_txns(&self) -> Vec<TxnId> {
-        let decided = |txn: &Txn| matches!(txn.state, TxnState::Committed(_) | TxnState::Aborted) && !txn.is_applied;
-        self.txns.iter().filter(|(_, txn)| decided(txn)).map(|(txn_id, _)| *txn_id).collect()
+        let is_unapplied =
+            |txn: &Txn| matches!(txn.state, TxnState::Committed(_) | TxnState::Aborted) && !txn.is_applied;
+        self.txns.iter().filter(|(_, txn)| is_unapplied(txn)).map(|(txn_id, _)| *txn_id).collect()
     }
 
     pub(crate) fn is_decided(&self, txn_id: &TxnId) -> bool {

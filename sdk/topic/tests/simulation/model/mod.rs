@@ -1,9 +1,9 @@
 //! The simulated system, and the loop that draws its events one at a time.
 //!
-//! 1. An owner writes and prepares a transaction (`owner.rs`), through its process's transaction buffers
-//!    (`buffers.rs`), to the shared log (`log.rs`).
-//! 2. The coordinator decides it (`coordinator.rs`). Its records are the reference model for the invariants.
-//! 3. Any owner appends the marker (`owner.rs`).
+//! 1. An owner (a process that writes for one client) writes and prepares a transaction (`owner.rs`). Its transaction
+//!    buffers (`buffers.rs`) append to the shared log (`log.rs`).
+//! 2. The coordinator decides the transaction (`coordinator.rs`). Its records are the reference model for the checks.
+//! 3. Any owner appends the commit or abort marker (`owner.rs`).
 //! 4. Consumers read the log (`consumer.rs`), and a trimmer removes its beginning (`trimmer.rs`).
 //!
 //! A run has a phase with faults, and then one without, in which all work must finish.
@@ -26,9 +26,10 @@ use self::{
 };
 use crate::{faults::defects::Defect, rng::Rng};
 
-/// Events with trouble, and most events without it until everything is well.
-const TROUBLED: u32 = 2500;
-const QUIET: u32 = 30_000;
+/// The number of events in the phase with faults.
+const FAULTY_EVENTS: u32 = 2500;
+/// The number of events in the phase without faults within which all work must finish.
+const MAX_FAULT_FREE_EVENTS: u32 = 30_000;
 pub(crate) const CLIENTS: usize = 2;
 
 pub(crate) struct Simulation {
@@ -36,81 +37,102 @@ pub(crate) struct Simulation {
     rng: Rng,
     pub(crate) log: Log,
     pub(crate) coordinator: Coordinator,
-    /// The last of each client is its owner, the others do not know yet that they are not.
+    /// The processes of each client, oldest first. The last one is the current owner, and the others are zombies.
     owners: Vec<Vec<Owner>>,
     pub(crate) consumers: Vec<Consumer>,
+    /// The trim in progress, if there is one.
     trimmer: Option<Trimmer>,
     is_fault_free: bool,
 }
 
 impl Simulation {
-    /// Lives through a seed.
+    /// Runs the simulation for one seed, optionally with a seeded defect.
     ///
     /// # Errors
-    /// What cannot be.
-    pub(crate) fn run(seed: u64, fault: Option<Defect>) -> Result<(), String> {
-        // A reader by position keeps the log for others, too: each order is also read alone.
+    /// A description of the violated invariant.
+    pub(crate) fn run(seed: u64, defect: Option<Defect>) -> Result<(), String> {
+        let mut simulation = Self::new(seed, defect);
+        simulation.restart_all_clients();
+        for _ in 0..FAULTY_EVENTS {
+            simulation.run_event()?;
+        }
+
+        simulation.is_fault_free = true;
+        // The restart aborts the transactions that are still open.
+        simulation.restart_all_clients();
+        for _ in 0..MAX_FAULT_FREE_EVENTS {
+            simulation.run_event()?;
+            if simulation.is_finished() {
+                return simulation.check_final_state();
+            }
+        }
+        simulation.check_final_state()?;
+        let unapplied = simulation.coordinator.unapplied_txns();
+        Err(format!("the run did not finish; decisions that were not applied: {unapplied:?}"))
+    }
+
+    fn new(seed: u64, defect: Option<Defect>) -> Self {
+        // A consumer in log order holds back trims, which could hide a bug that affects the other consumer. Each order
+        // therefore also runs alone.
         let orders: &[Order] = match seed % 3 {
             0 => &[Order::Commit],
             1 => &[Order::Position],
             _ => &[Order::Commit, Order::Position],
         };
-        let readings = orders.iter().map(|order| Consumer::new(*order, seed.is_multiple_of(2), fault)).collect();
-        let mut world = Self {
-            defect: fault,
+        let has_small_read_ahead = seed.is_multiple_of(2);
+        Self {
+            defect,
             rng: Rng::new(seed),
             log: Log::default(),
             coordinator: Coordinator { epochs: vec![0; CLIENTS], ..Coordinator::default() },
             owners: (0..CLIENTS).map(|_| Vec::new()).collect(),
-            consumers: readings,
+            consumers: orders.iter().map(|order| Consumer::new(*order, has_small_read_ahead, defect)).collect(),
             trimmer: None,
             is_fault_free: false,
-        };
-        (0..CLIENTS).for_each(|client| world.restart(client));
-        for _ in 0..TROUBLED {
-            world.tick()?;
         }
-        world.is_fault_free = true;
-        (0..CLIENTS).for_each(|client| world.restart(client));
-        for _ in 0..QUIET {
-            world.tick()?;
-            if world.is_finished() {
-                return world.check_final_state();
-            }
-        }
-        let missing = world.coordinator.unapplied_txns();
-        world.check_final_state().and(Err(format!("it does not come to rest: {missing:?}")))
     }
 
+    fn restart_all_clients(&mut self) {
+        for client in 0..CLIENTS {
+            self.restart(client);
+        }
+    }
+
+    /// Starts a new owner of the client. Its older processes continue as zombies, but the oldest may be killed.
     fn restart(&mut self, client: usize) {
         let owner = Owner::start(client, self.defect, &mut self.coordinator, &mut self.rng);
         self.owners[client].push(owner);
         let processes = self.owners[client].len();
-        if processes > 3 || processes > 1 && self.rng.chance_per_mille(400) {
+        let kills_oldest = processes > 3 || (processes > 1 && self.rng.chance_per_mille(400));
+        if kills_oldest {
             self.owners[client].remove(0);
         }
     }
 
-    fn tick(&mut self) -> Result<(), String> {
+    /// Draws a client, one of its processes and an event, and runs the event.
+    fn run_event(&mut self) -> Result<(), String> {
         let client = self.rng.below(CLIENTS);
-        let place = self.rng.below(self.owners[client].len());
+        let process = self.rng.below(self.owners[client].len());
+        // The width of each range is the event's probability per mille.
         match self.rng.below(1000) {
-            820..=919 | 0..=549 => self.step_owner(client, place)?,
-            550..=649 if !self.is_fault_free => self.owners[client][place].write(&mut self.coordinator, &mut self.rng),
-            650..=679 => self.decide(),
-            680..=719 => self.apply(client, place)?,
+            820..=919 | 0..=549 => self.step_owner(client, process)?,
+            550..=649 if !self.is_fault_free => {
+                self.owners[client][process].write(&mut self.coordinator, &mut self.rng)
+            }
+            650..=679 => self.decide_txn(),
+            680..=719 => self.apply_decision(client, process)?,
             720..=819 => {
-                for reading in &mut self.consumers {
-                    reading.step(&mut self.log, &self.coordinator, &mut self.rng, self.is_fault_free)?;
+                for consumer in &mut self.consumers {
+                    consumer.step(&mut self.log, &self.coordinator, &mut self.rng, self.is_fault_free)?;
                 }
             }
-            920..=939 => self.consumers.iter_mut().for_each(|reading| reading.save_position(&mut self.rng)),
-            940..=974 => self.trim()?,
-            975..=989 if !self.log.delayed_appends.is_empty() => {
-                let (lane, after, frame) =
-                    self.log.delayed_appends.swap_remove(self.rng.below(self.log.delayed_appends.len()));
-                self.log.append(&lane, after, &frame);
+            920..=939 => {
+                for consumer in &mut self.consumers {
+                    consumer.save_position(&mut self.rng);
+                }
             }
+            940..=974 => self.step_trimmer()?,
+            975..=989 if !self.log.delayed_appends.is_empty() => self.deliver_delayed_append(),
             990..=993 if !self.is_fault_free => self.consumers.iter_mut().for_each(Consumer::crash_and_restart),
             994..=997 if !self.is_fault_free => self.restart(client),
             _ => {}
@@ -121,47 +143,60 @@ impl Simulation {
         Ok(())
     }
 
-    fn step_owner(&mut self, client: usize, place: usize) -> Result<(), String> {
-        let owner = &mut self.owners[client][place];
-        for (ticket, settled) in owner.buffers.step(&mut self.log, &mut self.rng, self.is_fault_free)? {
-            owner.handle_response(ticket, settled, &mut self.coordinator, &mut self.rng)?;
+    /// Advances one transaction buffer of a process, and passes the resulting responses to the process.
+    fn step_owner(&mut self, client: usize, process: usize) -> Result<(), String> {
+        let owner = &mut self.owners[client][process];
+        for (request_id, response) in owner.buffers.step(&mut self.log, &mut self.rng, self.is_fault_free)? {
+            owner.handle_response(request_id, response, &mut self.coordinator, &mut self.rng)?;
         }
         Ok(())
     }
 
-    /// The coordinator decides about something that is prepared.
-    fn decide(&mut self) {
-        let is_committed = self.rng.chance_per_mille(700);
-        let prepared = self.coordinator.txns.values_mut().filter(|txn| matches!(txn.state, TxnState::Prepared(_)));
-        let prepared: Vec<_> = prepared.collect();
-        let place = self.rng.below(prepared.len());
-        if let Some(txn) = prepared.into_iter().nth(place)
+    /// Lets the coordinator commit or abort a random prepared transaction.
+    fn decide_txn(&mut self) {
+        let commits = self.rng.chance_per_mille(700);
+        let prepared: Vec<_> =
+            self.coordinator.txns.values_mut().filter(|txn| matches!(txn.state, TxnState::Prepared(_))).collect();
+        let index = self.rng.below(prepared.len());
+        if let Some(txn) = prepared.into_iter().nth(index)
             && let TxnState::Prepared(staged) = txn.state
         {
-            txn.state = if is_committed { TxnState::Committed(staged) } else { TxnState::Aborted };
+            txn.state = if commits { TxnState::Committed(staged) } else { TxnState::Aborted };
         }
     }
 
-    fn apply(&mut self, client: usize, place: usize) -> Result<(), String> {
+    /// Lets a process request the marker of a random decided transaction, which may belong to any client.
+    fn apply_decision(&mut self, client: usize, process: usize) -> Result<(), String> {
         let unapplied = self.coordinator.unapplied_txns();
-        let Some(txn_id) = unapplied.get(self.rng.below(unapplied.len())) else { return Ok(()) };
-        let owner = &mut self.owners[client][place];
+        let index = self.rng.below(unapplied.len());
+        let Some(txn_id) = unapplied.get(index) else { return Ok(()) };
+        let owner = &mut self.owners[client][process];
         if self.defect == Some(Defect::TrustsStaleRead)
             && owner.is_commit_missing_from_view(txn_id, &self.coordinator, &mut self.rng)
         {
-            return Err(format!("{txn_id} was committed, and is said to be lost"));
+            return Err(format!("{txn_id} was committed, but is reported as lost"));
         }
-        owner.apply(*txn_id, self.defect, &self.coordinator, &mut self.log, &mut self.rng);
+        owner.apply_decision(*txn_id, self.defect, &self.coordinator, &mut self.log, &mut self.rng);
         Ok(())
     }
 
-    fn trim(&mut self) -> Result<(), String> {
-        if !self.consumers.iter().all(|reading| reading.is_registered) {
+    /// Lets a random delayed append reach the log, which still checks its condition.
+    fn deliver_delayed_append(&mut self) {
+        let index = self.rng.below(self.log.delayed_appends.len());
+        let append = self.log.delayed_appends.swap_remove(index);
+        self.log.append(&append.lane, append.after, &append.frame);
+    }
+
+    /// Advances the trim by up to ten steps. Starts a trim if none is in progress.
+    fn step_trimmer(&mut self) -> Result<(), String> {
+        // A trim keeps messages only for consumers that have recorded their progress.
+        if !self.consumers.iter().all(|consumer| consumer.is_registered) {
             return Ok(());
         }
-        let trimming = self.trimmer.get_or_insert_with(|| Trimmer::new(&self.log, self.defect));
+        let trimmer = self.trimmer.get_or_insert_with(|| Trimmer::new(&self.log, self.defect));
         for _ in 0..10 {
-            if trimming.step(&mut self.log, &mut self.rng, self.is_fault_free)? {
+            let is_done = trimmer.step(&mut self.log, &mut self.rng, self.is_fault_free)?;
+            if is_done {
                 self.trimmer = None;
                 break;
             }
@@ -169,12 +204,13 @@ impl Simulation {
         Ok(())
     }
 
+    /// Returns whether every transaction is decided and applied, and every consumer has read the whole log.
     fn is_finished(&self) -> bool {
         let is_undecided = |state| matches!(state, TxnState::Open | TxnState::Prepared(_));
         self.log.delayed_appends.is_empty()
-            && self.owners.iter().all(|owners| owners.last().is_some_and(Owner::is_open))
+            && self.owners.iter().all(|processes| processes.last().is_some_and(Owner::is_open))
             && !self.coordinator.txns.values().any(|txn| is_undecided(txn.state))
             && self.coordinator.unapplied_txns().is_empty()
-            && self.consumers.iter().all(|reading| reading.is_done(&self.log))
+            && self.consumers.iter().all(|consumer| consumer.has_read_all(&self.log))
     }
 }

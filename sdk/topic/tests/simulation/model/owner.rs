@@ -1,9 +1,18 @@
-//! A process that owns a client, or believes so: it writes one transaction after the other, and applies outcomes of all clients.
+//! A simulated process that writes for one client. It is the client's owner until a newer process fences it.
+//!
+//! 1. At its start, it fences older processes in the client's lane (the client's frames in the log), and lists the
+//!    lane's ongoing transactions.
+//! 2. It writes and prepares one transaction after another. It stops if a write fails or is rejected.
+//! 3. At any time, it may append the commit or abort marker for a decided transaction of any client.
 
 use std::collections::BTreeMap;
 
-use ratified_protocol::{ClientName, Epoch, TxnId};
-use ratified_topic::{Chunks, LaneName, LaneRequest, LaneResponse, Message, RequestId};
+use ratified_protocol::{ClientName, Epoch, Outcome, TxnId};
+use ratified_topic::{
+    Chunks, Frame, LaneName, LaneRequest, LaneResponse, Message, RequestId, StagedAt,
+    frame::{FrameId, Item, TxnMarker},
+};
+use uuid::Uuid;
 
 use super::{
     buffers::{Buffers, limits},
@@ -16,6 +25,7 @@ pub(crate) fn client_lane(client: usize) -> LaneName {
     LaneName::Client(format!("client.{client}").parse::<ClientName>().unwrap())
 }
 
+/// The kind of a pending request, which determines how its response is handled.
 #[derive(Debug, Clone, Copy)]
 enum Purpose {
     Fence,
@@ -23,11 +33,12 @@ enum Purpose {
     Begin(TxnId),
     Data,
     Prepare(TxnId),
-    Apply(TxnId),
+    /// A commit or an abort.
+    ApplyDecision(TxnId),
 }
 
-enum Step {
-    /// Waits until it was fenced, and for the list of what is staged.
+enum Phase {
+    /// The process waits for its fence to be written, and then for the list of ongoing transactions.
     Opening,
     Idle,
     Beginning,
@@ -39,131 +50,144 @@ pub(crate) struct Owner {
     client: usize,
     epoch: Epoch,
     pub(crate) buffers: Buffers,
-    step: Step,
-    asked: BTreeMap<RequestId, Purpose>,
+    phase: Phase,
+    pending_requests: BTreeMap<RequestId, Purpose>,
+    /// The process was fenced or a write failed. The simulation restarts a client whose current owner has stopped.
     pub(crate) has_stopped: bool,
 }
 
 impl Owner {
-    pub(crate) fn start(client: usize, fault: Option<Defect>, truth: &mut Coordinator, rng: &mut Rng) -> Self {
-        let epoch = truth.open(client);
+    pub(crate) fn start(client: usize, defect: Option<Defect>, coordinator: &mut Coordinator, rng: &mut Rng) -> Self {
+        let epoch = coordinator.open(client);
         let mut owner = Self {
             client,
             epoch,
-            buffers: Buffers::new(fault),
-            step: Step::Opening,
-            asked: BTreeMap::new(),
+            buffers: Buffers::new(defect),
+            phase: Phase::Opening,
+            pending_requests: BTreeMap::new(),
             has_stopped: false,
         };
         owner.submit(client, LaneRequest::Fence(epoch), Purpose::Fence, rng);
         owner
     }
 
-    fn submit(&mut self, client: usize, intent: LaneRequest, purpose: Purpose, rng: &mut Rng) {
-        let ticket = self.buffers.submit(&client_lane(client), intent, rng);
-        self.asked.insert(ticket, purpose);
+    fn submit(&mut self, client: usize, request: LaneRequest, purpose: Purpose, rng: &mut Rng) {
+        let request_id = self.buffers.submit(&client_lane(client), request, rng);
+        self.pending_requests.insert(request_id, purpose);
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        !matches!(self.step, Step::Opening)
+        !matches!(self.phase, Phase::Opening)
     }
 
-    /// Writes on.
-    pub(crate) fn write(&mut self, truth: &mut Coordinator, rng: &mut Rng) {
-        let (client, epoch) = (self.client, self.epoch);
-        match &mut self.step {
-            Step::Idle => match truth.begin(client, epoch) {
+    /// Takes the writer's next step: begins a transaction, writes a chunk of one to three messages, or prepares.
+    pub(crate) fn write(&mut self, coordinator: &mut Coordinator, rng: &mut Rng) {
+        let client = self.client;
+        let epoch = self.epoch;
+        match &mut self.phase {
+            Phase::Idle => match coordinator.begin(client, epoch) {
                 Some(txn_id) => {
-                    self.step = Step::Beginning;
+                    self.phase = Phase::Beginning;
                     self.submit(client, LaneRequest::Begin(txn_id, epoch), Purpose::Begin(txn_id), rng);
                 }
                 None => self.has_stopped = true,
             },
-            Step::Writing(txn_id, chunks) => {
+            Phase::Writing(txn_id, chunks) => {
                 let txn_id = *txn_id;
                 if chunks.chunks() < 4 && rng.chance_per_mille(700) {
                     for _ in 0..=rng.below(3) {
-                        let number = truth.add_message(&txn_id).to_be_bytes().to_vec();
-                        assert_eq!(chunks.push(Message::new(number)), Ok(None));
+                        let payload = coordinator.add_message(&txn_id).to_be_bytes().to_vec();
+                        assert_eq!(chunks.push(Message::new(payload)), Ok(None));
                     }
                     let chunk = chunks.take().unwrap();
                     self.submit(client, LaneRequest::Data(chunk), Purpose::Data, rng);
                 } else {
-                    let (chunks, messages) = (chunks.chunks(), chunks.messages());
-                    self.step = Step::Preparing;
-                    let intent = LaneRequest::Prepare { txn_id, epoch, chunks, messages };
-                    self.submit(client, intent, Purpose::Prepare(txn_id), rng);
+                    let request =
+                        LaneRequest::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages: chunks.messages() };
+                    self.phase = Phase::Preparing;
+                    self.submit(client, request, Purpose::Prepare(txn_id), rng);
                 }
             }
-            Step::Opening | Step::Beginning | Step::Preparing => {}
+            Phase::Opening | Phase::Beginning | Phase::Preparing => {}
         }
     }
 
-    /// Applies an outcome of any client, whoever wrote it.
-    pub(crate) fn apply(
+    /// Submits the commit or abort of a decided transaction, which may belong to any client.
+    pub(crate) fn apply_decision(
         &mut self,
         txn_id: TxnId,
-        fault: Option<Defect>,
-        truth: &Coordinator,
+        defect: Option<Defect>,
+        coordinator: &Coordinator,
         log: &mut Log,
         rng: &mut Rng,
     ) {
-        let txn = &truth.txns[&txn_id];
+        let txn = &coordinator.txns[&txn_id];
         let lane = client_lane(txn.client);
-        let intent = match txn.state {
+        let request = match txn.state {
             TxnState::Committed(staged) => LaneRequest::Commit(txn_id, staged),
             TxnState::Aborted => LaneRequest::Abort(txn_id),
             TxnState::Open | TxnState::Prepared(_) => return,
         };
-        if let (Some(Defect::CommitsTwice), TxnState::Committed(staged)) = (fault, txn.state) {
-            commit_without_looking(log, &lane, txn_id, staged, rng);
+        if defect == Some(Defect::CommitsTwice)
+            && let TxnState::Committed(staged) = txn.state
+        {
+            append_commit_marker_unchecked(log, &lane, txn_id, staged, rng);
             return;
         }
-        self.submit(txn.client, intent, Purpose::Apply(txn_id), rng);
+        self.submit(txn.client, request, Purpose::ApplyDecision(txn_id), rng);
     }
 
-    /// Whether a process that believes what it does not see would call this transaction lost.
-    pub(crate) fn is_commit_missing_from_view(&mut self, txn_id: &TxnId, truth: &Coordinator, rng: &mut Rng) -> bool {
-        let txn = &truth.txns[txn_id];
+    /// Returns whether the transaction still needs its commit marker, but is missing from this process's view of the
+    /// lane. A process that trusted that stale view would report the transaction as lost.
+    pub(crate) fn is_commit_missing_from_view(
+        &mut self,
+        txn_id: &TxnId,
+        coordinator: &Coordinator,
+        rng: &mut Rng,
+    ) -> bool {
+        let txn = &coordinator.txns[txn_id];
         let state = self.buffers.buffer(&client_lane(txn.client), rng).state();
         matches!(txn.state, TxnState::Committed(_)) && txn.commit_count == 0 && !state.ongoing().contains_key(txn_id)
     }
 
-    /// Hears what has become of something.
+    /// Handles a transaction buffer's response to a request of this process. Fails if the response is impossible.
     pub(crate) fn handle_response(
         &mut self,
-        ticket: RequestId,
-        settled: LaneResponse,
-        truth: &mut Coordinator,
+        request_id: RequestId,
+        response: LaneResponse,
+        coordinator: &mut Coordinator,
         rng: &mut Rng,
     ) -> Result<(), String> {
-        let Some(purpose) = self.asked.remove(&ticket) else { return Ok(()) };
+        let Some(purpose) = self.pending_requests.remove(&request_id) else { return Ok(()) };
         let client = self.client;
-        match (purpose, settled) {
+        match (purpose, response) {
             (Purpose::Fence, LaneResponse::Done) => self.submit(client, LaneRequest::List, Purpose::List, rng),
             (Purpose::Fence, LaneResponse::NotWritten) => {
                 self.submit(client, LaneRequest::Fence(self.epoch), Purpose::Fence, rng)
             }
-            (Purpose::List, LaneResponse::Staged(staged)) => {
-                self.step = Step::Idle;
-                // What was aborted and has come back to light is removed, as the runtime does at open.
-                for txn_id in staged {
-                    let txn = truth.txns.get_mut(&txn_id).unwrap();
-                    txn.is_applied &= txn.state != TxnState::Aborted;
+            (Purpose::List, LaneResponse::Staged(ongoing)) => {
+                self.phase = Phase::Idle;
+                // An aborted transaction that is still ongoing is aborted again, as the runtime does at its start.
+                for txn_id in ongoing {
+                    let txn = coordinator.txns.get_mut(&txn_id).unwrap();
+                    if txn.state == TxnState::Aborted {
+                        txn.is_applied = false;
+                    }
                 }
             }
             (Purpose::Begin(txn_id), LaneResponse::Done) => {
-                self.step = Step::Writing(txn_id, Box::new(Chunks::new(txn_id, self.epoch, limits())));
+                self.phase = Phase::Writing(txn_id, Box::new(Chunks::new(txn_id, self.epoch, limits())));
             }
             (Purpose::Data, LaneResponse::Done) => {}
             (Purpose::Prepare(txn_id), LaneResponse::Prepared(staged)) => {
-                self.step = Step::Idle;
+                self.phase = Phase::Idle;
                 match staged {
-                    Some(staged) => truth.prepare(&txn_id, self.epoch, staged),
-                    // Nothing to commit, and nothing to abort.
-                    None if truth.txns[&txn_id].messages.is_empty() => {
-                        let txn = truth.txns.get_mut(&txn_id).unwrap();
-                        (txn.state, txn.is_applied) = (TxnState::Aborted, true);
+                    Some(staged) => coordinator.prepare(&txn_id, self.epoch, staged),
+                    // An empty transaction wrote nothing, so it needs no marker.
+                    None if coordinator.txns[&txn_id].messages.is_empty() => {
+                        let txn = coordinator.txns.get_mut(&txn_id).unwrap();
+                        txn.state = TxnState::Aborted;
+                        txn.is_applied = true;
                     }
                     None => return Err(format!("{txn_id} was prepared without its messages")),
                 }
@@ -174,32 +198,22 @@ impl Owner {
             ) => {
                 self.has_stopped = true;
             }
-            (Purpose::Apply(txn_id), settled) => return check_and_record_applied(txn_id, &settled, truth),
-            (purpose, settled) => return Err(format!("{purpose:?} has become {settled:?}")),
+            (Purpose::ApplyDecision(txn_id), response) => {
+                return check_and_record_applied(txn_id, &response, coordinator);
+            }
+            (purpose, response) => return Err(format!("unexpected response to {purpose:?}: {response:?}")),
         }
         Ok(())
     }
 }
 
-fn commit_without_looking(
-    log: &mut Log,
-    lane: &LaneName,
-    txn_id: TxnId,
-    staged: ratified_topic::StagedAt,
-    rng: &mut Rng,
-) {
-    use ratified_topic::{
-        Frame,
-        frame::{FrameId, Item, TxnMarker},
-    };
-
-    let Some((after, last)) = log.last(lane, log.end()) else { return };
-    let outcome = ratified_protocol::Outcome::Committed;
-    let end = TxnMarker { txn_id, outcome, prepared: Some(staged.prepared), first: Some(staged.first) };
-    let id = FrameId { writer: uuid::Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
-    let checkpoint = Frame::decode(&last).unwrap().checkpoint;
-    log.append_unconditionally(
-        lane,
-        &Frame { id, after: Some(after), checkpoint, items: vec![Item::End(end)] }.encode(),
-    );
+/// Appends a commit marker without checking whether the transaction has one. This is [`Defect::CommitsTwice`].
+fn append_commit_marker_unchecked(log: &mut Log, lane: &LaneName, txn_id: TxnId, staged: StagedAt, rng: &mut Rng) {
+    let Some((after, last_frame)) = log.last(lane, log.end()) else { return };
+    let marker =
+        TxnMarker { txn_id, outcome: Outcome::Committed, prepared: Some(staged.prepared), first: Some(staged.first) };
+    let id = FrameId { writer: Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
+    let checkpoint = Frame::decode(&last_frame).unwrap().checkpoint;
+    let frame = Frame { id, after: Some(after), checkpoint, items: vec![Item::End(marker)] };
+    log.append_unconditionally(lane, &frame.encode());
 }

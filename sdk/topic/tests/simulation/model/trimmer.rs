@@ -1,6 +1,10 @@
-//! Somebody who trims the log.
+//! A simulated process that trims the log once, as far as the consumers and the ongoing transactions allow.
+//!
+//! It executes the steps of a [`Trim`], and injects the seeded defects that concern trimming.
 
-use ratified_topic::{Frame, LaneName, LaneResponse, Position, Rejection, RequestId, Trim, TrimStep, frame::Item};
+use ratified_topic::{
+    Frame, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep, frame::Item,
+};
 
 use super::{buffers::Buffers, log::Log};
 use crate::{faults::defects::Defect, rng::Rng};
@@ -9,31 +13,34 @@ pub(crate) struct Trimmer {
     defect: Option<Defect>,
     trim: Trim,
     buffers: Buffers,
-    asked: Option<RequestId>,
+    /// The request to a lane that awaits its response.
+    pending_request: Option<RequestId>,
 }
 
 impl Trimmer {
-    pub(crate) fn new(log: &Log, fault: Option<Defect>) -> Self {
-        Self { defect: fault, trim: Trim::new(log.lanes(), log.end()), buffers: Buffers::new(fault), asked: None }
+    pub(crate) fn new(log: &Log, defect: Option<Defect>) -> Self {
+        Self { defect, trim: Trim::new(log.lanes(), log.end()), buffers: Buffers::new(defect), pending_request: None }
     }
 
-    /// Whether it is done.
-    pub(crate) fn step(&mut self, log: &mut Log, rng: &mut Rng, is_calm: bool) -> Result<bool, String> {
-        if self.asked.is_some() {
-            for (_, settled) in self.buffers.step(log, rng, is_calm)? {
-                self.asked = None;
-                self.trim.handle_response(&settled);
+    /// Executes one step, and returns whether the trim is done.
+    pub(crate) fn step(&mut self, log: &mut Log, rng: &mut Rng, is_fault_free: bool) -> Result<bool, String> {
+        if self.pending_request.is_some() {
+            for (_, response) in self.buffers.step(log, rng, is_fault_free)? {
+                self.pending_request = None;
+                self.trim.handle_response(&response);
             }
             return Ok(false);
         }
         match self.trim.step() {
-            TrimStep::Ask(lane, intent) => match self.shortcut(&lane, log) {
-                Some(settled) => self.trim.handle_response(&settled),
-                None => self.asked = Some(self.buffers.submit(&lane, intent, rng)),
+            TrimStep::Ask(lane, request) => match self.defective_response(&lane, log) {
+                Some(response) => self.trim.handle_response(&response),
+                None => self.pending_request = Some(self.buffers.submit(&lane, request, rng)),
             },
             TrimStep::Read(from) => {
-                let mut frames = log.read(from, log.draw_replica_end(rng, is_calm), 5);
+                let replica_end = log.draw_replica_end(rng, is_fault_free);
+                let mut frames = log.read(from, replica_end, 5);
                 if self.defect == Some(Defect::TrimsUnread) {
+                    // Hide the commit markers from the trim, by replacing each frame's items.
                     for (_, _, bytes) in &mut frames {
                         let frame = Frame::decode(bytes).unwrap();
                         *bytes = Frame { items: vec![Item::Gone], ..frame }.encode();
@@ -49,21 +56,22 @@ impl Trimmer {
         Ok(false)
     }
 
-    /// What a trim that does not ask the lane makes of it.
-    fn shortcut(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
-        let last = log.frames.last()?.at;
+    /// Returns the response that a defective trim assumes instead of sending its request to the lane. Returns `None` if
+    /// no seeded defect applies.
+    fn defective_response(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
+        let last_frame = log.frames.last()?.at;
         match (self.defect, lane) {
-            (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(LaneResponse::Trimmable(last)),
-            // It reads the lane, as it is now, and leaves no word.
+            (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(LaneResponse::Trimmable(last_frame)),
+            // The trim respects the lane's current state, but appends no snapshot to the lane.
             (Some(Defect::TrimsWithoutSnapshots), _) => {
-                let mut state = ratified_topic::LaneState::default();
+                let mut state = LaneState::default();
                 for frame in log.frames.iter().filter(|frame| frame.lane == *lane) {
                     state.apply_frame(frame.at, &Frame::decode(&frame.bytes).unwrap());
                 }
-                let TrimStep::Ask(_, ratified_topic::LaneRequest::Trim(below)) = self.trim.step() else { return None };
+                let TrimStep::Ask(_, LaneRequest::Trim(below)) = self.trim.step() else { return None };
                 Some(match state.needed_from() {
                     Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
-                    _ => LaneResponse::Trimmable(Position::new(last.as_u64())),
+                    _ => LaneResponse::Trimmable(last_frame),
                 })
             }
             _ => None,
