@@ -1,4 +1,7 @@
-//! Asking again: jittered exponential delays, with or without an end. The only place that knows how delays are drawn.
+//! Exponential backoff with jitter, with or without a deadline.
+//!
+//! [`retry_until_done`] is a complete retry loop. A caller with a loop of its own, such as the coordinator's client in
+//! `api/retry.rs`, uses a [`Retrier`], which sleeps between attempts, counts them and logs them.
 
 use std::{future::Future, time::Duration};
 
@@ -7,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{error::Cause, ids::random_u32};
 
-/// Longest delay that an answer's `Retry-After` can impose.
+/// The longest delay that a response's `Retry-After` header can impose.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// Exponential backoff. Delays double from `first` to `longest`, and each is multiplied by a random factor from 0.5 to
@@ -27,17 +30,21 @@ impl Default for RetryDelays {
 }
 
 impl RetryDelays {
-    /// The jittered delay after this many earlier retries.
+    /// Returns the jittered delay that follows `retries` earlier retries.
     pub(crate) fn delay_after(self, retries: u32) -> Duration {
         let mut backoff = self.start();
-        jittered(std::iter::from_fn(|| backoff.next_backoff()).nth(retries.min(64) as usize).unwrap_or(self.longest))
+        let mut delays = std::iter::from_fn(|| backoff.next_backoff());
+        // The delay has reached `longest` after 64 doublings, so there is no need to iterate further.
+        let delay = delays.nth(retries.min(64) as usize).unwrap_or(self.longest);
+        jittered(delay)
     }
 
+    /// Returns the endless sequence of delays, without jitter.
     fn start(self) -> ExponentialBackoff {
         ExponentialBackoffBuilder::new()
             .with_initial_interval(self.first)
             .with_max_interval(self.longest)
-            // The jitter is ours: see `jittered`.
+            // `jittered` adds the jitter instead.
             .with_randomization_factor(0.0)
             .with_multiplier(2.0)
             .with_max_elapsed_time(None)
@@ -45,23 +52,25 @@ impl RetryDelays {
     }
 }
 
-/// From half to one and a half times the delay. Drawn as ids are, so that a simulation can set the seed; `backoff` brings a
-/// generator that asks the kernel itself.
+/// Multiplies `delay` by a random factor from 0.5 to 1.5.
+///
+/// It uses the same random source as transaction ids, which a simulation can seed. The `backoff` crate's own generator
+/// reads from the kernel directly, and would make simulations unrepeatable.
 pub(crate) fn jittered(delay: Duration) -> Duration {
     delay.mul_f64(0.5 + f64::from(random_u32()) / f64::from(u32::MAX))
 }
 
-/// When to stop asking.
+/// When to stop retrying.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RetryLimit {
-    /// Never: what was decided must be carried out.
+    /// Never. This is for calls that carry out a decision, such as a commit.
     Unlimited,
     /// At this instant.
     Until(Instant),
 }
 
 impl RetryLimit {
-    /// The limit that ends first.
+    /// Returns the limit that ends first.
     pub(crate) fn earliest(self, other: Self) -> Self {
         match (self, other) {
             (Self::Unlimited, limit) | (limit, Self::Unlimited) => limit,
@@ -69,43 +78,41 @@ impl RetryLimit {
         }
     }
 
-    /// When an attempt that begins now ends under this limit, if `longest` is its own bound.
-    pub(crate) fn attempt_deadline(self, longest: Duration) -> Instant {
-        let end = Instant::now() + longest;
+    /// Returns the deadline of an attempt that starts now: after `timeout`, or at this limit if that is earlier.
+    pub(crate) fn attempt_deadline(self, timeout: Duration) -> Instant {
+        let deadline = Instant::now() + timeout;
         match self {
-            Self::Unlimited => end,
-            Self::Until(limit) => limit.min(end),
+            Self::Unlimited => deadline,
+            Self::Until(limit) => limit.min(deadline),
         }
     }
 }
 
-/// What one attempt came to.
+/// The result of one attempt in [`retry_until_done`].
 pub(crate) enum AttemptResult<T, E> {
-    /// It is settled, for better or worse.
+    /// The attempt has succeeded, or has failed with an error that must not be retried.
     Done(Result<T, E>),
-    /// It must be asked again, not before `after` if given.
+    /// The attempt has failed, and must be retried.
     Retry {
-        /// The least delay, if the other side named one.
+        /// The minimum delay, if the server has requested one.
         after: Option<Duration>,
-        /// Why.
         cause: Cause,
     },
 }
 
-/// Why a repeated call ended without success.
+/// Why a retry loop has ended without success.
 pub(crate) enum RetryError<E> {
-    /// With a definite error.
+    /// An attempt has failed with an error that must not be retried.
     Failed(E),
-    /// The limit was reached.
+    /// The [`RetryLimit`] was reached.
     DeadlineExceeded {
-        /// How often it was tried.
         attempts: u64,
-        /// What went wrong last.
+        /// The failure of the last attempt.
         cause: Cause,
     },
 }
 
-/// Repeats `attempt` until it settles or the limit is reached.
+/// Repeats `attempt` until it returns `Done` or `limit` is reached. `call` names the operation in logs and metrics.
 pub(crate) async fn retry_until_done<T, E, F, Fut>(
     call: &'static str,
     delays: RetryDelays,
@@ -129,13 +136,14 @@ where
     }
 }
 
-/// The pauses between the attempts of one call.
+/// The backoff state of one call.
 pub(crate) struct Retrier {
     call: &'static str,
     delays: RetryDelays,
-    /// Most calls need none.
+    /// Created at the first backoff, because most calls succeed at once.
     backoff: Option<ExponentialBackoff>,
     limit: RetryLimit,
+    /// The number of failed attempts so far.
     attempts: u64,
 }
 
@@ -144,45 +152,51 @@ impl Retrier {
         Self { call, delays, backoff: None, limit, attempts: 0 }
     }
 
-    /// Reports the end of the outage, if an attempt has failed.
+    /// Logs the end of the outage, if an earlier attempt has failed.
     pub(crate) fn log_recovery(&self) {
         if self.attempts > 0 {
             tracing::warn!(call = self.call, attempts = self.attempts + 1, "call succeeded; the outage is over");
         }
     }
 
-    /// Goes on without waiting, since somebody else is asked; gives up if the limit is reached.
+    /// Counts a failed attempt without sleeping, for a caller that tries another server next. Fails at the limit.
     pub(crate) fn retry_immediately<E>(&mut self, cause: Cause) -> Result<(), RetryError<E>> {
         self.attempts = self.attempts.saturating_add(1);
-        if let RetryLimit::Until(end) = self.limit
-            && Instant::now() >= end
+        if let RetryLimit::Until(deadline) = self.limit
+            && Instant::now() >= deadline
         {
             return Err(RetryError::DeadlineExceeded { attempts: self.attempts, cause });
         }
-        note_retry(self.call, self.limit, self.attempts, &cause);
+        record_retry(self.call, self.limit, self.attempts, &cause);
         Ok(())
     }
 
-    /// Waits before the next attempt, or gives up if that would be past the limit.
-    pub(crate) async fn back_off<E>(&mut self, after: Option<Duration>, cause: Cause) -> Result<(), RetryError<E>> {
+    /// Counts a failed attempt, and sleeps for the next delay or for `retry_after`, whichever is longer. Fails at once
+    /// if the sleep would reach the limit.
+    pub(crate) async fn back_off<E>(
+        &mut self,
+        retry_after: Option<Duration>,
+        cause: Cause,
+    ) -> Result<(), RetryError<E>> {
         self.attempts = self.attempts.saturating_add(1);
         let backoff = self.backoff.get_or_insert_with(|| self.delays.start());
-        let drawn = jittered(backoff.next_backoff().unwrap_or(self.delays.longest));
-        let wake = Instant::now() + drawn.max(after.unwrap_or_default().min(MAX_RETRY_AFTER));
-        if let RetryLimit::Until(end) = self.limit
-            && wake >= end
+        let delay = jittered(backoff.next_backoff().unwrap_or(self.delays.longest));
+        let requested_delay = retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
+        let wake_at = Instant::now() + delay.max(requested_delay);
+        if let RetryLimit::Until(deadline) = self.limit
+            && wake_at >= deadline
         {
             return Err(RetryError::DeadlineExceeded { attempts: self.attempts, cause });
         }
-        note_retry(self.call, self.limit, self.attempts, &cause);
-        tokio::time::sleep_until(wake).await;
+        record_retry(self.call, self.limit, self.attempts, &cause);
+        tokio::time::sleep_until(wake_at).await;
         Ok(())
     }
 }
 
-fn note_retry(call: &'static str, limit: RetryLimit, attempts: u64, cause: &Cause) {
+fn record_retry(call: &'static str, limit: RetryLimit, attempts: u64, cause: &Cause) {
     metrics::counter!("ratified_sdk_retries_total", "call" => call).increment(1);
-    // Powers of two: an outage of hours must not fill the log.
+    // Only attempts 1, 2, 4, 8 and so on are warnings, so that an outage of hours does not fill the log.
     match limit {
         _ if !attempts.is_power_of_two() => tracing::debug!(call, attempts, %cause, "call failed; retrying"),
         RetryLimit::Unlimited => tracing::warn!(call, attempts, %cause, "call failed; retrying until it succeeds"),
@@ -196,7 +210,7 @@ mod tests {
 
     const DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(80) };
 
-    fn again<T>(after: Option<Duration>) -> AttemptResult<T, ()> {
+    fn retry<T>(after: Option<Duration>) -> AttemptResult<T, ()> {
         AttemptResult::Retry { after, cause: Cause::new("not yet") }
     }
 
@@ -204,30 +218,30 @@ mod tests {
     fn delays_grow_to_the_longest_and_stay_within_their_jitter() {
         let mut backoff = DELAYS.start();
         for expected_ms in [10.0, 20.0, 40.0, 80.0, 80.0, 80.0] {
-            let drawn_ms = jittered(backoff.next_backoff().unwrap()).as_secs_f64() * 1000.0;
-            assert!((expected_ms * 0.5 - 1.0..=expected_ms * 1.5 + 1.0).contains(&drawn_ms), "{drawn_ms}");
+            let delay_ms = jittered(backoff.next_backoff().unwrap()).as_secs_f64() * 1000.0;
+            assert!((expected_ms * 0.5 - 1.0..=expected_ms * 1.5 + 1.0).contains(&delay_ms), "{delay_ms}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_limit_it_goes_on_until_it_settles() {
-        let mut left = 1000;
+    async fn unlimited_retries_continue_until_done() {
+        let mut attempts_left = 1000;
         let result = retry_until_done("test", DELAYS, RetryLimit::Unlimited, || {
-            left -= 1;
-            let settled = left == 0;
-            async move { if settled { AttemptResult::Done(Ok::<_, ()>(7)) } else { again(None) } }
+            attempts_left -= 1;
+            let is_last = attempts_left == 0;
+            async move { if is_last { AttemptResult::Done(Ok::<_, ()>(7)) } else { retry(None) } }
         });
         assert!(matches!(result.await, Ok(7)));
-        assert_eq!(left, 0);
+        assert_eq!(attempts_left, 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn at_the_limit_it_gives_up_and_says_how_often_it_asked() {
+    async fn deadline_error_reports_the_attempts_and_the_last_cause() {
         let limit = RetryLimit::Until(Instant::now() + Duration::from_secs(1));
         let mut sent = 0;
         let result = retry_until_done("test", DELAYS, limit, || {
             sent += 1;
-            async { again::<()>(None) }
+            async { retry::<()>(None) }
         });
         let Err(RetryError::DeadlineExceeded { attempts, cause }) = result.await else { panic!("must give up") };
         assert_eq!(attempts, sent);
@@ -236,28 +250,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_named_delay_is_kept_and_bounded() {
-        for (named, least, most) in [(30, 30, 31), (100_000, 300, 301)] {
+    async fn retry_after_is_honoured_up_to_five_minutes() {
+        for (retry_after, min_seconds, max_seconds) in [(30, 30, 31), (100_000, 300, 301)] {
             let start = Instant::now();
             let mut first = true;
             let result = retry_until_done("test", DELAYS, RetryLimit::Unlimited, || {
-                let asked_before = !std::mem::take(&mut first);
+                let is_retry = !first;
+                first = false;
                 async move {
-                    if asked_before {
+                    if is_retry {
                         AttemptResult::Done(Ok::<_, ()>(()))
                     } else {
-                        again(Some(Duration::from_secs(named)))
+                        retry(Some(Duration::from_secs(retry_after)))
                     }
                 }
             });
             assert!(result.await.is_ok());
             let waited = start.elapsed().as_secs();
-            assert!((least..=most).contains(&waited), "{named}: {waited}");
+            assert!((min_seconds..=max_seconds).contains(&waited), "{retry_after}: {waited}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_definite_error_ends_it_at_once() {
+    async fn final_error_is_not_retried() {
         let result =
             retry_until_done("test", DELAYS, RetryLimit::Unlimited, || async { AttemptResult::Done(Err::<(), _>(5)) });
         assert!(matches!(result.await, Err(RetryError::Failed(5))));

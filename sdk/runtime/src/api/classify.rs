@@ -1,8 +1,8 @@
-//! Classifies an HTTP response: the coordinator's result, a reason to retry, or a rejection that says nothing about the
-//! transaction.
+//! Classifies an HTTP response for the retry loop (`retry.rs`): it is the coordinator's result, a reason to retry, or a
+//! rejection that reveals nothing about the transaction.
 //!
 //! A proxy may respond in the coordinator's place. A response therefore counts only if it matches the request and
-//! identifies the coordinator's store.
+//! carries the `Ratified-Store` header, which identifies the coordinator's durable state.
 
 use std::time::Duration;
 
@@ -14,20 +14,22 @@ use super::{
 };
 use crate::error::{ApiError, Cause};
 
-/// What one attempt came to.
+/// The result of one attempt at one URL.
 pub(super) enum AttemptOutcome<T> {
-    /// The coordinator's answer.
+    /// The result of the call, which is not retried.
     Final(Result<T, ApiError>),
-    /// No answer: it must be asked again, not before `after` if given.
-    NoValidResponse { after: Option<Duration>, cause: Cause },
-    /// As much was asked already as is taken: the next one would say no other.
-    Throttled { after: Option<Duration>, cause: Cause },
-    /// A definite refusal, but not a word about the transaction: it may be gone as soon as somebody mends what is in front.
+    /// A transport error, a retryable status or a response that does not match. The request may have taken effect, and
+    /// must be retried. `retry_after` is the response's `Retry-After` header.
+    NoValidResponse { retry_after: Option<Duration>, cause: Cause },
+    /// A 429. The caller backs off without trying the next URL, where it would hit the same limit.
+    Throttled { retry_after: Option<Duration>, cause: Cause },
+    /// A proxy or the coordinator's access check rejected the request. This reveals nothing about the transaction, and
+    /// the same request may succeed once an operator has fixed the proxy or the credential.
     RejectedBeforeProcessing(ApiError),
 }
 
 impl<T> AttemptOutcome<T> {
-    /// Whether another URL of the coordinator may say more.
+    /// Returns whether the failure may be specific to this URL, so that the next one is worth trying.
     pub(super) const fn is_endpoint_failure(&self) -> bool {
         matches!(
             self,
@@ -35,6 +37,7 @@ impl<T> AttemptOutcome<T> {
         )
     }
 
+    /// Returns the reason to log when the request is retried after this outcome.
     pub(super) fn cause(&self) -> Cause {
         match self {
             Self::NoValidResponse { cause, .. } | Self::Throttled { cause, .. } => cause.clone(),
@@ -44,66 +47,72 @@ impl<T> AttemptOutcome<T> {
     }
 }
 
+/// Classifies a response by its status and body. The caller must still check the store of a `Final` outcome.
 pub(super) fn classify_response(
-    question: &Request<'_, AnyResponse>,
-    read: DecodeResponse,
-    reply: &mut RawResponse,
+    request: &Request<'_, AnyResponse>,
+    decode: DecodeResponse,
+    response: &mut RawResponse,
 ) -> AttemptOutcome<AnyResponse> {
-    if (200..300).contains(&reply.status) {
-        return match read(&mut reply.body) {
-            Ok(answer) if (question.is_matching_response)(&answer) => AttemptOutcome::Final(Ok(answer)),
-            Ok(_) => invalid_response(reply, "the body does not match the request"),
-            Err(error) => invalid_response(reply, &error.to_string()),
+    if (200..300).contains(&response.status) {
+        return match decode(&mut response.body) {
+            Ok(decoded) if (request.is_matching_response)(&decoded) => AttemptOutcome::Final(Ok(decoded)),
+            Ok(_) => invalid_response(response, "the body does not match the request"),
+            Err(error) => invalid_response(response, &error.to_string()),
         };
     }
-    let problem = reply.body.problem();
-    // The class of the status decides what kind of answer it is, whoever gave it.
-    if is_retryable_status(reply.status) {
-        let cause = problem.map_or_else(|| Cause::new(format!("status {}", reply.status)), Cause::new);
-        let after = reply.retry_after;
-        return if reply.status == 429 {
-            AttemptOutcome::Throttled { after, cause }
+    let problem = response.body.problem();
+    // The status alone makes a response retryable, whether the coordinator or a proxy sent it.
+    if is_retryable_status(response.status) {
+        let cause = problem.map_or_else(|| Cause::new(format!("status {}", response.status)), Cause::new);
+        let retry_after = response.retry_after;
+        return if response.status == 429 {
+            AttemptOutcome::Throttled { retry_after, cause }
         } else {
-            AttemptOutcome::NoValidResponse { after, cause }
+            AttemptOutcome::NoValidResponse { retry_after, cause }
         };
     }
     let problem = match problem {
-        Some(problem) if problem.code.known().map_or(problem.status, Code::status) == reply.status => problem,
-        None if reply.store.is_some() && is_truncated(reply.body.bytes()) => {
-            return invalid_response(reply, "the body is truncated");
+        // The coordinator's error code always agrees with the HTTP status. For a code that this version does not know,
+        // the status in the body is compared instead.
+        Some(problem) if problem.code.known().map_or(problem.status, Code::status) == response.status => problem,
+        None if response.store.is_some() && is_truncated(response.body.bytes()) => {
+            return invalid_response(response, "the body is truncated");
         }
-        _ => return AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(question.call, reply)),
+        _ => return AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(request.call, response)),
     };
-    if problem.txn.as_ref().is_some_and(|txn| !(question.is_matching_txn)(txn)) {
-        return invalid_response(reply, "the error does not match the request");
+    if problem.txn.as_ref().is_some_and(|txn| !(request.is_matching_txn)(txn)) {
+        return invalid_response(response, "the error does not match the request");
     }
-    let refused = ApiError::Refused(Box::new(problem));
-    if matches!(reply.status, 401 | 403) {
-        AttemptOutcome::RejectedBeforeProcessing(refused)
+    let error = ApiError::Refused(Box::new(problem));
+    if matches!(response.status, 401 | 403) {
+        AttemptOutcome::RejectedBeforeProcessing(error)
     } else {
-        AttemptOutcome::Final(Err(refused))
+        AttemptOutcome::Final(Err(error))
     }
 }
 
+/// Returns whether `body` is the start of a JSON object that ends too early.
 fn is_truncated(body: &[u8]) -> bool {
     body.starts_with(b"{") && serde_json::from_slice::<serde::de::IgnoredAny>(body).is_err_and(|error| error.is_eof())
 }
 
-/// Statuses after which the same request may succeed: 5xx, and those by which a proxy says that it came at a bad time.
+/// Returns whether the same request may succeed later: after a 5xx, Request Timeout, Too Early or Too Many Requests.
 const fn is_retryable_status(status: u16) -> bool {
     status >= 500 || matches!(status, 408 | 425 | 429)
 }
 
-/// An answer that does not name its store. A coordinator that is loading may refuse so what no store has to be asked
-/// about; all else is not the coordinator's, or not to be acted on.
+/// Reclassifies a `Final` result whose response lacks the `Ratified-Store` header.
+///
+/// A coordinator that is still loading its store sends no such header, but can already reject a malformed request. Any
+/// other error is attributed to a proxy. A success is retried, unless the call works without a store.
 pub(super) fn classify_without_store_header<T>(
-    question: &Request<'_, T>,
-    reply: &RawResponse,
-    answer: Result<T, ApiError>,
+    request: &Request<'_, T>,
+    response: &RawResponse,
+    result: Result<T, ApiError>,
 ) -> AttemptOutcome<T> {
-    match answer {
-        Ok(answer) if !question.requires_store_header => AttemptOutcome::Final(Ok(answer)),
-        Ok(_) => invalid_response(reply, "the Ratified-Store header is missing"),
+    match result {
+        Ok(decoded) if !request.requires_store_header => AttemptOutcome::Final(Ok(decoded)),
+        Ok(_) => invalid_response(response, "the Ratified-Store header is missing"),
         Err(error) => match error.code() {
             Some(
                 Code::InvalidArgument
@@ -112,16 +121,17 @@ pub(super) fn classify_without_store_header<T>(
                 | Code::UnsupportedMediaType
                 | Code::TooLarge,
             ) => AttemptOutcome::RejectedBeforeProcessing(error),
-            _ => AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(question.call, reply)),
+            _ => AttemptOutcome::RejectedBeforeProcessing(not_the_coordinator(request.call, response)),
         },
     }
 }
 
-pub(super) fn invalid_response<T>(reply: &RawResponse, why: &str) -> AttemptOutcome<T> {
-    let cause = Cause::new(format!("invalid response with status {}: {why}", reply.status));
-    AttemptOutcome::NoValidResponse { after: reply.retry_after, cause }
+/// Returns the outcome for a response that cannot be trusted, so that the request is retried.
+pub(super) fn invalid_response<T>(response: &RawResponse, reason: &str) -> AttemptOutcome<T> {
+    let cause = Cause::new(format!("invalid response with status {}: {reason}", response.status));
+    AttemptOutcome::NoValidResponse { retry_after: response.retry_after, cause }
 }
 
-pub(super) fn not_the_coordinator(call: &'static str, reply: &RawResponse) -> ApiError {
-    ApiError::NotTheCoordinator { call, status: reply.status, begins: reply.body.excerpt() }
+pub(super) fn not_the_coordinator(call: &'static str, response: &RawResponse) -> ApiError {
+    ApiError::NotTheCoordinator { call, status: response.status, begins: response.body.excerpt() }
 }

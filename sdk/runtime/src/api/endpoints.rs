@@ -1,5 +1,11 @@
-//! Which of a coordinator's URLs is asked next: the owner's of a client's partition while it answers, else those that were
-//! given, one after the other.
+//! Chooses the order in which a request tries the coordinator's URLs.
+//!
+//! In a cluster, each client name belongs to a partition, and one node owns each partition. Any node forwards a request
+//! to the owner, and reports the owner's URL in the `Ratified-Owner` header. A request therefore tries:
+//!
+//! 1. the owner of its client's partition, if an earlier response has identified it;
+//! 2. the configured URLs, starting after the one that failed last;
+//! 3. the configured URLs that are being avoided because they were recently unreachable.
 
 use std::{
     collections::BTreeMap,
@@ -16,309 +22,342 @@ use super::{
     batching::Batcher,
     connection::{credential::is_https_or_loopback, response::RawResponse, tls::Tls, transport::HttpTransport},
 };
-use crate::error::{ApiError, Cause};
+use crate::{
+    error::{ApiError, Cause},
+    store_identity::StoreIdentity,
+};
 
-/// How long an owner that does not answer is not followed; twice as long each time that it still does not.
-const NOT_FOLLOWED: Duration = Duration::from_secs(60);
-/// The longest.
-const LONG_NOT_FOLLOWED: Duration = Duration::from_secs(3600);
-/// Most clients whose partition is remembered, and most URLs that have not answered. Forgetting one costs a forward.
-const MAX_REMEMBERED: usize = 10_000;
+/// How long an unreachable endpoint is avoided at first. The period doubles each time it is still unreachable.
+const FIRST_AVOID_PERIOD: Duration = Duration::from_secs(60);
+const MAX_AVOID_PERIOD: Duration = Duration::from_secs(3600);
+/// The maximum number of clients whose partition is cached, and of avoided URLs. Evicting a client only costs one
+/// forwarded request.
+const MAX_CACHE_ENTRIES: usize = 10_000;
 
-/// One URL of a coordinator, and the calls that share requests to it.
+/// One URL of the coordinator.
 pub(super) struct Endpoint {
     base: reqwest::Url,
+    /// `None` if batching is disabled.
     pub(super) batcher: Option<Batcher>,
-    /// Whether it lives, and when that was known, if it was doubted.
-    doubted: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    /// The latest health probe. The lock is held during a probe, so that concurrent calls share one.
+    last_probe: tokio::sync::Mutex<Option<HealthProbe>>,
+}
+
+#[derive(Clone, Copy)]
+struct HealthProbe {
+    finished_at: Instant,
+    has_responded: bool,
 }
 
 impl Endpoint {
+    /// Returns the scheme, host and port, for error messages.
     pub(super) fn origin(&self) -> String {
         self.base.origin().ascii_serialization()
     }
 
-    /// The URL of a call.
+    /// Returns the full URL of a request to this endpoint.
     pub(super) fn url(&self, path: &str, query: &[(&'static str, String)]) -> reqwest::Url {
-        let mut url = below(&self.base, path);
+        let mut url = append_path(&self.base, path);
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
         url
     }
 
-    /// Returns when a call that may take `longest` waits in vain, since nobody there even says that he lives. An answer may take
-    /// long, and is not asked for a second time for that alone: where there is too much to do, it would be more.
-    pub(super) async fn wait_until_unresponsive(&self, transport: &dyn HttpTransport, longest: Duration) {
+    /// Probes `/healthz` periodically, and returns once a probe gets no response.
+    ///
+    /// The caller races this against its request. A request that is merely slow is not sent to another node, because
+    /// that would add load to a cluster that may already be overloaded.
+    pub(super) async fn wait_until_unresponsive(&self, transport: &dyn HttpTransport, request_timeout: Duration) {
         loop {
-            sleep(longest / 10).await;
-            if !self.lives(transport, longest).await {
+            sleep(request_timeout / 10).await;
+            if !self.is_responsive(transport, request_timeout).await {
                 return;
             }
         }
     }
 
-    /// Asked once for all who wait, and not all the time because somebody always does.
-    async fn lives(&self, transport: &dyn HttpTransport, longest: Duration) -> bool {
-        let since = Instant::now();
-        let mut doubted = self.doubted.lock().await;
-        if let Some((_, lives)) = doubted.filter(|(at, _)| since.duration_since(*at) <= longest / 10) {
-            return lives;
+    /// Returns whether `/healthz` responds, with any status. A recent result is reused, so the rate of probes does not
+    /// grow with the number of waiting calls.
+    async fn is_responsive(&self, transport: &dyn HttpTransport, request_timeout: Duration) -> bool {
+        let called_at = Instant::now();
+        let mut last_probe = self.last_probe.lock().await;
+        if let Some(probe) = *last_probe
+            && called_at.duration_since(probe.finished_at) <= request_timeout / 10
+        {
+            return probe.has_responded;
         }
         let request = reqwest::Request::new(Method::GET, self.url("/healthz", &[]));
-        let lives = timeout(longest / 5, transport.execute(request)).await.is_ok_and(|heard| heard.is_ok());
-        *doubted = Some((Instant::now(), lives));
-        lives
+        let has_responded =
+            timeout(request_timeout / 5, transport.execute(request)).await.is_ok_and(|sent| sent.is_ok());
+        *last_probe = Some(HealthProbe { finished_at: Instant::now(), has_responded });
+        has_responded
     }
 
-    /// Whether a client that asks here may go where it is sent: nothing that was to be read by nobody else goes over a
-    /// connection that anybody reads.
-    fn may_send_to(&self, owner: &reqwest::Url) -> bool {
-        let is_plain = owner.username().is_empty() && owner.password().is_none();
-        is_plain && is_http(owner) && (owner.scheme() == "https" || self.base.scheme() == "http")
+    /// Returns whether an owner URL that this endpoint has reported is safe to follow. It must not contain a user or a
+    /// password, and must not downgrade `https` to `http`.
+    fn may_redirect_to(&self, owner: &reqwest::Url) -> bool {
+        let has_no_user_info = owner.username().is_empty() && owner.password().is_none();
+        let keeps_encryption = owner.scheme() == "https" || self.base.scheme() == "http";
+        has_no_user_info && is_http_url(owner) && keeps_encryption
     }
 }
 
-/// Which calls share requests.
+/// Which calls may be batched together.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum BatchScope {
-    /// None.
     Disabled,
-    /// Those of all clients in this process.
+    /// The calls of every `CoordinatorApi` in this process.
     Process,
-    /// Those of the clones of one client.
+    /// The calls of one `CoordinatorApi` and its clones. A simulation runs many hosts in one process.
     #[cfg(any(test, feature = "simulation"))]
     Clones,
 }
 
-/// How endpoints are reached.
+/// The settings that all endpoints of one `CoordinatorApi` share.
 pub(super) struct ConnectionSettings {
     pub(super) transport: Arc<dyn HttpTransport>,
     pub(super) batch_scope: BatchScope,
-    /// Whom is trusted: only calls that trust the same may share requests.
+    /// Only calls with equal TLS settings may be batched together.
     pub(super) tls: Tls,
-    /// Whether requests say who calls.
+    /// Whether requests carry a bearer token.
     pub(super) has_credential: bool,
 }
 
 impl ConnectionSettings {
     fn new_endpoint(&self, base: reqwest::Url) -> Arc<Endpoint> {
-        let (many, transport) = (below(&base, BATCH_PATH), self.transport.clone());
-        let gathering = match self.batch_scope {
+        let batch_url = append_path(&base, BATCH_PATH);
+        let transport = self.transport.clone();
+        let batcher = match self.batch_scope {
             BatchScope::Disabled => None,
-            BatchScope::Process => Some(Batcher::shared_by_process(&format!("{base} {:?}", self.tls), many, transport)),
+            BatchScope::Process => {
+                let key = format!("{base} {:?}", self.tls);
+                Some(Batcher::shared_by_process(&key, batch_url, transport))
+            }
             #[cfg(any(test, feature = "simulation"))]
-            BatchScope::Clones => Some(Batcher::shared_by_clones(many, transport)),
+            BatchScope::Clones => Some(Batcher::shared_by_clones(batch_url, transport)),
         };
-        Arc::new(Endpoint { base, batcher: gathering, doubted: tokio::sync::Mutex::default() })
+        Arc::new(Endpoint { base, batcher, last_probe: tokio::sync::Mutex::default() })
     }
 }
 
-/// All URLs of a coordinator.
+/// The configured URLs of a coordinator, and the routing state that its responses have revealed.
 pub(super) struct Endpoints {
     settings: ConnectionSettings,
     configured: Vec<Arc<Endpoint>>,
-    learnt: Mutex<Learnt>,
+    routing: Mutex<RoutingState>,
 }
 
 #[derive(Default)]
-struct Learnt {
-    /// Which of the given ones is asked first, if it has answered: it moves on when that one fails.
-    first: usize,
+struct RoutingState {
+    /// The index of the configured endpoint that is tried first. It advances when that endpoint fails.
+    first_index: usize,
+    /// The partition of each client.
     partitions: BTreeMap<ClientName, u16>,
+    /// The owner of each partition. An owner need not be one of the configured endpoints.
     owners: BTreeMap<u16, Arc<Endpoint>>,
-    /// Those that have not answered, until they do.
-    silent: BTreeMap<String, Silence>,
+    /// The endpoints that were unreachable, by URL. An entry outlives its period, so that the next period can be twice
+    /// as long. A response from the endpoint removes it.
+    unreachable: BTreeMap<String, AvoidPeriod>,
 }
 
-/// For how long an endpoint is asked last, and not followed.
+/// A period during which an endpoint is tried last, and is not recorded as an owner when other nodes report it.
 #[derive(Clone, Copy)]
-struct Silence {
+struct AvoidPeriod {
     until: Instant,
     length: Duration,
 }
 
-/// Whom to ask, in this order, before anything is waited for.
+/// The endpoints for one round of attempts.
 pub(super) struct Candidates {
-    /// The partition that the call is about, if it was told.
+    /// The partition of the request's client, if an earlier response has revealed it.
     pub(super) partition: Option<u16>,
+    /// In the order in which they are tried.
     pub(super) endpoints: Vec<Arc<Endpoint>>,
 }
 
-/// How an endpoint has failed a call.
+/// How an attempt at an endpoint failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EndpointFailure {
-    /// It could not be connected, said nothing in time, or is somebody else's.
+    /// The connection failed, the request timed out, or the server is not a coordinator. The endpoint is then avoided.
     Unreachable,
-    /// It said that it cannot answer now, or was cut short.
+    /// The endpoint returned a retryable status or an invalid response, or the connection broke.
     Unavailable,
 }
 
 impl Endpoints {
-    /// These URLs, joined by commas.
+    /// Parses a comma-separated list of URLs, and ignores duplicates.
     ///
     /// # Errors
-    /// [`ApiError::Setup`]; the caller must mend the URLs.
-    pub(super) fn parse(urls: &str, way: ConnectionSettings) -> Result<Self, ApiError> {
-        let mut given: Vec<Arc<Endpoint>> = Vec::new();
+    /// [`ApiError::Setup`] if a URL is invalid.
+    pub(super) fn parse(urls: &str, settings: ConnectionSettings) -> Result<Self, ApiError> {
+        let mut configured: Vec<Arc<Endpoint>> = Vec::new();
         for url in urls.split(',').map(str::trim) {
             let base = reqwest::Url::parse(url).map_err(|e| ApiError::Setup(Cause::new(format!("{url:?}: {e}"))))?;
-            if !is_http(&base) {
+            if !is_http_url(&base) {
                 return Err(ApiError::Setup(Cause::new(format!("{url} is not an http or https URL"))));
             }
-            if given.iter().all(|other| other.base != base) {
-                given.push(way.new_endpoint(base));
+            if configured.iter().all(|other| other.base != base) {
+                configured.push(settings.new_endpoint(base));
             }
         }
-        Ok(Self { settings: way, configured: given, learnt: Mutex::default() })
+        Ok(Self { settings, configured, routing: Mutex::default() })
     }
 
-    pub(super) fn empty(way: ConnectionSettings) -> Self {
-        Self { settings: way, configured: Vec::new(), learnt: Mutex::default() }
+    pub(super) fn empty(settings: ConnectionSettings) -> Self {
+        Self { settings, configured: Vec::new(), routing: Mutex::default() }
     }
 
-    /// Whom a call about this client asks.
+    /// Returns the endpoints to try for a request of `client`: its partition's owner, and then the configured ones.
     pub(super) fn candidates(&self, client: Option<&ClientName>) -> Candidates {
-        let learnt = self.lock();
-        let partition = client.and_then(|client| learnt.partitions.get(client).copied());
-        let owner = partition.and_then(|partition| learnt.owners.get(&partition));
-        let others = self.in_order(&learnt).filter(|given| owner.is_none_or(|owner| owner.base != given.base));
+        let routing = self.lock();
+        let partition = client.and_then(|client| routing.partitions.get(client).copied());
+        let owner = partition.and_then(|partition| routing.owners.get(&partition));
+        let is_owner = |endpoint: &Endpoint| owner.is_some_and(|owner| owner.base == endpoint.base);
+        let others = self.configured_in_order(&routing).filter(|endpoint| !is_owner(endpoint));
         let endpoints = owner.into_iter().chain(others).cloned().collect();
         Candidates { partition, endpoints }
     }
 
-    /// The given ones as they are asked: last those that have not answered.
-    fn in_order<'a>(&'a self, learnt: &'a Learnt) -> impl Iterator<Item = &'a Arc<Endpoint>> {
-        let (before, from) = self.configured.split_at(learnt.first.min(self.configured.len()));
+    /// Returns the configured endpoints, rotated to start at `first_index`, with the avoided ones moved to the end.
+    fn configured_in_order<'a>(&'a self, routing: &'a RoutingState) -> impl Iterator<Item = &'a Arc<Endpoint>> {
+        let (before_first, from_first) = self.configured.split_at(routing.first_index.min(self.configured.len()));
+        let rotated = from_first.iter().chain(before_first);
         let now = Instant::now();
-        let those = move |are_avoided| {
-            from.iter().chain(before).filter(move |given| learnt.avoids(&given.base, now) == are_avoided)
-        };
-        those(false).chain(those(true))
+        let preferred = rotated.clone().filter(move |endpoint| !routing.is_avoided(&endpoint.base, now));
+        let avoided = rotated.filter(move |endpoint| routing.is_avoided(&endpoint.base, now));
+        preferred.chain(avoided)
     }
 
-    /// Learns from an answer to a call about this client who owns its partition.
-    pub(super) fn record_response(&self, by: &Arc<Endpoint>, client: Option<&ClientName>, reply: &RawResponse) {
-        let mut learnt = self.lock();
-        learnt.silent.remove(by.base.as_str());
-        let Some(partition) = reply.store.as_deref().and_then(crate::store_identity::StoreIdentity::single_partition)
-        else {
-            return;
-        };
-        if let Some(client) = client.filter(|client| learnt.partitions.get(*client) != Some(&partition)) {
-            make_room(&mut learnt.partitions);
-            learnt.partitions.insert(client.clone(), partition);
-        }
-        // Whoever names nobody else has it. Others may have no way to him.
-        let is_owner = client.is_some() && reply.owner.is_none() && self.configured.len() > 1;
-        if is_owner && learnt.owners.get(&partition).is_none_or(|known| !Arc::ptr_eq(known, by)) {
-            learnt.owners.insert(partition, by.clone());
-        }
-        let Some(owner) = reply.owner.as_ref().filter(|owner| by.may_send_to(owner)) else { return };
-        // Who calls is told only where nobody overhears it.
-        if self.settings.has_credential && !is_https_or_loopback(owner) {
-            return;
-        }
-        if learnt.owners.get(&partition).is_some_and(|known| known.base == **owner)
-            || learnt.avoids(owner, Instant::now())
+    /// Records that `responder` is reachable, and learns the client's partition and its owner from the response.
+    pub(super) fn record_response(
+        &self,
+        responder: &Arc<Endpoint>,
+        client: Option<&ClientName>,
+        response: &RawResponse,
+    ) {
+        let mut routing = self.lock();
+        routing.unreachable.remove(responder.base.as_str());
+        let Some(partition) = response.store.as_deref().and_then(StoreIdentity::single_partition) else { return };
+        if let Some(client) = client
+            && routing.partitions.get(client) != Some(&partition)
         {
+            evict_if_full(&mut routing.partitions);
+            routing.partitions.insert(client.clone(), partition);
+        }
+
+        // A node that reports no other owner is the owner. Remember it, since other nodes may be unable to reach it.
+        let is_owner = client.is_some() && response.owner.is_none() && self.configured.len() > 1;
+        if is_owner && routing.owners.get(&partition).is_none_or(|known| !Arc::ptr_eq(known, responder)) {
+            routing.owners.insert(partition, responder.clone());
+        }
+
+        let Some(owner_url) = response.owner.as_deref() else { return };
+        let would_expose_token = self.settings.has_credential && !is_https_or_loopback(owner_url);
+        if would_expose_token || !responder.may_redirect_to(owner_url) {
             return;
         }
-        let known = learnt.owners.values().chain(&self.configured).find(|known| known.base == **owner).cloned();
-        let owner = known.unwrap_or_else(|| self.settings.new_endpoint(reqwest::Url::clone(owner)));
-        learnt.owners.insert(partition, owner);
+        let is_recorded = routing.owners.get(&partition).is_some_and(|known| known.base == *owner_url);
+        if is_recorded || routing.is_avoided(owner_url, Instant::now()) {
+            return;
+        }
+        // Partitions with the same owner share one `Endpoint`, and thereby its batches and health probes.
+        let existing = routing.owners.values().chain(&self.configured).find(|known| known.base == *owner_url).cloned();
+        let owner = existing.unwrap_or_else(|| self.settings.new_endpoint(owner_url.clone()));
+        routing.owners.insert(partition, owner);
     }
 
-    /// Takes note of an endpoint that has not answered a call about this partition. Of one that says nothing no partition is
-    /// asked for a while: each would wait for it as long. That others reach it does not mean that it can be reached from here.
+    /// Records a failed attempt at `endpoint`, which stops being the recorded owner of the request's `partition`.
+    ///
+    /// An unreachable endpoint loses all its partitions, or a request for each of them would wait for the same timeout.
+    /// It is also avoided for a while: other nodes may reach it, and report it as the owner, when this host cannot.
     pub(super) fn record_failure(&self, endpoint: &Endpoint, partition: Option<u16>, failure: EndpointFailure) {
-        let mut learnt = self.lock();
-        if self.in_order(&learnt).next().is_some_and(|first| first.base == endpoint.base) {
-            let at = self.configured.iter().position(|given| given.base == endpoint.base).unwrap_or_default();
-            learnt.first = (at + 1) % self.configured.len().max(1);
+        let mut routing = self.lock();
+        if self.configured_in_order(&routing).next().is_some_and(|first| first.base == endpoint.base) {
+            let index = self.configured.iter().position(|other| other.base == endpoint.base).unwrap_or_default();
+            routing.first_index = (index + 1) % self.configured.len().max(1);
         }
-        let is_silent = failure == EndpointFailure::Unreachable;
-        learnt.owners.retain(|owned, owner| owner.base != endpoint.base || !(is_silent || partition == Some(*owned)));
-        if is_silent {
-            learnt.avoid(&endpoint.base);
+        let is_unreachable = failure == EndpointFailure::Unreachable;
+        routing.owners.retain(|owned_partition, owner| {
+            let has_failed = owner.base == endpoint.base && (is_unreachable || partition == Some(*owned_partition));
+            !has_failed
+        });
+        if is_unreachable {
+            routing.avoid(&endpoint.base);
         }
     }
 
-    /// How all of them are reached.
     pub(super) fn transport(&self) -> &dyn HttpTransport {
         &*self.settings.transport
     }
 
-    /// The same, as they are.
+    /// Returns the configured URLs.
     pub(super) fn base_urls(&self) -> Vec<&reqwest::Url> {
         self.configured.iter().map(|endpoint| &endpoint.base).collect()
     }
 
-    /// The URLs that were given.
+    /// Returns the configured URLs as text.
     pub(super) fn urls(&self) -> Vec<&str> {
         self.configured.iter().map(|endpoint| endpoint.base.as_str()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Learnt> {
-        self.learnt.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, RoutingState> {
+        self.routing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Learnt {
-    fn avoids(&self, base: &reqwest::Url, now: Instant) -> bool {
-        self.silent.get(base.as_str()).is_some_and(|silence| now < silence.until)
+impl RoutingState {
+    fn is_avoided(&self, base: &reqwest::Url, now: Instant) -> bool {
+        self.unreachable.get(base.as_str()).is_some_and(|period| now < period.until)
     }
 
+    /// Starts to avoid an endpoint, for twice as long as the last time if it has not responded since.
     fn avoid(&mut self, base: &reqwest::Url) {
-        let (now, before) = (Instant::now(), self.silent.get(base.as_str()).copied());
-        // Calls that were sent together fail together.
-        if before.is_some_and(|before| now < before.until) {
+        let now = Instant::now();
+        let previous = self.unreachable.get(base.as_str()).copied();
+        // Concurrent calls fail together, and must not each double the period.
+        if previous.is_some_and(|period| now < period.until) {
             return;
         }
-        let length = before.map_or(NOT_FOLLOWED, |before| (before.length * 2).min(LONG_NOT_FOLLOWED));
-        make_room(&mut self.silent);
-        self.silent.insert(base.to_string(), Silence { until: now + length, length });
+        let length = previous.map_or(FIRST_AVOID_PERIOD, |period| (period.length * 2).min(MAX_AVOID_PERIOD));
+        evict_if_full(&mut self.unreachable);
+        self.unreachable.insert(base.to_string(), AvoidPeriod { until: now + length, length });
     }
 }
 
-fn make_room<K: Ord, V>(remembered: &mut BTreeMap<K, V>) {
-    if remembered.len() >= MAX_REMEMBERED {
-        remembered.pop_first();
+fn evict_if_full<K: Ord, V>(cache: &mut BTreeMap<K, V>) {
+    if cache.len() >= MAX_CACHE_ENTRIES {
+        cache.pop_first();
     }
 }
 
-fn is_http(url: &reqwest::Url) -> bool {
-    // Two URLs with a semicolon between them are one, too, of a host that nobody means.
+fn is_http_url(url: &reqwest::Url) -> bool {
+    // A list with the wrong separator, `http://a;http://b`, parses as one URL with a semicolon in its host.
     matches!(url.scheme(), "http" | "https") && url.host_str().is_some_and(|host| !host.contains(';'))
 }
 
-/// A coordinator may live below a path of a proxy: what is there is kept.
-fn below(base: &reqwest::Url, path: &str) -> reqwest::Url {
+/// Appends `path` to the path of `base`, because a proxy may serve the coordinator under a prefix.
+fn append_path(base: &reqwest::Url, path: &str) -> reqwest::Url {
     let mut url = base.clone();
-    let full = format!("{}{path}", url.path().trim_end_matches('/'));
-    url.set_path(&full);
+    let full_path = format!("{}{path}", url.path().trim_end_matches('/'));
+    url.set_path(&full_path);
     url
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        api::connection::{response::Body, transport},
-        store_identity::StoreIdentity,
-    };
+    use crate::api::connection::{response::Body, transport};
 
     const A: &str = "http://a:1/";
     const B: &str = "http://b:1/";
     const C: &str = "http://c:1/";
 
     fn endpoints(urls: &str) -> Endpoints {
-        let (transport, tls) = (transport::default_transport(&Tls::default()).unwrap(), Tls::default());
-        Endpoints::parse(
-            urls,
-            ConnectionSettings { transport, batch_scope: BatchScope::Disabled, tls, has_credential: false },
-        )
-        .unwrap()
+        let tls = Tls::default();
+        let transport = transport::default_transport(&tls).unwrap();
+        let settings = ConnectionSettings { transport, batch_scope: BatchScope::Disabled, tls, has_credential: false };
+        Endpoints::parse(urls, settings).unwrap()
     }
 
     fn job(n: u32) -> ClientName {
@@ -326,116 +365,117 @@ mod tests {
     }
 
     impl Endpoints {
+        /// Returns the URLs in the order in which a request of `client` would try them.
         fn order(&self, client: &ClientName) -> Vec<String> {
             self.candidates(Some(client)).endpoints.iter().map(|endpoint| endpoint.base.to_string()).collect()
         }
 
-        /// The first that is asked about a client answers, and names this owner of this partition, if it is another.
-        fn answers(&self, client: &ClientName, partition: u16, owner: &str) {
+        /// Records a response from the client's first candidate. An empty `owner` omits the `Ratified-Owner` header.
+        fn first_responds(&self, client: &ClientName, partition: u16, owner: &str) {
             let store: StoreIdentity = format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{partition}:5").parse().unwrap();
             let owner = Some(owner).filter(|owner| !owner.is_empty()).map(|owner| Arc::new(owner.parse().unwrap()));
-            let reply = RawResponse {
+            let response = RawResponse {
                 status: 200,
                 store: Some(Arc::new(store)),
                 owner,
                 retry_after: None,
                 body: Body::Bytes(Vec::new()),
             };
-            let by = self.candidates(Some(client)).endpoints[0].clone();
-            self.record_response(&by, Some(client), &reply);
+            let responder = self.candidates(Some(client)).endpoints[0].clone();
+            self.record_response(&responder, Some(client), &response);
         }
 
-        fn fails(&self, client: &ClientName, failure: EndpointFailure) {
-            let round = self.candidates(Some(client));
-            self.record_failure(&round.endpoints[0], round.partition, failure);
+        fn first_fails(&self, client: &ClientName, failure: EndpointFailure) {
+            let candidates = self.candidates(Some(client));
+            self.record_failure(&candidates.endpoints[0], candidates.partition, failure);
         }
     }
 
     #[test]
-    fn the_given_ones_are_asked_in_order_from_the_first_that_has_not_failed() {
+    fn configured_urls_rotate_after_a_failure() {
         let all = endpoints("http://a:1, http://b:1,http://a:1/,http://c:1");
         assert_eq!(all.order(&job(1)), [A, B, C]);
-        all.fails(&job(1), EndpointFailure::Unavailable);
+        all.first_fails(&job(1), EndpointFailure::Unavailable);
         assert_eq!(all.order(&job(2)), [B, C, A]);
-        all.fails(&job(1), EndpointFailure::Unreachable);
+        all.first_fails(&job(1), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(2)), [C, A, B]);
-        all.fails(&job(1), EndpointFailure::Unavailable);
-        assert_eq!(all.order(&job(2)), [A, C, B], "who says nothing is asked last");
-        all.fails(&job(1), EndpointFailure::Unreachable);
-        all.fails(&job(1), EndpointFailure::Unreachable);
+        all.first_fails(&job(1), EndpointFailure::Unavailable);
+        assert_eq!(all.order(&job(2)), [A, C, B], "the unreachable URL is tried last");
+        all.first_fails(&job(1), EndpointFailure::Unreachable);
+        all.first_fails(&job(1), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(2)), [A, B, C]);
     }
 
     #[test]
-    fn the_owner_of_a_partition_is_asked_first_until_it_fails() {
+    fn partition_owner_is_tried_first_until_it_fails() {
         let all = endpoints("http://a:1,http://b:1");
-        all.answers(&job(1), 3, C);
+        all.first_responds(&job(1), 3, C);
         assert_eq!(all.order(&job(1)), [C, A, B]);
-        assert_eq!(all.order(&job(2)), [A, B], "which partition it is in was not told");
-        all.answers(&job(2), 3, B);
+        assert_eq!(all.order(&job(2)), [A, B], "this client's partition is not known yet");
+        all.first_responds(&job(2), 3, B);
         assert_eq!((all.order(&job(1)), all.order(&job(2))), (vec![B.into(), A.into()], vec![B.into(), A.into()]));
-        all.fails(&job(1), EndpointFailure::Unavailable);
+        all.first_fails(&job(1), EndpointFailure::Unavailable);
         assert_eq!(all.order(&job(1)), [A, B]);
-        all.answers(&job(1), 3, B);
-        assert_eq!(all.order(&job(1)), [B, A], "it was only late");
+        all.first_responds(&job(1), 3, B);
+        assert_eq!(all.order(&job(1)), [B, A], "an owner that was only unavailable is followed again");
     }
 
-    /// Others may have no way to it.
+    /// The other nodes may be unable to forward to it.
     #[test]
-    fn who_answers_and_names_nobody_else_is_the_owner() {
+    fn responder_that_reports_no_owner_is_recorded_as_the_owner() {
         let all = endpoints("http://a:1,http://b:1");
-        all.answers(&job(1), 3, "");
-        all.fails(&job(2), EndpointFailure::Unavailable);
+        all.first_responds(&job(1), 3, "");
+        all.first_fails(&job(2), EndpointFailure::Unavailable);
         assert_eq!((all.order(&job(1)), all.order(&job(2))), (vec![A.into(), B.into()], vec![B.into(), A.into()]));
     }
 
     #[test]
-    fn an_owner_that_is_silent_about_one_partition_is_not_waited_for_about_another() {
+    fn unreachable_owner_is_dropped_for_all_its_partitions() {
         let all = endpoints("http://a:1,http://b:1");
         for partition in [3, 4, 5] {
-            all.answers(&job(partition.into()), partition, C);
+            all.first_responds(&job(partition.into()), partition, C);
         }
-        all.fails(&job(3), EndpointFailure::Unavailable);
+        all.first_fails(&job(3), EndpointFailure::Unavailable);
         assert_eq!(
             (all.order(&job(3)), all.order(&job(4))),
             (vec![A.into(), B.into()], vec![C.into(), A.into(), B.into()])
         );
-        all.fails(&job(4), EndpointFailure::Unreachable);
+        all.first_fails(&job(4), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(5)), [A, B]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_owner_that_does_not_answer_is_not_followed_for_a_minute_and_then_for_longer() {
+    async fn unreachable_owner_is_avoided_for_a_minute_and_then_for_longer() {
         let all = endpoints("http://a:1");
         for partition in [3, 4] {
-            all.answers(&job(partition.into()), partition, C);
+            all.first_responds(&job(partition.into()), partition, C);
         }
-        all.fails(&job(3), EndpointFailure::Unreachable);
-        assert_eq!(all.order(&job(4)), [A], "it owns nothing");
+        all.first_fails(&job(3), EndpointFailure::Unreachable);
+        assert_eq!(all.order(&job(4)), [A], "the unreachable owner has lost all its partitions");
         tokio::time::advance(Duration::from_secs(59)).await;
-        all.answers(&job(3), 3, C);
+        all.first_responds(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [A]);
         tokio::time::advance(Duration::from_secs(2)).await;
-        all.answers(&job(3), 3, C);
+        all.first_responds(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [C, A]);
 
-        all.fails(&job(3), EndpointFailure::Unreachable);
+        all.first_fails(&job(3), EndpointFailure::Unreachable);
         for (seconds, order) in [(61, vec![A]), (60, vec![C, A])] {
             tokio::time::advance(Duration::from_secs(seconds)).await;
-            all.answers(&job(3), 3, C);
-            assert_eq!(all.order(&job(3)), order, "others reach it, and it still cannot be reached from here");
+            all.first_responds(&job(3), 3, C);
+            assert_eq!(all.order(&job(3)), order, "the second period lasts two minutes");
         }
-        // This time it answers itself.
-        all.answers(&job(3), 3, C);
-        all.fails(&job(3), EndpointFailure::Unreachable);
+        // The owner itself responds, which resets the period to one minute.
+        all.first_responds(&job(3), 3, C);
+        all.first_fails(&job(3), EndpointFailure::Unreachable);
         tokio::time::advance(Duration::from_secs(61)).await;
-        all.answers(&job(3), 3, C);
+        all.first_responds(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [C, A]);
     }
 
     #[test]
-    fn nobody_is_sent_where_others_read_along() {
-        for (asked, owner, follows) in [
+    fn unsafe_owner_urls_are_not_followed() {
+        for (configured, owner, follows) in [
             ("https://a", "https://b", true),
             ("https://a", "http://b", false),
             ("http://a", "https://b", true),
@@ -444,17 +484,17 @@ mod tests {
             ("http://a", "ftp://b", false),
             ("http://a", "data:text/plain,b", false),
         ] {
-            let all = endpoints(asked);
-            all.answers(&job(1), 3, owner);
-            assert_eq!(all.order(&job(1)).len() == 2, follows, "{asked} {owner}");
+            let all = endpoints(configured);
+            all.first_responds(&job(1), 3, owner);
+            assert_eq!(all.order(&job(1)).len() == 2, follows, "{configured} {owner}");
         }
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn partition_cache_is_bounded() {
         let all = endpoints("http://a:1");
         for n in 0..10_001 {
-            all.answers(&job(n), 3, C);
+            all.first_responds(&job(n), 3, C);
         }
         assert_eq!(all.lock().partitions.len(), 10_000);
     }

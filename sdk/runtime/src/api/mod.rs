@@ -3,15 +3,15 @@
 //! The path of one commit:
 //!
 //! 1. `commit` describes the request and the responses that match it (`calls/transactions.rs`, `request.rs`).
-//! 2. The retry loop starts a round of attempts (`retry.rs`). The owner of the client's partition is tried first, and
-//!    then each configured URL (`endpoints.rs`).
+//! 2. The retry loop starts a round of attempts (`retry.rs`). In a cluster, each client name belongs to a partition.
+//!    The node that owns the partition is tried first, and then each configured URL (`endpoints.rs`).
 //! 3. An attempt is sent alone (`connection/`), or in one request with other concurrent calls (`batching/`).
-//! 4. The response is validated against the request (`classify.rs`). The store that it names must not have been
-//!    replaced or rolled back (`store_tracker.rs`).
+//! 4. The response is validated against the request (`classify.rs`). Its headers identify the coordinator's store
+//!    (its durable state), which must not have been replaced or rolled back (`store_tracker.rs`).
 //! 5. Without a valid response, the loop backs off (`crate::backoff`) and repeats from step 2. The coordinator returns
 //!    the existing outcome if an earlier attempt has decided the transaction.
 //!
-//! This module persists nothing. Its callers first sync each transaction id to disk with [`crate::pending`].
+//! This module persists nothing. Its callers first record each transaction id with [`crate::pending`].
 
 mod batching;
 mod calls;
@@ -81,22 +81,23 @@ use crate::{
 ///   transaction pending.
 /// * Authentication and permission errors fail immediately. `commit`, `abort` and `ack` retry until the credential has
 ///   the required permission.
-/// * Codes and states from a newer coordinator become [`ratified_protocol::Told::Unknown`] and are handled by HTTP
-///   status.
+/// * Codes and states from a newer coordinator become [`ratified_protocol::MaybeKnown::Unknown`] and are handled by
+///   HTTP status.
 ///
-/// Responses 408 and 425 are retried like 429. Any other 4xx from the coordinator itself fails the call. An unknown state never
-/// counts as an outcome.
+/// Responses 408 and 425 are retried too. Any other 4xx from the coordinator itself fails the call. An unknown state
+/// never counts as an outcome.
 ///
 /// # Failover
-/// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz` within three
-/// tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`, but never from `https`
-/// to `http`.
+/// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz`
+/// within three tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`,
+/// but never from `https` to `http`.
 #[derive(Clone)]
 pub struct CoordinatorApi {
     endpoints: Arc<Endpoints>,
     options: ApiOptions,
     authorization: Option<Authorization>,
     store_tracker: StoreTracker,
+    /// Bounds every call, including the commits, aborts and acknowledgements that ignore `options.call_deadline`.
     retry_limit: RetryLimit,
 }
 
@@ -123,12 +124,12 @@ impl CoordinatorApi {
     /// # Errors
     /// [`ApiError::Setup`] if a URL, the credential or a TLS file is invalid.
     pub fn with_options(urls: &str, options: ApiOptions) -> Result<Self, ApiError> {
-        let gather = if options.gather { BatchScope::Process } else { BatchScope::Disabled };
+        let batch_scope = if options.gather { BatchScope::Process } else { BatchScope::Disabled };
         let transport = transport::default_transport(&options.tls)?;
-        Self::build(urls, options, transport, gather)
+        Self::build(urls, options, transport, batch_scope)
     }
 
-    /// A client with the credentials that `ratify` would use.
+    /// Creates a client with the token and TLS files from the same environment variables that the `ratify` CLI reads.
     pub(crate) fn from_environment(urls: &str) -> Result<Self, ApiError> {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let token = variable("RATIFY_TOKEN").map(|_| Credential::token_env("RATIFY_TOKEN"));
@@ -156,21 +157,21 @@ impl CoordinatorApi {
         options: ApiOptions,
         transport: Arc<dyn HttpTransport>,
     ) -> Result<Self, ApiError> {
-        let gather = if options.gather { BatchScope::Clones } else { BatchScope::Disabled };
-        Self::build(urls, options, transport, gather)
+        let batch_scope = if options.gather { BatchScope::Clones } else { BatchScope::Disabled };
+        Self::build(urls, options, transport, batch_scope)
     }
 
-    /// A client without URLs, whose calls fail at once. [`Runner::coordinator`](crate::job::Runner::coordinator) returns
-    /// it for a job that has no coordinator.
+    /// Creates a client without URLs, whose calls fail at once.
+    /// [`Runner::coordinator`](crate::job::Runner::coordinator) returns it for a job that has no coordinator.
     pub(crate) fn without_urls() -> Self {
-        let way = ConnectionSettings {
+        let settings = ConnectionSettings {
             transport: Arc::new(transport::DisabledTransport),
             batch_scope: BatchScope::Disabled,
             tls: Tls::default(),
             has_credential: false,
         };
         Self {
-            endpoints: Arc::new(Endpoints::empty(way)),
+            endpoints: Arc::new(Endpoints::empty(settings)),
             options: ApiOptions::default(),
             authorization: None,
             store_tracker: StoreTracker::default(),
@@ -182,32 +183,34 @@ impl CoordinatorApi {
         urls: &str,
         options: ApiOptions,
         transport: Arc<dyn HttpTransport>,
-        gather: BatchScope,
+        batch_scope: BatchScope,
     ) -> Result<Self, ApiError> {
-        let way = ConnectionSettings {
+        let settings = ConnectionSettings {
             transport,
-            batch_scope: gather,
+            batch_scope,
             tls: options.tls.clone(),
             has_credential: options.credential.is_some(),
         };
-        let endpoints = Arc::new(Endpoints::parse(urls, way)?);
-        let authorization = options.credential.as_ref().map(|one| Authorization::new(one, &endpoints.base_urls()));
-        let (store, limit) = (StoreTracker::default(), RetryLimit::Unlimited);
+        let endpoints = Arc::new(Endpoints::parse(urls, settings)?);
+        let authorization = match &options.credential {
+            Some(credential) => Some(Authorization::new(credential, &endpoints.base_urls())?),
+            None => None,
+        };
         Ok(Self {
             endpoints,
             options,
-            authorization: authorization.transpose()?,
-            store_tracker: store,
-            retry_limit: limit,
+            authorization,
+            store_tracker: StoreTracker::default(),
+            retry_limit: RetryLimit::Unlimited,
         })
     }
 
-    /// The span in which a call is made now.
+    /// Returns the calling task's trace context, for the `traceparent` header.
     fn current_trace(&self) -> Option<TraceParent> {
         self.options.tracer.as_ref().and_then(Tracer::current)
     }
 
-    /// The store identity and the greatest load counts observed so far.
+    /// Returns the store's identity with the greatest load counts observed so far, or `None` if no store is known yet.
     pub fn known_store(&self) -> Option<StoreIdentity> {
         self.store_tracker.known()
     }
@@ -220,12 +223,14 @@ impl CoordinatorApi {
         self.store_tracker.expect_store(store)
     }
 
-    /// The same calls with a tracker of its own: what a job knows about its store must not depend on its neighbours.
+    /// Returns a clone that has observed no store. Jobs that share one `CoordinatorApi` each take such a clone, so that
+    /// one job's observations cannot affect another.
     pub(crate) fn with_own_store_tracker(&self) -> Self {
         Self { store_tracker: StoreTracker::default(), ..self.clone() }
     }
 
-    /// The same calls for another Tokio runtime. A pooled connection only works while the runtime that has opened it runs.
+    /// Returns an equivalent client with its own connection pool and without batching, for use on another Tokio
+    /// runtime. A pooled connection makes progress only while the runtime that opened it is running.
     pub(crate) fn with_own_connections(&self) -> Self {
         match Self::with_options(&self.endpoints.urls().join(","), self.options.clone().batching(false)) {
             Ok(own) => Self { store_tracker: self.store_tracker.clone(), ..own },
@@ -236,11 +241,12 @@ impl CoordinatorApi {
         }
     }
 
-    /// The same calls, each of which ends at this instant, also those that are otherwise repeated for ever.
-    pub(crate) fn with_deadline(&self, end: Instant) -> Self {
-        self.with_retry_limit(RetryLimit::Until(end))
+    /// Returns a clone whose calls all end by `deadline`, even those that are otherwise retried indefinitely.
+    pub(crate) fn with_deadline(&self, deadline: Instant) -> Self {
+        self.with_retry_limit(RetryLimit::Until(deadline))
     }
 
+    /// Returns a clone whose calls end at `limit`, or at the current limit if that is earlier.
     pub(crate) fn with_retry_limit(&self, limit: RetryLimit) -> Self {
         Self { retry_limit: self.retry_limit.earliest(limit), ..self.clone() }
     }
@@ -249,18 +255,21 @@ impl CoordinatorApi {
         self.options.delays
     }
 
-    /// The limit of a call that is repeated within a deadline.
+    /// Returns the retry limit of an ordinary call that starts now: `call_deadline`, capped by `retry_limit`.
     pub(crate) fn call_limit(&self) -> RetryLimit {
-        self.retry_limit.earliest(
-            Instant::now().checked_add(self.options.call_deadline).map_or(RetryLimit::Unlimited, RetryLimit::Until),
-        )
+        let deadline = Instant::now().checked_add(self.options.call_deadline);
+        // A deadline too distant to represent is no limit.
+        self.retry_limit.earliest(deadline.map_or(RetryLimit::Unlimited, RetryLimit::Until))
     }
 
+    /// Overrides [`ApiOptions::call_deadline`]. `None` keeps the current value.
     pub(crate) fn with_call_deadline(mut self, deadline: Option<Duration>) -> Self {
-        self.options.call_deadline = deadline.unwrap_or(self.options.call_deadline);
+        if let Some(deadline) = deadline {
+            self.options.call_deadline = deadline;
+        }
         self
     }
 }
 
-/// The call over many clients.
+/// The route that takes operations of several clients in one request.
 const BATCH_PATH: &str = "/v1/batch";

@@ -16,7 +16,7 @@ pub struct ApiOptions {
     pub call_deadline: Duration,
     /// The delays between attempts.
     pub delays: RetryDelays,
-    /// Whether to batch this process's concurrent calls to a coordinator. A lone call is sent immediately.
+    /// Whether to batch this process's concurrent calls to a coordinator. See [`Self::batching`].
     pub gather: bool,
     /// The bearer token to authenticate with.
     pub credential: Option<Credential>,
@@ -64,11 +64,11 @@ impl ApiOptions {
 
     /// Enables or disables batching of concurrent calls.
     ///
-    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16 calls are
-    /// waiting or one has taken 250 ms, with at most four in flight.
+    /// Concurrent calls go through `POST /v1/batch`. A lone call is sent immediately. Another request starts when 16
+    /// calls are waiting or one request has taken 250 ms. At most four requests are in flight.
     #[must_use]
-    pub fn batching(mut self, gather: bool) -> Self {
-        self.gather = gather;
+    pub fn batching(mut self, is_enabled: bool) -> Self {
+        self.gather = is_enabled;
         self
     }
 

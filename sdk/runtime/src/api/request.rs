@@ -1,4 +1,5 @@
-//! A call to the coordinator as a value: what to send, how long to retry, and how to recognize the response.
+//! [`Request`] describes one call to the coordinator: what to send, how long to retry, and how to recognize the
+//! response. The methods in `calls/` build one, and the retry loop in `retry.rs` sends it.
 
 use std::{any::Any, time::Duration};
 
@@ -12,10 +13,10 @@ use crate::{
     error::{ApiError, Cause},
 };
 
-/// Where a call goes.
+/// The URL path of a request.
 pub(super) enum RequestPath<'a> {
     Ready(String),
-    /// Made once it is needed: most calls of a busy process share a request.
+    /// Formatted only if the call is sent alone. Most calls of a busy process are batched, and need no path.
     Lazy(&'a (dyn Fn() -> String + Send + Sync)),
 }
 
@@ -25,41 +26,44 @@ impl From<String> for RequestPath<'_> {
     }
 }
 
-/// A question, and how to tell its answer from anything else.
+/// A call whose successful response decodes to `T`.
 pub(super) struct Request<'a, T> {
+    /// The call's name in logs, metrics and errors, such as `"commit"`.
     pub(super) call: &'static str,
     pub(super) method: Method,
     pub(super) path: RequestPath<'a>,
-    /// Whose transactions it is about, if one client's.
+    /// The client whose partition the request is routed to. `None` sends it to the configured URLs.
     pub(super) client: Option<&'a ClientName>,
     pub(super) query: Vec<(&'static str, String)>,
     pub(super) body: Option<Vec<u8>>,
-    /// How long the coordinator was asked to wait before it answers.
+    /// How long the coordinator may hold a long poll. It is added to the timeout of each attempt.
     pub(super) wait: Duration,
     pub(super) retry_limit: RetryLimit,
-    /// Whether what the call asks for must be carried out in the end: it is not given up at the first refusal in front.
+    /// Set for commit, abort and ack, which must eventually take effect. They are retried even after a proxy's 4xx or
+    /// an authorization error, which fail other calls at once.
     pub(super) must_complete: bool,
-    /// Whether only a coordinator that has loaded its store can answer, and so must name it.
+    /// Whether a successful response must carry `Ratified-Store`. Only calls that work without a loaded store unset it.
     pub(super) requires_store_header: bool,
-    /// What it is as one operation of many, if it may be asked together with others.
+    /// The call as an item of a batch. `None` if it must be sent alone.
     pub(super) batch_operation: Option<Operation<'a>>,
-    /// Whether a body that parses really is about what was asked.
+    /// Checks that a decoded response belongs to this request. The call is retried if it does not.
     pub(super) is_matching_response: &'a (dyn Fn(&T) -> bool + Send + Sync),
-    /// Whether a transaction named in a refusal is the one that was asked for.
+    /// The same check for the transaction that an error response includes.
     pub(super) is_matching_txn: &'a (dyn Fn(&Txn) -> bool + Send + Sync),
 }
 
-/// An answer of any type, so that the exchange is compiled once for all calls.
+/// A decoded response with its type erased, so that the retry loop is compiled once for all calls.
 pub(super) type AnyResponse = Box<dyn Any + Send>;
+/// Decodes the body of a 2xx response to the type that the call expects.
 pub(super) type DecodeResponse = fn(&mut Body) -> Result<AnyResponse, Cause>;
 
 impl CoordinatorApi {
-    /// A call that only looks, repeated within the deadline.
+    /// Describes a GET that is retried until the call deadline.
     pub(super) fn get_request<'a, T>(
         &self,
         call: &'static str,
         path: String,
-        is_answer: &'a (dyn Fn(&T) -> bool + Send + Sync),
+        is_matching_response: &'a (dyn Fn(&T) -> bool + Send + Sync),
     ) -> Request<'a, T> {
         Request {
             call,
@@ -73,35 +77,42 @@ impl CoordinatorApi {
             must_complete: false,
             requires_store_header: true,
             batch_operation: None,
-            is_matching_response: is_answer,
+            is_matching_response,
             is_matching_txn: &|_| true,
         }
     }
 
-    /// A call with a body that is about no transaction, repeated within the deadline.
+    /// Describes a POST that concerns no single transaction and is retried until the call deadline.
     pub(super) fn post_request<'a, T>(
         &self,
         call: &'static str,
         path: String,
         body: Vec<u8>,
-        is_answer: &'a (dyn Fn(&T) -> bool + Send + Sync),
+        is_matching_response: &'a (dyn Fn(&T) -> bool + Send + Sync),
     ) -> Request<'a, T> {
-        Request { method: Method::POST, body: Some(body), ..self.get_request(call, path, is_answer) }
+        Request { method: Method::POST, body: Some(body), ..self.get_request(call, path, is_matching_response) }
     }
 }
 
+/// Returns the query that makes a request a long poll. It is empty without `wait`.
 pub(super) fn wait_query(wait: Option<Duration>) -> Vec<(&'static str, String)> {
-    wait.map(|wait| ("waitMs", wait.as_millis().to_string())).into_iter().collect()
+    match wait {
+        Some(wait) => vec![("waitMs", wait.as_millis().to_string())],
+        None => Vec::new(),
+    }
 }
 
 pub(super) fn encode_body<T: Serialize>(body: &T) -> Result<Vec<u8>, ApiError> {
     serde_json::to_vec(body).map_err(|e| ApiError::Setup(Cause::new(e)))
 }
 
+/// Appends `name=value` to the query, if there is a value.
 pub(super) fn push_query_param<T: ToString>(
-    pairs: &mut Vec<(&'static str, String)>,
+    query: &mut Vec<(&'static str, String)>,
     name: &'static str,
     value: Option<&T>,
 ) {
-    pairs.extend(value.map(|value| (name, value.to_string())));
+    if let Some(value) = value {
+        query.push((name, value.to_string()));
+    }
 }

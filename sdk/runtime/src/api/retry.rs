@@ -1,7 +1,12 @@
 //! Retries a request, such as a commit, until the coordinator responds or the request's deadline passes.
 //!
-//! The outer loop backs off between rounds. Each round tries the coordinator's URLs in turn, without a delay. A retry
-//! is safe because every request is idempotent: the coordinator returns the existing outcome of a decided transaction.
+//! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
+//! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay.
+//! 3. `attempt` sends the request to one URL and classifies the response. It also checks that the coordinator's store
+//!    (its durable state) has not been replaced or rolled back.
+//!
+//! A retry is safe because every request is idempotent: the coordinator returns the existing outcome of a decided
+//! transaction.
 
 use std::sync::Arc;
 
@@ -30,234 +35,263 @@ use crate::{
 };
 
 impl CoordinatorApi {
-    /// Asks until there is an answer or the question's limit is reached.
-    pub(super) async fn send<T>(&self, question: Request<'_, T>) -> Result<T, ApiError>
+    /// Sends `request`, and retries it until it has a final result or reaches its retry limit.
+    ///
+    /// This function only erases the response type, so that the retry loop is not compiled again for each `T`.
+    pub(super) async fn send<T>(&self, request: Request<'_, T>) -> Result<T, ApiError>
     where
         T: DeserializeOwned + Send + 'static,
     {
-        let is_answer = |answer: &AnyResponse| answer.downcast_ref().is_some_and(question.is_matching_response);
+        let is_matching = |response: &AnyResponse| response.downcast_ref().is_some_and(request.is_matching_response);
         let erased = Request {
-            call: question.call,
-            method: question.method,
-            path: question.path,
-            client: question.client,
-            query: question.query,
-            body: question.body,
-            wait: question.wait,
-            retry_limit: question.retry_limit,
-            must_complete: question.must_complete,
-            requires_store_header: question.requires_store_header,
-            batch_operation: question.batch_operation,
-            is_matching_response: &is_answer,
-            is_matching_txn: question.is_matching_txn,
+            call: request.call,
+            method: request.method,
+            path: request.path,
+            client: request.client,
+            query: request.query,
+            body: request.body,
+            wait: request.wait,
+            retry_limit: request.retry_limit,
+            must_complete: request.must_complete,
+            requires_store_header: request.requires_store_header,
+            batch_operation: request.batch_operation,
+            is_matching_response: &is_matching,
+            is_matching_txn: request.is_matching_txn,
         };
-        let answer = self.send_boxed(erased, |body| Ok(Box::new(body.decode::<T>()?))).await?;
-        answer.downcast().map(|answer| *answer).map_err(|_| ApiError::Setup(Cause::new("unexpected type of answer")))
+        let response = self.send_boxed(erased, |body| Ok(Box::new(body.decode::<T>()?))).await?;
+        response.downcast().map(|typed| *typed).map_err(|_| ApiError::Setup(Cause::new("unexpected type of answer")))
     }
 
+    /// Boxes the retry loop's future, which keeps the future of each public method small.
     fn send_boxed<'a>(
         &'a self,
-        question: Request<'a, AnyResponse>,
-        read: DecodeResponse,
+        request: Request<'a, AnyResponse>,
+        decode: DecodeResponse,
     ) -> BoxFuture<'a, Result<AnyResponse, ApiError>> {
-        Box::pin(self.send_with_retries(question, read))
+        Box::pin(self.send_with_retries(request, decode))
     }
 
     async fn send_with_retries(
         &self,
-        question: Request<'_, AnyResponse>,
-        read: DecodeResponse,
+        request: Request<'_, AnyResponse>,
+        decode: DecodeResponse,
     ) -> Result<AnyResponse, ApiError> {
-        let mut retrier = Retrier::new(question.call, self.options.delays, question.retry_limit);
-        let mut refused_since = None;
+        let mut retrier = Retrier::new(request.call, self.options.delays, request.retry_limit);
+        // When the current unbroken series of `RejectedBeforeProcessing` outcomes began.
+        let mut first_rejected_at = None;
         loop {
-            let authorization = self.authorization.as_ref().map(Authorization::header);
-            let asked = self.try_each_endpoint(&question, read, &mut retrier).await;
-            let (after, cause) = match asked.map_err(|ended| into_api_error(question.call, ended))? {
-                AttemptOutcome::Final(answer) => {
+            let sent_token = self.authorization.as_ref().map(Authorization::header);
+            let round = self.try_each_endpoint(&request, decode, &mut retrier).await;
+            let (retry_after, cause) = match round.map_err(|error| into_api_error(request.call, error))? {
+                AttemptOutcome::Final(result) => {
                     retrier.log_recovery();
-                    self.authorization.iter().for_each(Authorization::record_success);
-                    return answer;
+                    if let Some(authorization) = &self.authorization {
+                        authorization.record_success();
+                    }
+                    return result;
                 }
-                AttemptOutcome::NoValidResponse { after, cause } | AttemptOutcome::Throttled { after, cause } => {
-                    refused_since = None;
-                    (after, cause)
+                AttemptOutcome::NoValidResponse { retry_after, cause }
+                | AttemptOutcome::Throttled { retry_after, cause } => {
+                    first_rejected_at = None;
+                    (retry_after, cause)
                 }
                 AttemptOutcome::RejectedBeforeProcessing(error) => {
-                    if self.has_token_changed(&error, authorization.as_ref()) {
+                    // A new token is tried at once, without a backoff.
+                    if self.has_token_changed(&error, sent_token.as_ref()) {
                         continue;
                     }
-                    let since = *refused_since.get_or_insert_with(Instant::now);
-                    // Somebody will mend a right, and the decision is still to be carried out then.
-                    let lacks_right = matches!(error.code(), Some(Code::Unauthenticated | Code::Forbidden));
-                    let is_rotating = error.code() == Some(Code::Unauthenticated)
+                    let rejected_since = *first_rejected_at.get_or_insert_with(Instant::now);
+                    // If a token has worked before, its rejection counts as an outage: it is probably being rotated.
+                    let is_token_rotating = error.code() == Some(Code::Unauthenticated)
                         && self.authorization.as_ref().is_some_and(Authorization::has_been_accepted);
-                    let may_end = !question.must_complete && !is_rotating;
-                    if may_end || (!lacks_right && since.elapsed() >= self.options.call_deadline) {
+                    if !request.must_complete && !is_token_rotating {
                         return Err(error);
                     }
-                    if lacks_right {
-                        metrics::counter!("ratified_sdk_unauthorized_total", "call" => question.call).increment(1);
+                    // A missing permission is retried up to the retry limit, because a decision must still be carried
+                    // out once an operator has granted it. Other rejections are retried only for the call deadline.
+                    let lacks_permission = matches!(error.code(), Some(Code::Unauthenticated | Code::Forbidden));
+                    if lacks_permission {
+                        metrics::counter!("ratified_sdk_unauthorized_total", "call" => request.call).increment(1);
+                    } else if rejected_since.elapsed() >= self.options.call_deadline {
+                        return Err(error);
                     }
                     (None, Cause::new(error))
                 }
             };
-            retrier.back_off(after, cause).await.map_err(|ended| into_api_error(question.call, ended))?;
+            retrier.back_off(retry_after, cause).await.map_err(|error| into_api_error(request.call, error))?;
         }
     }
 
-    /// Asks one URL after the other, without a delay, until one of them says more than that it cannot be asked now.
+    /// Tries the URLs in turn, without a delay, and returns the first outcome that is not a failure of the URL itself.
+    /// If all of them fail, returns one of the failures.
     async fn try_each_endpoint(
         &self,
-        question: &Request<'_, AnyResponse>,
-        read: DecodeResponse,
+        request: &Request<'_, AnyResponse>,
+        decode: DecodeResponse,
         retrier: &mut Retrier,
     ) -> Result<AttemptOutcome<AnyResponse>, RetryError<ApiError>> {
-        let round = self.endpoints.candidates(question.client);
-        let mut last = None;
-        for endpoint in &round.endpoints {
-            if let Some(before) = &last {
-                retrier.retry_immediately(AttemptOutcome::cause(before))?;
+        let candidates = self.endpoints.candidates(request.client);
+        let mut failure = None;
+        for endpoint in &candidates.endpoints {
+            if let Some(failure) = &failure {
+                retrier.retry_immediately(AttemptOutcome::cause(failure))?;
             }
-            let verdict = self.attempt(question, read, endpoint, &round).await;
-            if !verdict.is_endpoint_failure() {
-                return Ok(verdict);
+            let outcome = self.attempt(request, decode, endpoint, &candidates).await;
+            if !outcome.is_endpoint_failure() {
+                return Ok(outcome);
             }
-            // A stranger at one of the URLs hides nobody who is only away.
-            let is_stranger = matches!(verdict, AttemptOutcome::RejectedBeforeProcessing(_));
-            last = Some(
-                last.filter(|before| is_stranger && matches!(before, AttemptOutcome::NoValidResponse { .. }))
-                    .unwrap_or(verdict),
-            );
+            // If one URL is down and another leads to a server that is not the coordinator, the call must be retried
+            // for the sake of the first. So a rejection never replaces a retryable failure.
+            let is_rejection = matches!(outcome, AttemptOutcome::RejectedBeforeProcessing(_));
+            let has_retryable_failure = matches!(failure, Some(AttemptOutcome::NoValidResponse { .. }));
+            if !(is_rejection && has_retryable_failure) {
+                failure = Some(outcome);
+            }
         }
-        Ok(last.unwrap_or_else(|| AttemptOutcome::NoValidResponse {
-            after: None,
+        Ok(failure.unwrap_or_else(|| AttemptOutcome::NoValidResponse {
+            retry_after: None,
             cause: Cause::new("no coordinator URL is configured"),
         }))
     }
 
-    /// Whether the token that was refused has been exchanged since.
-    fn has_token_changed(&self, error: &ApiError, refused: Option<&HeaderValue>) -> bool {
-        let (Some(authorization), Some(refused)) = (&self.authorization, refused) else { return false };
-        error.code() == Some(Code::Unauthenticated) && authorization.has_changed_from(refused)
+    /// Returns whether `error` rejects the token that was sent, and the credential has a different token by now.
+    fn has_token_changed(&self, error: &ApiError, sent_token: Option<&HeaderValue>) -> bool {
+        let (Some(authorization), Some(sent_token)) = (&self.authorization, sent_token) else { return false };
+        error.code() == Some(Code::Unauthenticated) && authorization.has_changed_from(sent_token)
     }
 
+    /// Makes one attempt at `endpoint`, and updates the routing state and the store tracker with its result.
     async fn attempt(
         &self,
-        question: &Request<'_, AnyResponse>,
-        read: DecodeResponse,
+        request: &Request<'_, AnyResponse>,
+        decode: DecodeResponse,
         endpoint: &Arc<Endpoint>,
-        round: &Candidates,
+        candidates: &Candidates,
     ) -> AttemptOutcome<AnyResponse> {
-        let partition = round.partition;
-        let sent = match self.store_tracker.expectation_for(partition) {
-            Ok(sent) => sent,
-            Err(stopped) => return AttemptOutcome::Final(Err(stopped)),
+        let partition = candidates.partition;
+        let expectation = match self.store_tracker.expectation_for(partition) {
+            Ok(expectation) => expectation,
+            Err(store_changed) => return AttemptOutcome::Final(Err(store_changed)),
         };
-        let falls_silent = endpoint.wait_until_unresponsive(self.endpoints.transport(), self.options.request_timeout);
+        // An endpoint that fails a health probe is abandoned before the timeout, provided that there is another to try.
+        let unresponsive = endpoint.wait_until_unresponsive(self.endpoints.transport(), self.options.request_timeout);
         let fetched = tokio::select! {
             biased;
-            fetched = self.send_to_endpoint(question, endpoint, &sent) => fetched,
-            () = falls_silent, if round.endpoints.len() > 1 => Err(timeout_error()),
+            fetched = self.send_to_endpoint(request, endpoint, &expectation) => fetched,
+            () = unresponsive, if candidates.endpoints.len() > 1 => Err(timeout_error()),
         };
-        let mut reply = match fetched {
-            Ok(reply) => reply,
+        let mut response = match fetched {
+            Ok(response) => response,
             Err(cause) => {
                 self.endpoints.record_failure(endpoint, partition, classify_transport_error(&cause));
-                // The transport's errors name the URL themselves.
-                let timeout =
-                    |TimedOut: &TimedOut| Cause::new(format!("the request to {} timed out", endpoint.origin()));
                 return AttemptOutcome::NoValidResponse {
-                    after: None,
-                    cause: cause.attached().map(timeout).unwrap_or(cause),
+                    retry_after: None,
+                    cause: add_url_to_timeout(cause, endpoint),
                 };
             }
         };
-        let verdict = classify_response(question, read, &mut reply);
-        if verdict.is_endpoint_failure() {
-            let is_stranger = matches!(verdict, AttemptOutcome::RejectedBeforeProcessing(_));
-            let failure = if is_stranger { EndpointFailure::Unreachable } else { EndpointFailure::Unavailable };
+
+        let outcome = classify_response(request, decode, &mut response);
+        if outcome.is_endpoint_failure() {
+            let is_other_server = matches!(outcome, AttemptOutcome::RejectedBeforeProcessing(_));
+            let failure = if is_other_server { EndpointFailure::Unreachable } else { EndpointFailure::Unavailable };
             self.endpoints.record_failure(endpoint, partition, failure);
         }
-        let AttemptOutcome::Final(answer) = verdict else { return verdict };
-        // Only what would be acted on has to name its store: a proxy's 503 does not.
-        let Some(met) = &reply.store else { return classify_without_store_header(question, &reply, answer) };
-        if matches!(&answer, Err(error) if error.code() == Some(Code::StoreChanged)) {
-            return AttemptOutcome::Final(Err(self.store_tracker.record_store_changed(&sent, met)));
+        let AttemptOutcome::Final(result) = outcome else { return outcome };
+
+        // Only a result that reaches the caller must identify its store. A proxy's 503, for example, cannot.
+        let Some(store) = &response.store else { return classify_without_store_header(request, &response, result) };
+        let error_code = result.as_ref().err().and_then(ApiError::code);
+        if error_code == Some(Code::StoreChanged) {
+            return AttemptOutcome::Final(Err(self.store_tracker.record_store_changed(&expectation, store)));
         }
-        // Nothing was done, and whether this store may be gone on with is up to an operator: it is not known by it.
-        if matches!(&answer, Err(error) if error.code() == Some(Code::StoreRestored)) {
-            return AttemptOutcome::Final(answer);
+        // The request had no effect. The restored store is not recorded, because an operator has yet to accept it.
+        if error_code == Some(Code::StoreRestored) {
+            return AttemptOutcome::Final(result);
         }
-        if question.client.is_some() && self.store_tracker.may_be_from_fenced_owner(&sent, met) {
-            self.endpoints.record_response(endpoint, question.client, &reply);
-            return invalid_response(&reply, "it came from a previous owner of the partition");
+        if request.client.is_some() && self.store_tracker.may_be_from_fenced_owner(&expectation, store) {
+            // This records the client's partition, so the retry can send the partition's `Ratified-Known` header.
+            self.endpoints.record_response(endpoint, request.client, &response);
+            return invalid_response(&response, "it came from a previous owner of the partition");
         }
-        let accepted = if answer.is_ok() { accepted_from(question.call, reply.body.bytes()) } else { Vec::new() };
-        if let Err(stopped) = self.store_tracker.observe(&sent, met, &accepted) {
-            return AttemptOutcome::Final(Err(stopped));
+        let restored_from =
+            if result.is_ok() { accepted_from(request.call, response.body.bytes()) } else { Vec::new() };
+        if let Err(store_changed) = self.store_tracker.observe(&expectation, store, &restored_from) {
+            return AttemptOutcome::Final(Err(store_changed));
         }
-        self.endpoints.record_response(endpoint, question.client, &reply);
-        AttemptOutcome::Final(answer)
+        self.endpoints.record_response(endpoint, request.client, &response);
+        AttemptOutcome::Final(result)
     }
 
-    /// One request, alone or with others.
+    /// Sends the request once, in a batch if both the request and the endpoint allow that.
     async fn send_to_endpoint<T>(
         &self,
-        question: &Request<'_, T>,
+        request: &Request<'_, T>,
         endpoint: &Endpoint,
-        sent: &StoreExpectation,
+        expectation: &StoreExpectation,
     ) -> Result<RawResponse, Cause> {
-        let end = question.retry_limit.attempt_deadline(self.options.request_timeout + question.wait);
+        let deadline = request.retry_limit.attempt_deadline(self.options.request_timeout + request.wait);
         let authorization = self.authorization.as_ref().map(Authorization::header);
-        let says =
-            Arc::new(CallerHeaders { known_store: sent.header().cloned(), authorization, trace: self.current_trace() });
-        // Made, and in a place of its own, only once it is known to be needed: most calls of a busy process share a request.
-        let alone = || {
+        let known_store = expectation.header().cloned();
+        let headers = Arc::new(CallerHeaders { known_store, authorization, trace: self.current_trace() });
+        // This future is created lazily and boxed, because most calls of a busy process are batched and never need it.
+        let send_alone = || {
             Box::pin(async {
-                let path = match &question.path {
+                let path = match &request.path {
                     RequestPath::Ready(path) => path,
-                    RequestPath::Lazy(path) => &path(),
+                    RequestPath::Lazy(format_path) => &format_path(),
                 };
-                let url = endpoint.url(path, &question.query);
-                let request = build_request(question.method.clone(), url, &says, question.body.clone());
-                fetch(self.endpoints.transport(), request, end).await
+                let url = endpoint.url(path, &request.query);
+                let http_request = build_request(request.method.clone(), url, &headers, request.body.clone());
+                fetch(self.endpoints.transport(), http_request, deadline).await
             })
         };
-        match (&endpoint.batcher, question.batch_operation) {
-            (Some(gathering), Some(operation)) => {
-                let parcel = || EncodedOperation::new(operation, question.body.as_deref(), end);
-                gathering.send(operation.client, &says, end, parcel, alone).await
+        match (&endpoint.batcher, request.batch_operation) {
+            (Some(batcher), Some(operation)) => {
+                let encode = || EncodedOperation::new(operation, request.body.as_deref(), deadline);
+                batcher.send(operation.client, &headers, deadline, encode, send_alone).await
             }
-            _ => alone().await,
+            _ => send_alone().await,
         }
     }
 }
 
-/// What it says of an endpoint that no whole answer came. A connection that was cut cost no time.
+/// Classifies a failure to get a complete response. A connection that was established and then broke has cost no
+/// timeout, so its endpoint need not be avoided.
 fn classify_transport_error(cause: &Cause) -> EndpointFailure {
-    let is_cut = cause.as_error().downcast_ref::<reqwest::Error>().is_some_and(|error| !error.is_connect());
-    if is_cut { EndpointFailure::Unavailable } else { EndpointFailure::Unreachable }
+    let was_connected = cause.as_error().downcast_ref::<reqwest::Error>().is_some_and(|error| !error.is_connect());
+    if was_connected { EndpointFailure::Unavailable } else { EndpointFailure::Unreachable }
 }
 
-fn into_api_error(call: &'static str, ended: RetryError<ApiError>) -> ApiError {
-    match ended {
+/// Adds the endpoint's URL to a timeout. The transport's own errors already contain it.
+fn add_url_to_timeout(cause: Cause, endpoint: &Endpoint) -> Cause {
+    if cause.attached::<TimedOut>().is_some() {
+        Cause::new(format!("the request to {} timed out", endpoint.origin()))
+    } else {
+        cause
+    }
+}
+
+fn into_api_error(call: &'static str, error: RetryError<ApiError>) -> ApiError {
+    match error {
         RetryError::Failed(error) => error,
         RetryError::DeadlineExceeded { attempts, cause } => ApiError::Unanswered { call, attempts, cause },
     }
 }
 
+/// The one field of an `open` response that the retry loop reads itself.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Accepted {
+struct AcceptedFromField {
     #[serde(default)]
     accepted_from: Vec<StoreId>,
 }
 
-/// The stores that an answer to `open` says this one may be taken for.
+/// Returns the stores that the responding store was restored from, with an operator's acceptance. Only the response to
+/// `open` lists them.
 fn accepted_from(call: &str, body: &[u8]) -> Vec<StoreId> {
     if call != "open" {
         return Vec::new();
     }
-    serde_json::from_slice::<Accepted>(body).map(|accepted| accepted.accepted_from).unwrap_or_default()
+    serde_json::from_slice::<AcceptedFromField>(body).map(|field| field.accepted_from).unwrap_or_default()
 }

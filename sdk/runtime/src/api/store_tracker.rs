@@ -1,4 +1,14 @@
-//! Which store has answered so far: a restored backup must be noticed.
+//! Detects that the coordinator's store has been replaced or rolled back, for example to a backup.
+//!
+//! Such a store may have lost commits, so acting on its responses could duplicate or lose output. Each start of a store
+//! is a *load*, identified by a count and a random nonce (see [`StoreIdentity`]). For each attempt:
+//!
+//! 1. `expectation_for` takes a snapshot of the known loads, and picks one for the `Ratified-Known` header.
+//! 2. The coordinator returns `STORE_CHANGED` if its history lacks that load.
+//! 3. `observe` checks the store in the response against the snapshot, and records it.
+//!
+//! After one mismatch, every later request fails. A different store is allowed only if an operator has accepted it as a
+//! restore of the known one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,32 +23,32 @@ use crate::{
     store_identity::{PartitionKey, StoreIdentity},
 };
 
-/// What was known of the store when a request was sent.
+/// The tracker's knowledge of the store at the time when a request was sent.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreExpectation {
     known: Option<Arc<StoreIdentity>>,
     header: Option<Arc<KnownStoreHeader>>,
 }
 
-/// What requests say of a store.
+/// A `Ratified-Known` header, as a value and as text.
 #[derive(Debug)]
 struct KnownStoreHeader {
-    known: KnownStore,
+    load: KnownStore,
     text: Arc<str>,
 }
 
 impl StoreExpectation {
-    /// What the request must say the caller knows.
+    /// Returns the `Ratified-Known` header for the request, or `None` if no suitable load is known.
     pub(crate) fn header(&self) -> Option<&Arc<str>> {
-        self.header.as_ref().map(|said| &said.text)
+        self.header.as_ref().map(|header| &header.text)
     }
 
-    fn asks_about(&self, known: &KnownStore) -> bool {
-        self.header.as_ref().is_some_and(|said| said.known == *known)
+    fn has_header_for(&self, load: &KnownStore) -> bool {
+        self.header.as_ref().is_some_and(|header| header.load == *load)
     }
 }
 
-/// What is known of the store behind a coordinator. Clones share it.
+/// Tracks the identity of one coordinator's store. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreTracker {
     state: Arc<Mutex<State>>,
@@ -46,137 +56,171 @@ pub(crate) struct StoreTracker {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The greatest loads met, of each partition alone.
-    greatest: Option<Arc<StoreIdentity>>,
-    /// Other stores that somebody else has met, before any has answered: the one that answers must be restored from them.
-    others: Vec<StoreIdentity>,
-    has_answered: bool,
-    /// Loads that somebody else has met, of which the coordinator was not asked yet whether it had them.
-    unconfirmed: Vec<KnownStore>,
-    /// What was said last about each partition: most requests say it again.
-    said: BTreeMap<PartitionKey, Arc<KnownStoreHeader>>,
-    /// Stores that this one was restored from, and an operator accepts that.
-    accepted: BTreeSet<Uuid>,
-    stopped: Option<Box<(StoreIdentity, StoreIdentity)>>,
+    /// The store, with the newest known load of each partition.
+    known: Option<Arc<StoreIdentity>>,
+    /// Stores with another cluster id that `expect_store` received before the first response. That response must come
+    /// from an accepted restore of each of them, or from that store itself.
+    other_expected: Vec<StoreIdentity>,
+    has_observed_response: bool,
+    /// Loads from `expect_store` that the coordinator has not yet checked against its history.
+    unconfirmed_loads: Vec<KnownStore>,
+    /// The last header for each partition, so that most requests need not format one.
+    header_cache: BTreeMap<PartitionKey, Arc<KnownStoreHeader>>,
+    /// The cluster ids of the stores that the current one was restored from, with an operator's acceptance.
+    restored_from: BTreeSet<Uuid>,
+    /// The first mismatch: the known store and the observed one. Once it is set, every request fails.
+    mismatch: Option<Box<(StoreIdentity, StoreIdentity)>>,
 }
 
 impl State {
-    /// What a request about this partition says; about any, if it is not known which.
+    /// Returns the `Ratified-Known` header for a request to `partition`, which is `None` if it is not known.
+    ///
+    /// An unconfirmed load takes precedence over the newest one, so that the coordinator checks it once.
     fn header(&mut self, partition: PartitionKey) -> Option<Arc<KnownStoreHeader>> {
-        let is_about = |known: &&KnownStore| {
-            partition.is_none() || known.store.parts().all(|(part, _)| part.is_none() || part == partition)
+        let applies = |load: &&KnownStore| {
+            partition.is_none() || load.store.parts().all(|(key, _)| key.is_none() || key == partition)
         };
-        let greatest = || self.greatest.as_ref().and_then(|met| met.known_store_for(partition));
-        let known = self.unconfirmed.iter().find(is_about).cloned().or_else(greatest)?;
-        if let Some(said) = self.said.get(&partition).filter(|said| said.known == known) {
-            return Some(said.clone());
+        let load = match self.unconfirmed_loads.iter().find(applies) {
+            Some(unconfirmed) => unconfirmed.clone(),
+            None => self.known.as_ref()?.known_store_for(partition)?,
+        };
+        if let Some(cached) = self.header_cache.get(&partition)
+            && cached.load == load
+        {
+            return Some(cached.clone());
         }
-        let said = Arc::new(KnownStoreHeader { text: known.to_string().into(), known });
-        self.said.insert(partition, said.clone());
-        Some(said)
+        let header = Arc::new(KnownStoreHeader { text: load.to_string().into(), load });
+        self.header_cache.insert(partition, header.clone());
+        Some(header)
     }
 
-    fn merge(&mut self, met: &StoreIdentity) {
-        match &mut self.greatest {
-            Some(greatest) if **greatest == *met => {}
-            Some(greatest) => Arc::make_mut(greatest).merge(met),
-            None => self.greatest = Some(Arc::new(met.clone())),
+    fn merge(&mut self, store: &StoreIdentity) {
+        match &mut self.known {
+            // The usual case. It avoids the copy that `make_mut` makes while requests in flight hold a snapshot.
+            Some(known) if **known == *store => {}
+            Some(known) => Arc::make_mut(known).merge(store),
+            None => self.known = Some(Arc::new(store.clone())),
         }
     }
 
-    fn stop(&mut self, known: StoreIdentity, met: StoreIdentity) -> ApiError {
-        self.stopped.get_or_insert_with(|| Box::new((known.clone(), met.clone())));
-        ApiError::StoreChanged { known, met }
+    /// Makes every later request fail, and returns the error for the current one.
+    fn record_mismatch(&mut self, known: StoreIdentity, observed: StoreIdentity) -> ApiError {
+        if self.mismatch.is_none() {
+            self.mismatch = Some(Box::new((known.clone(), observed.clone())));
+        }
+        ApiError::StoreChanged { known, met: observed }
     }
 }
 
 impl StoreTracker {
-    /// The greatest loads met.
+    /// Returns the store with the newest known load of each partition.
     pub(crate) fn known(&self) -> Option<StoreIdentity> {
-        self.lock().greatest.as_deref().cloned()
+        self.lock().known.as_deref().cloned()
     }
 
-    /// What is known now; taken when a request is sent that is about this partition, if that is known.
+    /// Takes the snapshot for a request that is about to be sent. `partition` is `None` if it is not known.
     ///
     /// # Errors
-    /// Once a changed store was met: nothing such a store says may be acted on.
+    /// [`ApiError::StoreChanged`] after any mismatch, because no response of such a store can be trusted.
     pub(crate) fn expectation_for(&self, partition: PartitionKey) -> Result<StoreExpectation, ApiError> {
         let mut state = self.lock();
-        if let Some(stopped) = &state.stopped {
-            let (known, met) = (**stopped).clone();
-            return Err(ApiError::StoreChanged { known, met });
+        if let Some(mismatch) = &state.mismatch {
+            let (known, observed) = (**mismatch).clone();
+            return Err(ApiError::StoreChanged { known, met: observed });
         }
         let header = state.header(partition);
-        Ok(StoreExpectation { known: state.greatest.clone(), header })
+        Ok(StoreExpectation { known: state.known.clone(), header })
     }
 
-    /// Takes note of the store that answered a request. A restart between request and answer makes an older number than
-    /// the one known *now* legitimate. `accepted`: the stores that an operator accepts this one to be restored from.
+    /// Validates and records the store that has responded to a request.
+    ///
+    /// `accepted_from` lists the stores that `observed` was restored from, with an operator's acceptance.
     pub(crate) fn observe(
         &self,
-        sent: &StoreExpectation,
-        met: &StoreIdentity,
-        accepted: &[StoreId],
+        expectation: &StoreExpectation,
+        observed: &StoreIdentity,
+        accepted_from: &[StoreId],
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
-        let is_before = |known: &StoreIdentity| {
-            let before = known.cluster_id();
-            before != met.cluster_id() && accepted.iter().any(|from| from.cluster_id() == before)
+
+        // After an accepted restore, the observed store replaces the one that it was restored from.
+        let is_predecessor = |store: &StoreIdentity| {
+            let cluster_id = store.cluster_id();
+            cluster_id != observed.cluster_id() && accepted_from.iter().any(|source| source.cluster_id() == cluster_id)
         };
-        if let Some(before) = state.greatest.take_if(|known| is_before(known)) {
-            state.accepted.insert(before.cluster_id());
-            state.unconfirmed.clear();
+        if let Some(predecessor) = state.known.take_if(|known| is_predecessor(known)) {
+            state.restored_from.insert(predecessor.cluster_id());
+            state.unconfirmed_loads.clear();
         }
-        state.has_answered = true;
-        let (before, same): (Vec<_>, Vec<_>) = std::mem::take(&mut state.others).into_iter().partition(is_before);
-        state.accepted.extend(before.iter().map(StoreIdentity::cluster_id));
-        if let Some(known) = same.into_iter().find(|known| known.is_invalid_successor(met)) {
-            return Err(state.stop(known, met.clone()));
+        state.has_observed_response = true;
+        let other_expected = std::mem::take(&mut state.other_expected);
+        let (predecessors, remaining): (Vec<_>, Vec<_>) = other_expected.into_iter().partition(is_predecessor);
+        state.restored_from.extend(predecessors.iter().map(StoreIdentity::cluster_id));
+        if let Some(expected) = remaining.into_iter().find(|expected| expected.is_invalid_successor(observed)) {
+            return Err(state.record_mismatch(expected, observed.clone()));
         }
-        let went_back = sent.known.as_ref().filter(|known| !state.accepted.contains(&known.cluster_id()));
-        let went_back = went_back.filter(|known| known.is_invalid_successor(met));
-        let other = state.greatest.as_ref().filter(|known| known.conflicts_with(met));
-        if let Some(known) = went_back.or(other).map(|known| StoreIdentity::clone(known)) {
-            return Err(state.stop(known, met.clone()));
+
+        // Load counts are compared with the snapshot, not with the current state. A response from before a restart may
+        // arrive after one from the new load, and its lower count is then legitimate.
+        if let Some(known_when_sent) = expectation.known.as_deref()
+            && !state.restored_from.contains(&known_when_sent.cluster_id())
+            && known_when_sent.is_invalid_successor(observed)
+        {
+            return Err(state.record_mismatch(known_when_sent.clone(), observed.clone()));
         }
-        state.unconfirmed.retain(|known| !sent.asks_about(known) || !met.includes_partition_of(known));
-        state.merge(met);
+        // Another cluster id, or another nonce for the same count, is never legitimate.
+        if let Some(known) = state.known.as_deref().filter(|known| known.conflicts_with(observed)).cloned() {
+            return Err(state.record_mismatch(known, observed.clone()));
+        }
+
+        // The coordinator has checked the load in the request's header only if that load's partition has responded.
+        let is_confirmed = |load: &KnownStore| expectation.has_header_for(load) && observed.includes_partition_of(load);
+        state.unconfirmed_loads.retain(|load| !is_confirmed(load));
+        state.merge(observed);
         Ok(())
     }
 
-    /// Whether an answer about a client may be that of an owner which was overtaken and does not know it yet: it names an older
-    /// load of its partition than is known, and was not asked whether it had that one. The caller must ask again, and say it.
-    pub(crate) fn may_be_from_fenced_owner(&self, sent: &StoreExpectation, met: &StoreIdentity) -> bool {
-        let known = sent.known.as_ref().filter(|known| sent.header.is_none() && known.cluster_id() == met.cluster_id());
-        known.is_some_and(|known| {
-            known.is_invalid_successor(met) && known.known_store_for(met.single_partition()).is_some()
-        })
+    /// Returns whether a response may come from a former owner of the partition that has not noticed its fencing yet.
+    ///
+    /// That is possible if the response has an older load than the known one, and the request had no `Ratified-Known`
+    /// header because its partition was not known. It does not prove a rollback, so the caller retries with the header.
+    pub(crate) fn may_be_from_fenced_owner(&self, expectation: &StoreExpectation, observed: &StoreIdentity) -> bool {
+        let Some(known) = &expectation.known else { return false };
+        expectation.header.is_none()
+            && known.cluster_id() == observed.cluster_id()
+            && known.is_invalid_successor(observed)
+            && known.known_store_for(observed.single_partition()).is_some()
     }
 
-    /// The coordinator says that its store is not the one the request knew.
-    pub(crate) fn record_store_changed(&self, sent: &StoreExpectation, met: &StoreIdentity) -> ApiError {
-        let known = sent.header.as_ref().map_or_else(|| met.clone(), |said| said.known.clone().into());
-        self.lock().stop(known, met.clone())
+    /// Records a `STORE_CHANGED` response, and returns the error for the caller.
+    pub(crate) fn record_store_changed(&self, expectation: &StoreExpectation, observed: &StoreIdentity) -> ApiError {
+        let known = match &expectation.header {
+            Some(header) => StoreIdentity::from(header.load.clone()),
+            None => observed.clone(),
+        };
+        self.lock().record_mismatch(known, observed.clone())
     }
 
-    /// Makes known what somebody else has met: the next request asks the coordinator whether it had that load.
-    pub(crate) fn expect_store(&self, met: &StoreIdentity) -> Result<(), ApiError> {
+    /// Adds a store that was observed elsewhere, for example by an earlier process that saved it in a pending file or a
+    /// checkpoint. The next requests make the coordinator check that its history contains those loads.
+    pub(crate) fn expect_store(&self, expected: &StoreIdentity) -> Result<(), ApiError> {
         let mut state = self.lock();
-        if state.accepted.contains(&met.cluster_id()) {
+        if state.restored_from.contains(&expected.cluster_id()) {
             return Ok(());
         }
-        if let Some(known) = state.greatest.as_deref().filter(|known| known.conflicts_with(met)).cloned() {
-            if state.has_answered || known.cluster_id() == met.cluster_id() {
-                return Err(state.stop(known, met.clone()));
+        if let Some(known) = state.known.as_deref().filter(|known| known.conflicts_with(expected)).cloned() {
+            if state.has_observed_response || known.cluster_id() == expected.cluster_id() {
+                return Err(state.record_mismatch(known, expected.clone()));
             }
-            // A checkpoint from before a restore names the one store, and what was noted since the other one.
-            state.others.push(met.clone());
+            // Both stores may be right: a checkpoint from before a restore has the old one, and a later record has the
+            // new one. The first response settles that.
+            state.other_expected.push(expected.clone());
             return Ok(());
         }
-        state.merge(met);
-        for known in met.known_loads() {
-            if !state.unconfirmed.contains(&known) {
-                state.unconfirmed.push(known);
+        state.merge(expected);
+        for load in expected.known_loads() {
+            if !state.unconfirmed_loads.contains(&load) {
+                state.unconfirmed_loads.push(load);
             }
         }
         Ok(())
@@ -191,13 +235,15 @@ impl StoreTracker {
 mod tests {
     use super::*;
 
-    fn met(cluster: u8, loads: &str, nonce: Option<u8>) -> StoreIdentity {
+    /// Builds an identity. `loads` is a count such as `"5"`, or counts by partition such as `"0:5,3:2"`.
+    fn identity(cluster: u8, loads: &str, nonce: Option<u8>) -> StoreIdentity {
         let nonce = nonce.map_or(String::new(), |n| format!(".6ba7b8109dad41d180b400c04fd430{n:02x}"));
         format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e{cluster:02x}.{loads}{nonce}").parse().unwrap()
     }
 
-    fn observe(tracker: &StoreTracker, met: &StoreIdentity) -> Result<(), ApiError> {
-        tracker.observe(&tracker.expectation_for(None)?, met, &[])
+    /// Simulates one request to which `store` responds.
+    fn observe(tracker: &StoreTracker, store: &StoreIdentity) -> Result<(), ApiError> {
+        tracker.observe(&tracker.expectation_for(None)?, store, &[])
     }
 
     fn header(tracker: &StoreTracker) -> Option<String> {
@@ -205,112 +251,114 @@ mod tests {
     }
 
     #[test]
-    fn loads_may_grow_and_stay_and_are_told_with_their_nonce() {
+    fn newest_load_is_sent_with_its_nonce() {
         let tracker = StoreTracker::default();
         assert_eq!(header(&tracker), None);
         for loads in [1, 1, 2, 9] {
-            observe(&tracker, &met(1, &loads.to_string(), Some(loads))).unwrap();
+            observe(&tracker, &identity(1, &loads.to_string(), Some(loads))).unwrap();
         }
-        assert_eq!(tracker.known(), Some(met(1, "9", Some(9))));
-        assert_eq!(header(&tracker), Some(met(1, "9", Some(9)).to_string()));
+        assert_eq!(tracker.known(), Some(identity(1, "9", Some(9))));
+        assert_eq!(header(&tracker), Some(identity(1, "9", Some(9)).to_string()));
     }
 
     #[test]
-    fn fewer_loads_than_known_when_sent_stop_for_good() {
+    fn lower_load_count_fails_all_later_requests() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "5", None)).unwrap();
-        let stopped = observe(&tracker, &met(1, "4", None)).unwrap_err().to_string();
-        assert!(stopped.contains("e01.5 and now is") && stopped.contains("e01.4: an older copy"), "{stopped}");
+        observe(&tracker, &identity(1, "5", None)).unwrap();
+        let error = observe(&tracker, &identity(1, "4", None)).unwrap_err().to_string();
+        assert!(error.contains("e01.5 and now is") && error.contains("e01.4: an older copy"), "{error}");
         assert!(tracker.expectation_for(None).is_err());
     }
 
     #[test]
-    fn the_same_load_with_another_nonce_stops_for_good() {
+    fn same_load_count_with_another_nonce_fails_all_later_requests() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "5", Some(1))).unwrap();
-        assert!(observe(&tracker, &met(1, "5", Some(2))).is_err());
+        observe(&tracker, &identity(1, "5", Some(1))).unwrap();
+        assert!(observe(&tracker, &identity(1, "5", Some(2))).is_err());
         assert!(tracker.expectation_for(None).is_err());
     }
 
     #[test]
-    fn an_answer_from_before_a_restart_may_come_late() {
+    fn late_response_from_before_a_restart_is_valid() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "5", None)).unwrap();
-        let sent = tracker.expectation_for(None).unwrap();
-        tracker.observe(&sent, &met(1, "6", None), &[]).unwrap();
-        assert!(tracker.observe(&sent, &met(1, "5", None), &[]).is_ok());
-        assert_eq!(tracker.known(), Some(met(1, "6", None)));
+        observe(&tracker, &identity(1, "5", None)).unwrap();
+        let expectation = tracker.expectation_for(None).unwrap();
+        tracker.observe(&expectation, &identity(1, "6", None), &[]).unwrap();
+        assert!(tracker.observe(&expectation, &identity(1, "5", None), &[]).is_ok());
+        assert_eq!(tracker.known(), Some(identity(1, "6", None)));
     }
 
     #[test]
-    fn another_cluster_stops_whatever_its_loads() {
+    fn another_cluster_id_is_rejected_despite_a_higher_load_count() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "5", None)).unwrap();
-        assert!(tracker.observe(&StoreExpectation::default(), &met(2, "99", None), &[]).is_err());
+        observe(&tracker, &identity(1, "5", None)).unwrap();
+        assert!(tracker.observe(&StoreExpectation::default(), &identity(2, "99", None), &[]).is_err());
     }
 
     #[test]
-    fn a_restored_store_is_taken_for_the_one_it_was_restored_from_once_that_is_accepted() {
+    fn accepted_restore_replaces_the_known_store() {
         let tracker = StoreTracker::default();
-        tracker.expect_store(&met(1, "5", Some(1))).unwrap();
-        let from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
-        tracker.observe(&tracker.expectation_for(None).unwrap(), &met(2, "1", Some(7)), &from).unwrap();
-        assert_eq!(tracker.known(), Some(met(2, "1", Some(7))));
-        assert_eq!(header(&tracker), Some(met(2, "1", Some(7)).to_string()));
-        tracker.expect_store(&met(1, "5", Some(1))).unwrap();
-        assert!(observe(&tracker, &met(1, "6", None)).is_err(), "the one before is a stranger now");
+        tracker.expect_store(&identity(1, "5", Some(1))).unwrap();
+        let accepted_from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
+        tracker.observe(&tracker.expectation_for(None).unwrap(), &identity(2, "1", Some(7)), &accepted_from).unwrap();
+        assert_eq!(tracker.known(), Some(identity(2, "1", Some(7))));
+        assert_eq!(header(&tracker), Some(identity(2, "1", Some(7)).to_string()));
+        tracker.expect_store(&identity(1, "5", Some(1))).unwrap();
+        assert!(observe(&tracker, &identity(1, "6", None)).is_err(), "the store from before the restore is rejected");
     }
 
     #[test]
-    fn of_two_stores_that_others_have_met_one_answers_and_must_be_restored_from_the_other() {
-        let from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
-        let (before, now) = (met(1, "5", Some(1)), met(2, "4", Some(4)));
-        for expected in [[&before, &now], [&now, &before]] {
-            let expecting = || {
+    fn with_two_expected_stores_the_responder_must_be_a_restore_of_the_other() {
+        let accepted_from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
+        let original = identity(1, "5", Some(1));
+        let restored = identity(2, "4", Some(4));
+        for expected in [[&original, &restored], [&restored, &original]] {
+            let first_response = |responder: &StoreIdentity, accepted_from: &[StoreId]| {
                 let tracker = StoreTracker::default();
-                expected.iter().for_each(|store| tracker.expect_store(store).unwrap());
-                tracker
+                for store in expected {
+                    tracker.expect_store(store).unwrap();
+                }
+                tracker.observe(&tracker.expectation_for(None)?, responder, accepted_from).map(|()| tracker.known())
             };
-            let answered = |met: &StoreIdentity, accepted: &[StoreId]| {
-                let tracker = expecting();
-                tracker.observe(&tracker.expectation_for(None)?, met, accepted).map(|()| tracker.known())
-            };
-            assert_eq!(answered(&now, &from).unwrap(), Some(now.clone()));
-            assert!(answered(&now, &[]).is_err(), "nobody accepts it");
-            assert!(answered(&met(2, "3", Some(3)), &from).is_err(), "an older copy");
-            assert!(answered(&before, &[]).is_err(), "the one before");
+            assert_eq!(first_response(&restored, &accepted_from).unwrap(), Some(restored.clone()));
+            assert!(first_response(&restored, &[]).is_err(), "the restore was not accepted");
+            assert!(
+                first_response(&identity(2, "3", Some(3)), &accepted_from).is_err(),
+                "an older copy of the restored store"
+            );
+            assert!(first_response(&original, &[]).is_err(), "the store from before the restore");
         }
     }
 
     #[test]
-    fn what_somebody_else_has_met_is_asked_about_once() {
+    fn expected_load_is_sent_until_the_coordinator_confirms_it() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "7", Some(7))).unwrap();
-        tracker.expect_store(&met(1, "6", Some(6))).unwrap();
-        assert_eq!(header(&tracker), Some(met(1, "6", Some(6)).to_string()));
-        observe(&tracker, &met(1, "7", Some(7))).unwrap();
-        assert_eq!(header(&tracker), Some(met(1, "7", Some(7)).to_string()));
-        assert!(tracker.expect_store(&met(1, "7", Some(8))).is_err());
+        observe(&tracker, &identity(1, "7", Some(7))).unwrap();
+        tracker.expect_store(&identity(1, "6", Some(6))).unwrap();
+        assert_eq!(header(&tracker), Some(identity(1, "6", Some(6)).to_string()));
+        observe(&tracker, &identity(1, "7", Some(7))).unwrap();
+        assert_eq!(header(&tracker), Some(identity(1, "7", Some(7)).to_string()));
+        assert!(tracker.expect_store(&identity(1, "7", Some(8))).is_err());
     }
 
     #[test]
-    fn each_partition_of_a_store_counts_alone() {
+    fn load_counts_are_tracked_per_partition() {
         let tracker = StoreTracker::default();
-        observe(&tracker, &met(1, "0:5", None)).unwrap();
-        observe(&tracker, &met(1, "3:2", None)).unwrap();
-        assert_eq!(tracker.known(), Some(met(1, "0:5,3:2", None)));
-        observe(&tracker, &met(1, "0:5,3:4,7:1", None)).unwrap();
-        assert!(observe(&tracker, &met(1, "3:3", None)).is_err());
+        observe(&tracker, &identity(1, "0:5", None)).unwrap();
+        observe(&tracker, &identity(1, "3:2", None)).unwrap();
+        assert_eq!(tracker.known(), Some(identity(1, "0:5,3:2", None)));
+        observe(&tracker, &identity(1, "0:5,3:4,7:1", None)).unwrap();
+        assert!(observe(&tracker, &identity(1, "3:3", None)).is_err());
     }
 
     #[test]
-    fn a_store_that_is_moved_goes_on_above_all_that_was_known() {
-        for (before, after, is_taken) in
+    fn migrated_store_must_exceed_every_known_load_count() {
+        for (before, after, is_valid) in
             [("5", "0:6", true), ("5", "0:5", false), ("0:5,1:7", "8", true), ("0:5,1:7", "7", false)]
         {
             let tracker = StoreTracker::default();
-            observe(&tracker, &met(1, before, None)).unwrap();
-            assert_eq!(observe(&tracker, &met(1, after, None)).is_ok(), is_taken, "{before} {after}");
+            observe(&tracker, &identity(1, before, None)).unwrap();
+            assert_eq!(observe(&tracker, &identity(1, after, None)).is_ok(), is_valid, "{before} {after}");
         }
     }
 }

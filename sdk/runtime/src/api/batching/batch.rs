@@ -1,4 +1,7 @@
-//! What leaves as one request, and the answer to each of its calls.
+//! Builds the body of one `POST /v1/batch` from queued calls, and splits its response into one for each call.
+//!
+//! Each caller encodes its own call as JSON, so building the body only concatenates strings. If the response has no
+//! usable result for a call, its caller sends it again alone. That is safe because every call is idempotent.
 
 use std::collections::VecDeque;
 
@@ -13,103 +16,113 @@ use crate::{
     error::Cause,
 };
 
-const HEAD: &str = r#"{"operations":["#;
-const TAIL: &str = "]}";
+const BODY_PREFIX: &str = r#"{"operations":["#;
+const BODY_SUFFIX: &str = "]}";
 
-/// Room for the names of all members that an operation has besides its body, its id and what is between them.
-const NAMES_BYTES: usize = 112;
+/// The capacity reserved for the fixed part of an encoded operation: its keys, punctuation, `op` and transaction id.
+const OPERATION_OVERHEAD_BYTES: usize = 112;
 
-/// A call as an operation of the call over many clients.
+/// The fields that identify a call in a batch. A call that is sent alone has them in its URL path instead.
 #[derive(Clone, Copy)]
 pub(in crate::api) struct Operation<'a> {
     pub(in crate::api) client: &'a ClientName,
     pub(in crate::api) id: TxnId,
-    /// As the wire has it.
+    /// The operation's name on the wire, such as `"commit"`.
     pub(in crate::api) op: &'static str,
     pub(in crate::api) participant: Option<&'a ParticipantName>,
 }
 
-/// A call, ready to be sent with others.
+/// A call that is encoded as one item of a batch.
 pub(in crate::api) struct EncodedOperation {
-    /// One operation, in JSON.
     json: String,
-    /// Until when its answer is waited for.
+    /// When the caller stops waiting for the response.
     deadline: Instant,
 }
 
 impl EncodedOperation {
-    /// The call with this body; none if it is too large to share a request.
-    pub(in crate::api) fn new(operation: Operation<'_>, body: Option<&[u8]>, end: Instant) -> Option<Self> {
+    /// Merges `operation` and the call's JSON `body` into one object. Returns `None` if it is too large for a batch.
+    pub(in crate::api) fn new(operation: Operation<'_>, body: Option<&[u8]>, deadline: Instant) -> Option<Self> {
         let Operation { client, id, op, participant } = operation;
-        // A body is an object: its members follow those that say what is done to what.
-        let members =
-            body.map_or(Some(""), |body| std::str::from_utf8(body).ok()?.strip_prefix('{')?.strip_suffix('}'))?;
+        let body_fields = match body {
+            Some(body) => std::str::from_utf8(body).ok()?.strip_prefix('{')?.strip_suffix('}')?,
+            None => "",
+        };
         let participant = participant.map_or("", ParticipantName::as_str);
-        let mut text = String::with_capacity(client.as_str().len() + participant.len() + members.len() + NAMES_BYTES);
-        let mut id_text = Uuid::encode_buffer();
-        let id = &*id.as_uuid().hyphenated().encode_lower(&mut id_text);
-        text.extend([r#"{"clientName":""#, client.as_str(), r#"","op":""#, op, r#"","txnId":""#, id, r#"""#]);
+        let capacity = client.as_str().len() + participant.len() + body_fields.len() + OPERATION_OVERHEAD_BYTES;
+        let mut json = String::with_capacity(capacity);
+        let mut id_buffer = Uuid::encode_buffer();
+        let id = &*id.as_uuid().hyphenated().encode_lower(&mut id_buffer);
+        // Valid names contain no character that JSON would have to escape.
+        json.extend([r#"{"clientName":""#, client.as_str(), r#"","op":""#, op, r#"","txnId":""#, id, r#"""#]);
         if !participant.is_empty() {
-            text.extend([r#","participant":""#, participant, r#"""#]);
+            json.extend([r#","participant":""#, participant, r#"""#]);
         }
-        if !members.is_empty() {
-            text.extend([",", members]);
+        if !body_fields.is_empty() {
+            json.extend([",", body_fields]);
         }
-        text.push('}');
-        (HEAD.len() + text.len() + TAIL.len() <= MAX_BATCH_BYTES).then_some(Self { json: text, deadline: end })
+        json.push('}');
+        let fits = BODY_PREFIX.len() + json.len() + BODY_SUFFIX.len() <= MAX_BATCH_BYTES;
+        fits.then_some(Self { json, deadline })
     }
 }
 
-/// Calls that leave together.
+/// The calls that are sent in one request. Never empty.
 pub(super) struct Batch {
     calls: Vec<QueuedCall>,
 }
 
-/// What a request came to, for the calls that come after.
+/// Whether later calls may still be batched after a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchStatus {
     Handled,
+    /// The coordinator has no `/v1/batch` route.
     Unsupported,
 }
 
 impl Batch {
-    /// So many calls of those that wait, or as many as one request takes, without what is no longer waited for. The calls of
-    /// clients that are held back go on waiting, in their order.
+    /// Takes up to `max_calls` calls from the front of `waiting`, within the protocol's limits for a batch. Returns
+    /// `None` if no call can be sent.
+    ///
+    /// A call whose caller has gone is discarded. The calls of a client that `is_blocked` stay queued, in order.
     pub(super) fn take_from(
         waiting: &mut VecDeque<QueuedCall>,
-        most: usize,
-        is_held_back: impl Fn(ClientHash) -> bool,
+        max_calls: usize,
+        is_blocked: impl Fn(ClientHash) -> bool,
     ) -> Option<Self> {
-        let most = most.min(MAX_BATCH_OPERATIONS);
-        let (mut taken, mut held_back) = (Vec::with_capacity(most), Vec::new());
-        let mut bytes = HEAD.len() + TAIL.len();
-        while let Some(next) = waiting.pop_front() {
-            if next.result_sender.is_closed() {
+        let max_calls = max_calls.min(MAX_BATCH_OPERATIONS);
+        let mut calls = Vec::with_capacity(max_calls);
+        let mut blocked = Vec::new();
+        let mut body_bytes = BODY_PREFIX.len() + BODY_SUFFIX.len();
+        while let Some(call) = waiting.pop_front() {
+            if call.result_sender.is_closed() {
                 continue;
             }
-            if is_held_back(next.client) {
-                held_back.push(next);
+            if is_blocked(call.client) {
+                blocked.push(call);
                 continue;
             }
-            bytes += next.operation.json.len() + 1;
-            if taken.len() == most || (bytes > MAX_BATCH_BYTES && !taken.is_empty()) {
-                waiting.push_front(next);
+            // One more byte for the comma. The first call needs none, and `EncodedOperation::new` has checked its size.
+            body_bytes += call.operation.json.len() + 1;
+            if calls.len() == max_calls || (body_bytes > MAX_BATCH_BYTES && !calls.is_empty()) {
+                waiting.push_front(call);
                 break;
             }
-            taken.push(next);
+            calls.push(call);
         }
-        held_back.into_iter().rev().for_each(|call| waiting.push_front(call));
-        (!taken.is_empty()).then_some(Self { calls: taken })
+        for call in blocked.into_iter().rev() {
+            waiting.push_front(call);
+        }
+        (!calls.is_empty()).then_some(Self { calls })
     }
 
-    /// Whose calls they are, in the order of their marks.
+    /// Returns the client of each call, sorted for binary search.
     pub(super) fn clients(&self) -> Vec<ClientHash> {
         let mut clients: Vec<_> = self.calls.iter().map(|call| call.client).collect();
         clients.sort_unstable();
         clients
     }
 
-    /// The only call of the load, if it has but one.
+    /// Returns the only call, or the unchanged batch as the error if it has several.
     pub(super) fn into_single_call(mut self) -> Result<QueuedCall, Self> {
         if self.calls.len() > 1 {
             return Err(self);
@@ -121,88 +134,100 @@ impl Batch {
         self.calls.len() as u64
     }
 
-    /// Until when any of its calls waits for an answer.
+    /// Returns the latest deadline of any call. Each caller enforces its own.
     pub(super) fn deadline(&self) -> Instant {
         self.calls.iter().map(|call| call.operation.deadline).max().unwrap_or_else(Instant::now)
     }
 
     pub(super) fn body(&self) -> Vec<u8> {
-        let bytes: usize = self.calls.iter().map(|call| call.operation.json.len() + 1).sum();
-        let mut body = String::with_capacity(HEAD.len() + bytes + TAIL.len());
-        body.push_str(HEAD);
+        let operations_bytes: usize = self.calls.iter().map(|call| call.operation.json.len() + 1).sum();
+        let mut body = String::with_capacity(BODY_PREFIX.len() + operations_bytes + BODY_SUFFIX.len());
+        body.push_str(BODY_PREFIX);
         for (index, call) in self.calls.iter().enumerate() {
             if index > 0 {
                 body.push(',');
             }
             body.push_str(&call.operation.json);
         }
-        body.push_str(TAIL);
+        body.push_str(BODY_SUFFIX);
         body.into_bytes()
     }
 
-    /// Lets each ask by itself.
+    /// Makes each caller send its call as a request of its own.
     pub(super) fn send_individually(self) {
-        for call in self.calls {
-            drop(call.result_sender.send(CallResult::SendAlone(None)));
-        }
+        self.notify_all(|| CallResult::SendAlone(None));
     }
 
-    /// Gives each call its own answer out of that of the request.
-    pub(super) fn distribute_response(self, reply: Result<RawResponse, Cause>) -> BatchStatus {
-        let reply = match reply {
-            Ok(reply) => reply,
+    /// Passes each call its part of the batch's response.
+    pub(super) fn distribute_response(self, response: Result<RawResponse, Cause>) -> BatchStatus {
+        let response = match response {
+            Ok(response) => response,
             Err(cause) => {
-                self.give(|| CallResult::Response(Err(cause.clone())));
+                self.notify_all(|| CallResult::Response(Err(cause.clone())));
                 return BatchStatus::Handled;
             }
         };
-        match reply.status {
-            200 => self.answer_each(&reply),
-            // What may pass, and another store than the one that is known, concern every call alike.
-            409 | 408 | 425 | 429 | 500.. => self.give(|| CallResult::Response(Ok(reply.clone()))),
-            // What is refused to many may be allowed to one: each is to hear the truth about itself.
+        match response.status {
+            200 => self.distribute_results(&response),
+            // A changed store (409) and the retryable statuses apply to every call alike.
+            409 | 408 | 425 | 429 | 500.. => self.notify_all(|| CallResult::Response(Ok(response.clone()))),
+            // Any other rejection, such as 413, may not apply to a single call. Each call must get its own response.
             _ => self.send_individually(),
         }
-        if matches!(reply.status, 404 | 405) { BatchStatus::Unsupported } else { BatchStatus::Handled }
+        if matches!(response.status, 404 | 405) { BatchStatus::Unsupported } else { BatchStatus::Handled }
     }
 
-    fn answer_each(self, reply: &RawResponse) {
-        let results = match serde_json::from_slice::<Results>(reply.body.bytes()) {
-            Ok(answer) if answer.results.len() == self.calls.len() => answer.results,
+    /// Splits the body of a 200 response, whose results are in the order of the calls.
+    fn distribute_results(self, response: &RawResponse) {
+        let results = match serde_json::from_slice::<ResponseBody>(response.body.bytes()) {
+            Ok(body) if body.results.len() == self.calls.len() => body.results,
             _ => return self.send_individually(),
         };
         for (call, result) in self.calls.into_iter().zip(results) {
-            drop(call.result_sender.send(result.given(reply)));
+            drop(call.result_sender.send(result.into_call_result(response)));
         }
     }
 
-    fn give(self, given: impl Fn() -> CallResult) {
+    fn notify_all(self, result: impl Fn() -> CallResult) {
         for call in self.calls {
-            drop(call.result_sender.send(given()));
+            // Sending fails only if the caller has gone.
+            drop(call.result_sender.send(result()));
         }
     }
 }
 
 #[derive(Deserialize)]
-struct Results {
-    results: Vec<OneResult>,
+struct ResponseBody {
+    results: Vec<OperationResult>,
 }
 
+/// The result of one operation: `txn` on success, and `problem` on failure.
 #[derive(Deserialize)]
-struct OneResult {
+struct OperationResult {
     status: u16,
     txn: Option<Box<Txn>>,
     problem: Option<Box<Problem>>,
 }
 
-impl OneResult {
-    /// The answer of a single call. One whose payload was left out, to keep the whole small, is asked for again.
-    fn given(self, reply: &RawResponse) -> CallResult {
-        let told = self.txn.as_deref().or_else(|| self.problem.as_ref()?.txn.as_deref());
-        let is_whole = told.is_none_or(|txn| !txn.payload_omitted);
-        let body = self.txn.map(Body::Txn).or_else(|| self.problem.map(Body::Problem)).filter(|_| is_whole);
-        let Some(body) = body else { return CallResult::SendAlone(None) };
-        let (store, owner) = (reply.store.clone(), reply.owner.clone());
-        CallResult::Response(Ok(RawResponse { status: self.status, store, owner, retry_after: None, body }))
+impl OperationResult {
+    /// Builds the response that the call would have had alone, with the store and owner headers of `batch_response`.
+    fn into_call_result(self, batch_response: &RawResponse) -> CallResult {
+        // The coordinator omits payloads to keep a batch response small. A single request returns the payload.
+        let reported_txn = self.txn.as_deref().or_else(|| self.problem.as_ref()?.txn.as_deref());
+        if reported_txn.is_some_and(|txn| txn.payload_omitted) {
+            return CallResult::SendAlone(None);
+        }
+        let body = match (self.txn, self.problem) {
+            (Some(txn), _) => Body::Txn(txn),
+            (None, Some(problem)) => Body::Problem(problem),
+            (None, None) => return CallResult::SendAlone(None),
+        };
+        CallResult::Response(Ok(RawResponse {
+            status: self.status,
+            store: batch_response.store.clone(),
+            owner: batch_response.owner.clone(),
+            retry_after: None,
+            body,
+        }))
     }
 }

@@ -1,6 +1,14 @@
-//! Concurrent calls of one process to one coordinator join one request while another is in flight; once many wait, a second one
-//! leaves beside it. There is no timer: a lone call leaves at once, as a request of its own. Each call is timed, retried, judged
-//! and fenced as if it were alone, and the calls of one client leave in their order.
+//! Batches a process's concurrent calls to one coordinator into `POST /v1/batch` requests.
+//!
+//! There is no linger timer. Calls accumulate only while another request is in flight:
+//!
+//! 1. If no request is in flight, a call takes a *slot*, the permit for one request, and is sent alone at once.
+//! 2. Otherwise the call is encoded and queued. `queue.rs` decides when the queued calls are sent: normally when a slot
+//!    is released, and earlier if many calls are waiting.
+//! 3. The queued calls are sent as one request, and its response is split into one for each call (`batch.rs`).
+//!
+//! Batching is invisible to the retry loop (`../retry.rs`), which times out, validates and retries each call as if it
+//! had been sent alone. Calls with the same client name are sent in order.
 
 mod batch;
 mod queue;
@@ -17,7 +25,7 @@ use std::{
     },
 };
 
-use batch::Batch;
+use batch::{Batch, BatchStatus};
 pub(super) use batch::{EncodedOperation, Operation};
 use queue::{CallQueue, ClientHash, STALL_TIMEOUT};
 use ratified_protocol::ClientName;
@@ -30,142 +38,156 @@ use super::connection::{
 };
 use crate::error::Cause;
 
-/// A call that waits for the next request.
+/// A call that waits for the next batch.
 struct QueuedCall {
     client: ClientHash,
     operation: EncodedOperation,
+    /// Closed if the caller has timed out or was cancelled.
     result_sender: oneshot::Sender<CallResult>,
 }
 
-/// What a call that has waited is told.
+/// The message that ends a queued call's wait.
 enum CallResult {
-    /// Its answer, as if it had been asked alone.
+    /// The call's part of the batch response, in the form of a response to a single request.
     Response(Result<RawResponse, Cause>),
-    /// To ask by itself; in the place of the request before, if that has ended.
+    /// The caller must send the call itself. It gets a slot if its call was the only one in the batch, and none if a
+    /// batch has yielded no usable result for it.
     SendAlone(Option<SlotGuard>),
 }
 
-/// A caller's way into the requests of its process.
+/// One endpoint's access to the queues, which other `CoordinatorApi` values in the process may share.
 #[derive(Clone)]
 pub(super) struct Batcher {
     queues: Arc<CallQueues>,
     target: Arc<BatchTarget>,
 }
 
-/// How a caller reaches the call over many clients.
+/// The URL of `/v1/batch`, and the transport through which one `Batcher` reaches it.
 struct BatchTarget {
     url: reqwest::Url,
     transport: Arc<dyn HttpTransport>,
 }
 
-/// What is in flight to one coordinator, and what waits. Only calls that say the same of their callers can share a request.
+/// The queues for one coordinator URL.
 #[derive(Default)]
 struct CallQueues {
+    /// A request has only one token, trace context and `Ratified-Known` header, so each combination has its own queue.
     by_headers: Mutex<BTreeMap<Arc<CallerHeaders>, CallQueue>>,
-    /// Set once the coordinator turned out not to have the call.
+    /// Set once `/v1/batch` has returned 404 or 405. All later calls are sent alone.
     is_batching_unsupported: AtomicBool,
 }
 
+/// How [`Batcher::admit`] has handled a new call.
+enum Admission {
+    /// There is no request to wait for, so the call is sent alone in this slot.
+    SendNow(SlotGuard),
+    /// The call does not fit into a batch, and is sent alone without a slot.
+    TooLarge,
+    Queued(oneshot::Receiver<CallResult>),
+}
+
 impl Batcher {
-    /// Joins the calls of all callers of this process that go this way to the coordinator below `url`.
-    pub(super) fn shared_by_process(way: &str, url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
-        Self { queues: registry::shared_queues(way), target: Arc::new(BatchTarget { url, transport }) }
+    /// Creates a batcher that shares its queues with all others in this process that have the same `key`.
+    pub(super) fn shared_by_process(key: &str, url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
+        Self { queues: registry::shared_queues(key), target: Arc::new(BatchTarget { url, transport }) }
     }
 
-    /// Joins the calls of the clones of one [`super::CoordinatorApi`].
+    /// Creates a batcher with its own queues, which only the clones of one [`super::CoordinatorApi`] share.
     #[cfg(any(test, feature = "simulation"))]
     pub(super) fn shared_by_clones(url: reqwest::Url, transport: Arc<dyn HttpTransport>) -> Self {
         Self { queues: Arc::default(), target: Arc::new(BatchTarget { url, transport }) }
     }
 
-    /// The answer to one call of this client, if it comes by the `end`: `alone` asks it by itself, `parcel` says how it is asked
-    /// together with others.
+    /// Sends one call, alone or in a batch, and returns its response or fails at `deadline`.
+    ///
+    /// `encode` returns the call as a batch item, or `None` if it is too large. `send_alone` sends it as a request of
+    /// its own. Each runs only if it is needed.
     pub(super) async fn send<F: Future<Output = Result<RawResponse, Cause>>>(
         &self,
         client: &ClientName,
-        says: &Arc<CallerHeaders>,
-        end: Instant,
-        parcel: impl FnOnce() -> Option<EncodedOperation>,
-        alone: impl FnOnce() -> F,
+        headers: &Arc<CallerHeaders>,
+        deadline: Instant,
+        encode: impl FnOnce() -> Option<EncodedOperation>,
+        send_alone: impl FnOnce() -> F,
     ) -> Result<RawResponse, Cause> {
         if self.queues.is_batching_unsupported.load(Ordering::Relaxed) {
-            return alone().await;
+            return send_alone().await;
         }
-        let mut given = match self.enter(client, says, parcel) {
-            Entered::Free(slot) => return alone_in(Some(slot), alone()).await,
-            Entered::Unfit => return alone().await,
-            Entered::Waits(given) => given,
+        let mut result_receiver = match self.admit(client, headers, encode) {
+            Admission::SendNow(slot) => return send_holding_slot(Some(slot), send_alone()).await,
+            Admission::TooLarge => return send_alone().await,
+            Admission::Queued(result_receiver) => result_receiver,
         };
-        let told = loop {
-            match tokio::time::timeout_at(end.min(Instant::now() + STALL_TIMEOUT), &mut given).await {
-                Ok(told) => break told,
-                Err(_) if Instant::now() >= end => return Err(send::timeout_error()),
-                Err(_) => self.bypass_stalled(says),
+        // No background task watches for stalled requests. Each waiting call wakes up to check for them.
+        let result = loop {
+            let wake_at = deadline.min(Instant::now() + STALL_TIMEOUT);
+            match tokio::time::timeout_at(wake_at, &mut result_receiver).await {
+                Ok(result) => break result,
+                Err(_) if Instant::now() >= deadline => return Err(send::timeout_error()),
+                Err(_) => self.bypass_stalled(headers),
             }
         };
-        match told {
-            Ok(CallResult::Response(reply)) => reply,
-            Ok(CallResult::SendAlone(slot)) => alone_in(slot.map(|slot| slot.with_target(&self.target)), alone()).await,
-            // Whatever carried it is gone, with the runtime it ran in: it may have been carried out. Asking again tells.
-            Err(_) => alone().await,
+        match result {
+            Ok(CallResult::Response(response)) => response,
+            Ok(CallResult::SendAlone(slot)) => {
+                let slot = slot.map(|slot| slot.with_target(&self.target));
+                send_holding_slot(slot, send_alone()).await
+            }
+            // The task that was sending the batch has been dropped with its runtime. The call may have taken effect,
+            // but it is idempotent, so sending it again reveals the result.
+            Err(_) => send_alone().await,
         }
     }
 
-    fn enter(
+    /// Gives a new call a slot if it has no request to wait for, and queues it otherwise.
+    fn admit(
         &self,
         client: &ClientName,
-        says: &Arc<CallerHeaders>,
-        parcel: impl FnOnce() -> Option<EncodedOperation>,
-    ) -> Entered {
+        headers: &Arc<CallerHeaders>,
+        encode: impl FnOnce() -> Option<EncodedOperation>,
+    ) -> Admission {
         let client = ClientHash::of(client);
-        if let Some(place) = self.queues.lock().entry(says.clone()).or_default().try_acquire_slot(client) {
-            return Entered::Free(self.slot(says, place));
+        if let Some(index) = self.queues.lock().entry(headers.clone()).or_default().try_acquire_slot(client) {
+            return Admission::SendNow(self.slot_guard(headers, index));
         }
-        // Made without the lock, which all callers need.
-        let Some(parcel) = parcel() else { return Entered::Unfit };
-        let (answer, given) = oneshot::channel();
-        let mut open = self.queues.lock();
-        let lane = open.entry(says.clone()).or_default();
-        // What was in flight may have ended meanwhile.
-        if let Some(place) = lane.try_acquire_slot(client) {
-            return Entered::Free(self.slot(says, place));
+        // The call is encoded outside the lock, which all callers contend for.
+        let Some(operation) = encode() else { return Admission::TooLarge };
+        let (result_sender, result_receiver) = oneshot::channel();
+        let mut queues = self.queues.lock();
+        let queue = queues.entry(headers.clone()).or_default();
+        // The request in flight may have ended in the meantime. Nothing would then dispatch a queued call.
+        if let Some(index) = queue.try_acquire_slot(client) {
+            return Admission::SendNow(self.slot_guard(headers, index));
         }
-        let may_leave = lane.enqueue(QueuedCall { client, operation: parcel, result_sender: answer });
-        drop(open);
-        if may_leave {
-            self.queues.dispatch(&self.target, says, None);
+        let should_dispatch = queue.enqueue(QueuedCall { client, operation, result_sender });
+        drop(queues);
+        if should_dispatch {
+            self.queues.dispatch(&self.target, headers, None);
         }
-        Entered::Waits(given)
+        Admission::Queued(result_receiver)
     }
 
-    /// Lets those that wait leave beside a request that does not come back.
-    fn bypass_stalled(&self, says: &Arc<CallerHeaders>) {
-        if let Some(lane) = self.queues.lock().get_mut(says) {
-            lane.mark_stalled();
+    /// Sends the queued calls without waiting for requests that have exceeded [`STALL_TIMEOUT`].
+    fn bypass_stalled(&self, headers: &Arc<CallerHeaders>) {
+        if let Some(queue) = self.queues.lock().get_mut(headers) {
+            queue.mark_stalled();
         }
-        self.queues.dispatch(&self.target, says, None);
+        self.queues.dispatch(&self.target, headers, None);
     }
 
-    fn slot(&self, says: &Arc<CallerHeaders>, place: usize) -> SlotGuard {
-        SlotGuard { queues: self.queues.clone(), target: self.target.clone(), headers: says.clone(), index: place }
+    fn slot_guard(&self, headers: &Arc<CallerHeaders>, index: usize) -> SlotGuard {
+        SlotGuard { queues: self.queues.clone(), target: self.target.clone(), headers: headers.clone(), index }
     }
 }
 
-async fn alone_in(
+/// Awaits `request`, and then releases the slot, which dispatches the calls that were queued in the meantime.
+async fn send_holding_slot(
     slot: Option<SlotGuard>,
-    alone: impl Future<Output = Result<RawResponse, Cause>>,
+    request: impl Future<Output = Result<RawResponse, Cause>>,
 ) -> Result<RawResponse, Cause> {
-    let reply = alone.await;
+    let response = request.await;
     drop(slot);
-    reply
-}
-
-enum Entered {
-    /// Nothing is in flight: it leaves at once.
-    Free(SlotGuard),
-    /// It is too large to share a request.
-    Unfit,
-    Waits(oneshot::Receiver<CallResult>),
+    response
 }
 
 impl CallQueues {
@@ -173,35 +195,43 @@ impl CallQueues {
         self.by_headers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What leaves next in this lane, and its place. A place that has `ended` is given to nobody who comes meanwhile.
-    fn next_batch(&self, says: &CallerHeaders, ended: Option<usize>) -> Option<(usize, Batch)> {
-        let mut open = self.lock();
-        let lane = open.get_mut(says)?;
-        if let Some(place) = ended {
-            lane.release_slot(place);
+    /// Releases `finished_slot`, and returns the next batch to send with the index of its slot.
+    ///
+    /// Both happen under one lock, so that a new call cannot take the slot ahead of the queued ones.
+    fn next_batch(&self, headers: &CallerHeaders, finished_slot: Option<usize>) -> Option<(usize, Batch)> {
+        let mut queues = self.lock();
+        let queue = queues.get_mut(headers)?;
+        if let Some(index) = finished_slot {
+            queue.release_slot(index);
         }
-        let next = lane.next_batch();
-        if lane.is_idle() {
-            open.remove(says);
+        let next = queue.next_batch();
+        if queue.is_idle() {
+            queues.remove(headers);
         }
         next
     }
 
-    /// Lets what waits leave this way, as far as there are places for it.
-    fn dispatch(self: &Arc<Self>, way: &Arc<BatchTarget>, says: &Arc<CallerHeaders>, mut ended: Option<usize>) {
-        while let Some((place, load)) = self.next_batch(says, ended.take()) {
-            let slot = SlotGuard { queues: self.clone(), target: way.clone(), headers: says.clone(), index: place };
-            match (load.into_single_call(), Handle::try_current()) {
-                // A call that is no longer waited for gives the place back by dropping it.
-                (Ok(only), _) => drop(only.result_sender.send(CallResult::SendAlone(Some(slot)))),
-                (Err(load), Ok(runtime)) => drop(runtime.spawn(slot.send(load))),
-                (Err(load), Err(_)) => load.send_individually(),
+    /// Releases `finished_slot`, and starts as many batches as the queue allows.
+    fn dispatch(
+        self: &Arc<Self>,
+        target: &Arc<BatchTarget>,
+        headers: &Arc<CallerHeaders>,
+        mut finished_slot: Option<usize>,
+    ) {
+        while let Some((index, batch)) = self.next_batch(headers, finished_slot.take()) {
+            let slot = SlotGuard { queues: self.clone(), target: target.clone(), headers: headers.clone(), index };
+            match (batch.into_single_call(), Handle::try_current()) {
+                // If the caller has gone, the message is dropped, which releases the slot again.
+                (Ok(call), _) => drop(call.result_sender.send(CallResult::SendAlone(Some(slot)))),
+                (Err(batch), Ok(runtime)) => drop(runtime.spawn(slot.send(batch))),
+                // A slot can be dropped outside a Tokio runtime, where no task can be spawned.
+                (Err(batch), Err(_)) => batch.send_individually(),
             }
         }
     }
 }
 
-/// A place in flight. When its request has ended, however it ended, the place goes to those that wait.
+/// Holds one slot of a queue. Dropping it, even by cancellation, releases the slot and dispatches the queued calls.
 struct SlotGuard {
     queues: Arc<CallQueues>,
     target: Arc<BatchTarget>,
@@ -210,26 +240,29 @@ struct SlotGuard {
 }
 
 impl SlotGuard {
-    /// The same place for the caller that goes this way: connections belong to the runtime of who made them.
-    fn with_target(mut self, way: &Arc<BatchTarget>) -> Self {
-        self.target = way.clone();
+    /// Switches to the transport of the caller that takes over the slot. The previous holder's connections belong to
+    /// that holder's runtime, which may stop.
+    fn with_target(mut self, target: &Arc<BatchTarget>) -> Self {
+        self.target = target.clone();
         self
     }
 
-    async fn send(self, load: Batch) {
-        let request = send::build_post(self.target.url.clone(), &self.headers, load.body());
-        metrics::counter!("ratified_sdk_gathered_calls_total").increment(load.call_count());
-        let reply = send::fetch(&*self.target.transport, request, load.deadline()).await;
-        if let Some(lane) = self.queues.lock().get_mut(&self.headers) {
-            lane.record_response(self.index);
+    /// Sends a batch, passes each call its result, and releases the slot.
+    async fn send(self, batch: Batch) {
+        let request = send::build_post(self.target.url.clone(), &self.headers, batch.body());
+        metrics::counter!("ratified_sdk_gathered_calls_total").increment(batch.call_count());
+        let response = send::fetch(&*self.target.transport, request, batch.deadline()).await;
+        if let Some(queue) = self.queues.lock().get_mut(&self.headers) {
+            queue.record_response(self.index);
         }
-        if load.distribute_response(reply) == batch::BatchStatus::Unsupported
-            && !self.queues.is_batching_unsupported.swap(true, Ordering::Relaxed)
-        {
-            tracing::info!("the coordinator does not support /v1/batch; sending requests individually");
+        if batch.distribute_response(response) == BatchStatus::Unsupported {
+            let was_known = self.queues.is_batching_unsupported.swap(true, Ordering::Relaxed);
+            if !was_known {
+                tracing::info!("the coordinator does not support /v1/batch; sending requests individually");
+            }
         }
-        // Who was answered often asks again at once. With a moment for all of them they leave together, not one ahead of the
-        // others.
+        // Callers often make their next call at once. Yielding before the slot is released lets them all join the next
+        // batch. Otherwise the first of them would be sent alone.
         tokio::task::yield_now().await;
     }
 }

@@ -1,4 +1,9 @@
-//! What is in flight to one coordinator for callers that say the same, and what waits. When something leaves is decided here.
+//! Decides when the calls that wait for one coordinator are sent, and how many go into a batch.
+//!
+//! Each request in flight occupies one of four slots. It is *active* until it exceeds [`STALL_TIMEOUT`], and *stalled*
+//! after that. A new request may start in a free slot if no request is active, or if one is active and at least 16
+//! calls are waiting. A call never starts while an active request awaits a response for the same client name, because
+//! the two calls could be reordered.
 
 use std::{
     collections::VecDeque,
@@ -11,16 +16,18 @@ use tokio::time::Instant;
 
 use super::{QueuedCall, batch::Batch};
 
-/// How long a call waits for a request that does not come back before it leaves beside it.
+/// How long queued calls wait for a request in flight before they bypass it.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(250);
-/// Most requests at once. A call beyond waits for one of them, no longer than its own timeout.
+/// The maximum number of requests in flight, including stalled ones. Further calls wait, up to their own timeouts.
 const MAX_IN_FLIGHT: usize = 4;
-/// Most requests that are expected back at once: the coordinator works on the one while the callers work on the other.
-const MOST_EXPECTED: usize = 2;
-/// So many calls leave beside a request that is expected back. For fewer a request of their own costs more than it brings.
-const ENOUGH_BESIDE: usize = 16;
+/// The maximum number of active requests. With two, the coordinator processes one while the callers of the other
+/// prepare their next calls.
+const MAX_ACTIVE: usize = 2;
+/// The number of waiting calls that justifies a second active request. For fewer, it costs more than it saves.
+const MIN_CALLS_FOR_SECOND_REQUEST: usize = 16;
 
-/// Whose a call is, as far as the order of calls goes. Two clients of one mark only wait for each other.
+/// The hash of a client name, used to keep each client's calls in order. A collision only makes two clients wait for
+/// each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClientHash(u64);
 
@@ -32,23 +39,34 @@ impl ClientHash {
     }
 }
 
-/// Where a request is while it is in flight.
 #[derive(Default)]
 enum Slot {
     #[default]
     Free,
-    /// It left then, and is expected back. These clients have calls in it, in the order of their marks.
-    InFlight(Instant, Vec<ClientHash>),
-    /// Nobody waits for it any longer.
+    Active {
+        sent_at: Instant,
+        /// The client of each call in the request, sorted. Emptied when a batch's response arrives.
+        clients: Vec<ClientHash>,
+    },
+    /// The request is still in flight, but queued calls no longer wait for it.
     Stalled,
 }
 
 impl Slot {
-    fn has(&self, client: ClientHash) -> bool {
-        matches!(self, Self::InFlight(_, clients) if clients.binary_search(&client).is_ok())
+    fn is_free(&self) -> bool {
+        matches!(self, Self::Free)
+    }
+
+    /// Returns the client of each call that awaits its response in an active request.
+    fn active_clients(&self) -> &[ClientHash] {
+        match self {
+            Self::Active { clients, .. } => clients,
+            Self::Free | Self::Stalled => &[],
+        }
     }
 }
 
+/// The requests in flight and the waiting calls, for one coordinator URL and one set of request headers.
 #[derive(Default)]
 pub(super) struct CallQueue {
     slots: [Slot; MAX_IN_FLIGHT],
@@ -56,86 +74,89 @@ pub(super) struct CallQueue {
 }
 
 impl CallQueue {
-    /// A place for a call that comes, if nothing is in flight that it could wait for.
+    /// Takes a slot for a call that is sent alone, and returns its index. Returns `None` if the call must be queued.
     pub(super) fn try_acquire_slot(&mut self, client: ClientHash) -> Option<usize> {
-        if self.expected() > 0 {
+        if self.active_requests() > 0 {
             return None;
         }
         self.take_free_slot(vec![client])
     }
 
-    /// Takes a call that has to wait. Whether it is to be looked whether something leaves now.
+    /// Queues a call, and returns whether the caller should try to dispatch a batch now.
     pub(super) fn enqueue(&mut self, call: QueuedCall) -> bool {
         self.waiting.push_back(call);
-        // Not at each call: all of them may be of clients whose calls are in flight.
-        self.waiting.len().is_power_of_two() && self.may_leave()
+        // A dispatch scans the queue, in vain if every client in it has a call in flight. Trying only when the length
+        // has doubled keeps that cost linear.
+        self.waiting.len().is_power_of_two() && self.may_start_request()
     }
 
-    /// What leaves now, and its place. A call does not leave while another one of its client is in flight: they would overtake
-    /// each other.
+    /// Takes the next batch if one may start now, and returns it with the index of its slot.
     pub(super) fn next_batch(&mut self) -> Option<(usize, Batch)> {
-        if !self.may_leave() {
+        if !self.may_start_request() {
             return None;
         }
-        let most = self.share();
-        let Self { slots: places, waiting } = self;
-        let load = Batch::take_from(waiting, most, |client| places.iter().any(|place| place.has(client)))?;
-        let place = self.take_free_slot(load.clients())?;
-        Some((place, load))
+        let max_calls = self.next_batch_size();
+        let Self { slots, waiting } = self;
+        let has_call_in_flight =
+            |client: ClientHash| slots.iter().any(|slot| slot.active_clients().binary_search(&client).is_ok());
+        let batch = Batch::take_from(waiting, max_calls, has_call_in_flight)?;
+        let index = self.take_free_slot(batch.clients())?;
+        Some((index, batch))
     }
 
-    /// The request in this place is answered: its callers may ask again, though the place is not free yet.
-    pub(super) fn record_response(&mut self, place: usize) {
-        if let Some(Slot::InFlight(_, clients)) = self.slots.get_mut(place) {
+    /// Unblocks the clients of a request whose response has arrived. The slot stays occupied until it is released.
+    pub(super) fn record_response(&mut self, index: usize) {
+        if let Some(Slot::Active { clients, .. }) = self.slots.get_mut(index) {
             clients.clear();
         }
     }
 
-    /// The request in this place has ended, however it ended.
-    pub(super) fn release_slot(&mut self, place: usize) {
-        if let Some(place) = self.slots.get_mut(place) {
-            *place = Slot::Free;
+    pub(super) fn release_slot(&mut self, index: usize) {
+        if let Some(slot) = self.slots.get_mut(index) {
+            *slot = Slot::Free;
         }
     }
 
-    /// Gives up to wait for what should have come back by now.
+    /// Marks every request that has exceeded [`STALL_TIMEOUT`] as stalled.
     pub(super) fn mark_stalled(&mut self) {
-        for place in &mut self.slots {
-            if matches!(place, Slot::InFlight(since, _) if since.elapsed() >= STALL_TIMEOUT) {
-                *place = Slot::Stalled;
+        for slot in &mut self.slots {
+            if matches!(slot, Slot::Active { sent_at, .. } if sent_at.elapsed() >= STALL_TIMEOUT) {
+                *slot = Slot::Stalled;
             }
         }
     }
 
-    /// Whether nothing is in flight, and nothing waits.
+    /// Returns whether no request is in flight and no call is waiting.
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.slots.iter().all(|place| matches!(place, Slot::Free))
+        self.waiting.is_empty() && self.slots.iter().all(Slot::is_free)
     }
 
-    fn may_leave(&self) -> bool {
-        self.slots.iter().any(|place| matches!(place, Slot::Free))
-            && match self.expected() {
-                0 => true,
-                expected => expected < MOST_EXPECTED && self.waiting.len() >= ENOUGH_BESIDE,
-            }
+    fn may_start_request(&self) -> bool {
+        if !self.slots.iter().any(Slot::is_free) {
+            return false;
+        }
+        match self.active_requests() {
+            0 => true,
+            active => active < MAX_ACTIVE && self.waiting.len() >= MIN_CALLS_FOR_SECOND_REQUEST,
+        }
     }
 
-    /// How many calls leave together. Requests of one size take turns; beside one that has nearly all calls, another brings nothing.
-    fn share(&self) -> usize {
-        let in_flight = |place: &Slot| if let Slot::InFlight(_, clients) = place { clients.len() } else { 0 };
-        let all = self.waiting.len() + self.slots.iter().map(in_flight).sum::<usize>();
-        let share = all.div_ceil(MOST_EXPECTED);
-        // What is left would have to wait for others.
-        if self.waiting.len() < share + ENOUGH_BESIDE { self.waiting.len() } else { share }
+    /// Returns how many calls the next batch may take: an even share of all outstanding calls. Two requests of similar
+    /// size overlap well, whereas a second request gains nothing if the first has nearly all calls.
+    fn next_batch_size(&self) -> usize {
+        let calls_in_flight: usize = self.slots.iter().map(|slot| slot.active_clients().len()).sum();
+        let even_share = (self.waiting.len() + calls_in_flight).div_ceil(MAX_ACTIVE);
+        // A remainder that is too small for a request of its own would have to wait, so the batch takes it along.
+        if self.waiting.len() < even_share + MIN_CALLS_FOR_SECOND_REQUEST { self.waiting.len() } else { even_share }
     }
 
-    fn expected(&self) -> usize {
-        self.slots.iter().filter(|place| matches!(place, Slot::InFlight(..))).count()
+    fn active_requests(&self) -> usize {
+        self.slots.iter().filter(|slot| matches!(slot, Slot::Active { .. })).count()
     }
 
     fn take_free_slot(&mut self, clients: Vec<ClientHash>) -> Option<usize> {
-        let (at, place) = self.slots.iter_mut().enumerate().find(|(_, place)| matches!(place, Slot::Free))?;
-        *place = Slot::InFlight(Instant::now(), clients);
-        Some(at)
+        let (index, slot) = self.slots.iter_mut().enumerate().find(|(_, slot)| slot.is_free())?;
+        *slot = Slot::Active { sent_at: Instant::now(), clients };
+        Some(index)
     }
 }

@@ -1,4 +1,5 @@
-//! The lanes of a process, by coordinator.
+//! The process-wide registry of call queues. It lets separately created `CoordinatorApi` values batch their calls to
+//! the same coordinator together.
 
 use std::{
     collections::BTreeMap,
@@ -7,16 +8,17 @@ use std::{
 
 use super::CallQueues;
 
-static BY_COORDINATOR: Mutex<BTreeMap<String, Weak<CallQueues>>> = Mutex::new(BTreeMap::new());
+static REGISTRY: Mutex<BTreeMap<String, Weak<CallQueues>>> = Mutex::new(BTreeMap::new());
 
-/// The lanes of this way to a coordinator, its base URL and whom is trusted, shared by all that go it.
-pub(super) fn shared_queues(way: &str) -> Arc<CallQueues> {
-    let mut all = BY_COORDINATOR.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(lanes) = all.get(way).and_then(Weak::upgrade) {
-        return lanes;
+/// Returns the queues for `key`, which consists of a coordinator's URL and the TLS settings. They are created on first
+/// use, and freed when their last user is dropped.
+pub(super) fn shared_queues(key: &str) -> Arc<CallQueues> {
+    let mut registry = REGISTRY.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(queues) = registry.get(key).and_then(Weak::upgrade) {
+        return queues;
     }
-    all.retain(|_, lanes| lanes.strong_count() > 0);
-    let lanes = Arc::new(CallQueues::default());
-    all.insert(way.to_owned(), Arc::downgrade(&lanes));
-    lanes
+    registry.retain(|_, queues| queues.strong_count() > 0);
+    let queues = Arc::new(CallQueues::default());
+    registry.insert(key.to_owned(), Arc::downgrade(&queues));
+    queues
 }

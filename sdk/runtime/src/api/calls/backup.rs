@@ -1,4 +1,6 @@
-//! A backup of the coordinator's store, checked while it comes.
+//! Downloads a backup of the coordinator's store (its durable state), and verifies it while it streams.
+//!
+//! `backup_to` writes to a temporary file, which replaces the destination only once the whole backup is verified.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -26,10 +28,10 @@ use crate::{
 };
 
 const CALL: &str = "backup";
-/// How long the coordinator may be silent: it reads its whole log once before it sends the first record.
-const SILENCE: Duration = Duration::from_secs(600);
-/// Bytes that are written to a file at once.
-const WRITE_BYTES: usize = 1 << 20;
+/// How long to wait for the next chunk. The coordinator reads its whole log before it sends the first record.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
+/// How many bytes are buffered before they are written to the file.
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 /// A backup failed. The coordinator's store is unaffected, so it is safe to try again.
 #[derive(Debug, Error)]
@@ -65,13 +67,14 @@ impl Backup {
     /// # Errors
     /// See [`BackupError`]. Discard all chunks after an error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
-        let silent = |_| BackupError::Cut(Cause::new(format!("no data received for {} s", SILENCE.as_secs())));
-        let next = tokio::time::timeout(SILENCE, self.response.chunk()).await.map_err(silent)?;
-        let next = next.map_err(|e| BackupError::Cut(Cause::new(e)))?;
-        if let Some(bytes) = &next {
+        let timed_out = |_| BackupError::Cut(Cause::new(format!("no data received for {} s", CHUNK_TIMEOUT.as_secs())));
+        let received = tokio::time::timeout(CHUNK_TIMEOUT, self.response.chunk()).await.map_err(timed_out)?;
+        let chunk = received.map_err(|e| BackupError::Cut(Cause::new(e)))?;
+        if let Some(bytes) = &chunk {
+            // The reader only verifies here, so the callback ignores the records.
             self.reader.feed(bytes, &mut |_, _| {})?;
         }
-        Ok(next)
+        Ok(chunk)
     }
 
     /// Verifies that the backup is complete.
@@ -89,22 +92,22 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`]. `OVERLOADED` means that another backup is running.
     pub async fn backup(&self) -> Result<Backup, ApiError> {
-        let unanswered = |cause| ApiError::Unanswered { call: CALL, attempts: 1, cause };
-        let round = self.endpoints.candidates(None);
+        let no_response = |cause| ApiError::Unanswered { call: CALL, attempts: 1, cause };
+        let candidates = self.endpoints.candidates(None);
         let endpoint =
-            round.endpoints.first().ok_or_else(|| unanswered(Cause::new("no coordinator URL is configured")))?;
+            candidates.endpoints.first().ok_or_else(|| no_response(Cause::new("no coordinator URL is configured")))?;
         let authorization = self.authorization.as_ref().map(Authorization::header);
-        let says = CallerHeaders { known_store: None, authorization, trace: self.current_trace() };
-        let request = send::build_post(endpoint.url("/v1/backup", &[]), &says, b"{}".to_vec());
-        let asked = tokio::time::timeout(self.options.call_deadline, self.endpoints.transport().execute(request)).await;
-        let response = asked.map_err(|_| unanswered(Cause::new("the request timed out")))?.map_err(unanswered)?;
+        let headers = CallerHeaders { known_store: None, authorization, trace: self.current_trace() };
+        let request = send::build_post(endpoint.url("/v1/backup", &[]), &headers, b"{}".to_vec());
+        let sent = tokio::time::timeout(self.options.call_deadline, self.endpoints.transport().execute(request)).await;
+        let response = sent.map_err(|_| no_response(Cause::new("the request timed out")))?.map_err(no_response)?;
         if response.status().as_u16() == 200 {
             return Ok(Backup { response, reader: BackupReader::new() });
         }
-        let reply = response::read(response).await.map_err(unanswered)?;
-        match reply.body.problem() {
-            Some(problem) if problem.status == reply.status => Err(ApiError::Refused(Box::new(problem))),
-            _ => Err(not_the_coordinator(CALL, &reply)),
+        let rejection = response::read(response).await.map_err(no_response)?;
+        match rejection.body.problem() {
+            Some(problem) if problem.status == rejection.status => Err(ApiError::Refused(Box::new(problem))),
+            _ => Err(not_the_coordinator(CALL, &rejection)),
         }
     }
 
@@ -114,79 +117,82 @@ impl CoordinatorApi {
     /// See [`BackupError`].
     pub async fn backup_to(&self, file: &Path) -> Result<BackupSummary, BackupError> {
         let backup = self.backup().await?;
-        let unfinished = Unfinished::make(file)?;
-        unfinished.fill(backup).await
+        let temporary = TemporaryFile::create(file)?;
+        temporary.download(backup).await
     }
 }
 
-/// A file beside the one that it becomes. It is removed unless it does.
-struct Unfinished {
-    file: PathBuf,
+/// A temporary file next to the destination. It is deleted on drop, unless it has been renamed.
+struct TemporaryFile {
+    destination: PathBuf,
     path: PathBuf,
-    /// Nothing while it is written to.
-    open: Option<File>,
+    /// `None` while a blocking task owns the file.
+    file: Option<File>,
 }
 
-impl Unfinished {
-    fn make(file: &Path) -> Result<Self, FileError> {
-        let mut name = file.file_name().unwrap_or_default().to_owned();
+impl TemporaryFile {
+    fn create(destination: &Path) -> Result<Self, FileError> {
+        let mut name = destination.file_name().unwrap_or_default().to_owned();
         name.push(".unfinished");
-        let path = file.with_file_name(name);
+        let path = destination.with_file_name(name);
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
-        // It holds whatever jobs have given the coordinator to keep.
+        // A backup contains the jobs' payloads, so only its owner may read it.
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let open = options.open(&path).map_err(at("make", &path))?;
-        Ok(Self { file: file.to_owned(), path, open: Some(open) })
+        let file = options.open(&path).map_err(at("make", &path))?;
+        Ok(Self { destination: destination.to_owned(), path, file: Some(file) })
     }
 
-    async fn fill(mut self, mut backup: Backup) -> Result<BackupSummary, BackupError> {
-        let mut ready = BytesMut::new();
+    /// Writes the whole backup, verifies it, and renames the file to the destination.
+    async fn download(mut self, mut backup: Backup) -> Result<BackupSummary, BackupError> {
+        let mut buffer = BytesMut::new();
         while let Some(bytes) = backup.next().await? {
-            ready.extend_from_slice(&bytes);
-            if ready.len() >= WRITE_BYTES {
-                self.write(ready.split().freeze()).await?;
+            buffer.extend_from_slice(&bytes);
+            if buffer.len() >= WRITE_BUFFER_BYTES {
+                self.write(buffer.split().freeze()).await?;
             }
         }
-        self.write(ready.freeze()).await?;
+        self.write(buffer.freeze()).await?;
         let summary = backup.finish()?;
-        self.put_in_place().await?;
+        self.sync_and_rename().await?;
         Ok(summary)
     }
 
     async fn write(&mut self, bytes: Bytes) -> Result<(), BackupError> {
-        let Some(mut open) = self.open.take() else { return Ok(()) };
+        let Some(mut file) = self.file.take() else { return Ok(()) };
         let path = self.path.clone();
-        let written = blocking(move || {
-            open.write_all(&bytes).map_err(at("write", &path))?;
-            Ok(open)
+        let written = run_blocking(move || {
+            file.write_all(&bytes).map_err(at("write", &path))?;
+            Ok(file)
         });
-        self.open = Some(written.await?);
+        self.file = Some(written.await?);
         Ok(())
     }
 
-    async fn put_in_place(&mut self) -> Result<(), BackupError> {
-        let Some(open) = self.open.take() else { return Ok(()) };
-        let (file, path) = (self.file.clone(), self.path.clone());
-        blocking(move || {
-            open.sync_all().map_err(at("sync", &path))?;
-            fs::rename(&path, &file).map_err(at("rename to", &file))?;
-            let above = file.parent().filter(|above| !above.as_os_str().is_empty());
-            sync_dir(above.unwrap_or(Path::new(".")))
+    async fn sync_and_rename(&mut self) -> Result<(), BackupError> {
+        let Some(file) = self.file.take() else { return Ok(()) };
+        let destination = self.destination.clone();
+        let path = self.path.clone();
+        run_blocking(move || {
+            file.sync_all().map_err(at("sync", &path))?;
+            fs::rename(&path, &destination).map_err(at("rename to", &destination))?;
+            // The parent of a bare file name is the empty path.
+            let directory = destination.parent().filter(|parent| !parent.as_os_str().is_empty());
+            sync_dir(directory.unwrap_or(Path::new(".")))
         })
         .await
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        // Renamed, there is none.
+        // After the rename, this fails harmlessly.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, BackupError> {
     Ok(tokio::task::spawn_blocking(work).await.map_err(|e| BackupError::Cut(Cause::new(e)))??)

@@ -1,27 +1,28 @@
-//! Calls that open a client, which fences its previous owner, or create one.
+//! Calls that open or create a client: the stable name under which a program runs its transactions, like Kafka's
+//! `transactional.id`. Each `open` grants a new epoch, which fences the process that had the previous one.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenAnswer, OpenRequest};
 
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Request, encode_body},
+        request::{Request, encode_body, push_query_param},
     },
     error::ApiError,
 };
 
 impl CoordinatorApi {
-    /// Increments the client's epoch and returns its unfinished transactions. Use a new incarnation unless you are
-    /// retrying the same `open`.
+    /// Increments the client's epoch and returns its unfinished transactions. The request's incarnation is an
+    /// idempotency key: use a new one unless you are retrying the same `open`.
     ///
     /// # Errors
     /// See [`ApiError`].
     pub async fn open(&self, client: &ClientName, request: &OpenRequest) -> Result<OpenAnswer, ApiError> {
-        let is_answer = |answer: &OpenAnswer| answer.unfinished.iter().all(|txn| txn.client_name == *client);
-        let question =
-            self.post_request("open", format!("/v1/clients/{client}/open"), encode_body(request)?, &is_answer);
-        let query = request.incarnation.required_epoch().iter().map(|epoch| ("ifEpoch", epoch.to_string())).collect();
-        self.send(Request { client: Some(client), query, ..question }).await
+        let is_matching = |response: &OpenAnswer| response.unfinished.iter().all(|txn| txn.client_name == *client);
+        let post = self.post_request("open", format!("/v1/clients/{client}/open"), encode_body(request)?, &is_matching);
+        let mut query = Vec::new();
+        push_query_param(&mut query, "ifEpoch", request.incarnation.required_epoch().as_ref());
+        self.send(Request { client: Some(client), query, ..post }).await
     }
 
     /// Creates a client, and returns `false` if it exists. The owner of an existing client is not fenced.
@@ -29,6 +30,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn register_client(&self, client: &ClientName) -> Result<bool, ApiError> {
+        // Only an unknown client has epoch 0, so this conditional `open` is rejected for any existing one.
         let incarnation = Incarnation::new(uuid::Uuid::new_v4()).if_epoch(Some(Epoch::new(0)));
         match self.open(client, &OpenRequest { create: true, ..OpenRequest::new(incarnation) }).await {
             Err(error) if error.code() == Some(Code::Fenced) => Ok(false),

@@ -1,4 +1,5 @@
-//! Listings and the preserver.
+//! Read-only calls that list clients and transactions, or read the preserver: the coordinator's table of the outcomes
+//! of finished transactions.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::{
 pub struct ClientQuery {
     /// Only clients whose name has this prefix.
     pub prefix: Option<String>,
-    /// Only the clients of this sink, `<name>.<digits>`; not together with a prefix.
+    /// Only the clients of this sink, which are named `<sink>.<digits>`. Cannot be combined with `prefix`.
     pub sink: Option<String>,
     /// The page size: 50 by default, at most 1000.
     pub page_size: Option<u32>,
@@ -28,13 +29,13 @@ pub struct ClientQuery {
 /// Filters for [`CoordinatorApi::txns`]. Only unfinished transactions match unless `state` is a terminal state.
 #[derive(Debug, Clone, Default)]
 pub struct TxnQuery {
-    /// Only those in this state.
+    /// Only transactions in this state.
     pub state: Option<TxnState>,
-    /// Only this client's.
+    /// Only this client's transactions.
     pub client: Option<ClientName>,
     /// Only clients whose name has this prefix.
     pub client_prefix: Option<String>,
-    /// Only those begun at least this long ago.
+    /// Only transactions that began at least this long ago.
     pub older_than: Option<Duration>,
     /// The page size: 50 by default, at most 1000.
     pub page_size: Option<u32>,
@@ -48,15 +49,16 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn clients(&self, query: &ClientQuery) -> Result<List<ClientItem>, ApiError> {
-        let mut pairs = Vec::new();
-        push_query_param(&mut pairs, "prefix", query.prefix.as_ref());
-        push_query_param(&mut pairs, "sink", query.sink.as_ref());
-        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
-        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
+        let mut params = Vec::new();
+        push_query_param(&mut params, "prefix", query.prefix.as_ref());
+        push_query_param(&mut params, "sink", query.sink.as_ref());
+        push_query_param(&mut params, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut params, "pageToken", query.page_token.as_ref());
         let prefix = query.prefix.as_deref().or(query.sink.as_deref()).unwrap_or("");
-        let is_answer = |list: &List<ClientItem>| list.items.iter().all(|i| i.client_name.as_str().starts_with(prefix));
-        let question = self.get_request("clients", "/v1/clients".to_owned(), &is_answer);
-        self.send(Request { query: pairs, ..question }).await
+        let is_matching =
+            |list: &List<ClientItem>| list.items.iter().all(|item| item.client_name.as_str().starts_with(prefix));
+        let request = self.get_request("clients", "/v1/clients".to_owned(), &is_matching);
+        self.send(Request { query: params, ..request }).await
     }
 
     /// Lists one page of transactions, ordered by client and id. Continue until `next_page_token` is `None`.
@@ -64,17 +66,17 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn txns(&self, query: &TxnQuery) -> Result<List<Txn>, ApiError> {
-        let mut pairs = Vec::new();
-        push_query_param(&mut pairs, "state", query.state.as_ref());
-        push_query_param(&mut pairs, "client", query.client.as_ref());
-        push_query_param(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push_query_param(&mut pairs, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
-        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
-        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
-        let is_ours = |txn: &Txn| query.client.as_ref().is_none_or(|client| txn.client_name == *client);
-        let is_answer = |list: &List<Txn>| list.items.iter().all(is_ours);
-        let question = self.get_request("txns", "/v1/txns".to_owned(), &is_answer);
-        self.send(Request { query: pairs, client: query.client.as_ref(), ..question }).await
+        let mut params = Vec::new();
+        push_query_param(&mut params, "state", query.state.as_ref());
+        push_query_param(&mut params, "client", query.client.as_ref());
+        push_query_param(&mut params, "clientPrefix", query.client_prefix.as_ref());
+        push_query_param(&mut params, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
+        push_query_param(&mut params, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut params, "pageToken", query.page_token.as_ref());
+        let has_requested_client = |txn: &Txn| query.client.as_ref().is_none_or(|client| txn.client_name == *client);
+        let is_matching = |list: &List<Txn>| list.items.iter().all(has_requested_client);
+        let request = self.get_request("txns", "/v1/txns".to_owned(), &is_matching);
+        self.send(Request { query: params, client: query.client.as_ref(), ..request }).await
     }
 
     /// Returns the outcomes retained for a client.
@@ -82,18 +84,18 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn preserver(&self, client: &ClientName) -> Result<PreserverAnswer, ApiError> {
-        let is_answer = |answer: &PreserverAnswer| answer.client_name == *client;
-        let question = self.get_request("preserver", format!("/v1/preserver/{client}"), &is_answer);
-        self.send(Request { client: Some(client), ..question }).await
+        let is_matching = |response: &PreserverAnswer| response.client_name == *client;
+        let request = self.get_request("preserver", format!("/v1/preserver/{client}"), &is_matching);
+        self.send(Request { client: Some(client), ..request }).await
     }
 
-    /// The preserved outcome of one transaction.
+    /// Returns the retained outcome of one transaction.
     ///
     /// # Errors
     /// See [`ApiError`].
     pub async fn preserved(&self, client: &ClientName, id: TxnId) -> Result<PreservedOutcome, ApiError> {
-        let is_answer = |answer: &PreservedOutcome| answer.txn_id == id;
-        let question = self.get_request("preserved", format!("/v1/preserver/{client}/{id}"), &is_answer);
-        self.send(Request { client: Some(client), ..question }).await
+        let is_matching = |response: &PreservedOutcome| response.txn_id == id;
+        let request = self.get_request("preserved", format!("/v1/preserver/{client}/{id}"), &is_matching);
+        self.send(Request { client: Some(client), ..request }).await
     }
 }

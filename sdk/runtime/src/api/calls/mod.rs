@@ -1,6 +1,7 @@
 //! The public methods of [`CoordinatorApi`](super::CoordinatorApi), one for each route of the HTTP API.
 //!
-//! Each method describes its request and passes it to the retry loop. Only a backup is sent directly.
+//! Each method describes its request (`../request.rs`) and passes it to the retry loop (`../retry.rs`). Only a backup
+//! is sent directly.
 
 mod backup;
 mod clients;

@@ -1,4 +1,5 @@
-//! Read-only calls for operators: stuck transactions, participants, events, the audit log and the coordinator's status.
+//! Read-only calls for operators: stuck transactions, participants (the parties that must acknowledge outcomes),
+//! events, the audit log and the coordinator's status.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::{
 /// Filters for [`CoordinatorApi::stuck`].
 #[derive(Debug, Clone, Default)]
 pub struct StuckQuery {
-    /// Only those that have been in their state for at least this long.
+    /// Only transactions that have been in their state for at least this long.
     pub older_than: Option<Duration>,
     /// Only clients whose name has this prefix.
     pub client_prefix: Option<String>,
@@ -74,24 +75,24 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn stuck(&self, query: &StuckQuery) -> Result<List<StuckItem>, ApiError> {
-        let mut pairs = Vec::new();
-        push_query_param(&mut pairs, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
-        push_query_param(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
-        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.send_get("stuck", "/v1/stuck".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        let mut params = Vec::new();
+        push_query_param(&mut params, "olderThanMs", query.older_than.map(|age| age.as_millis()).as_ref());
+        push_query_param(&mut params, "clientPrefix", query.client_prefix.as_ref());
+        push_query_param(&mut params, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut params, "pageToken", query.page_token.as_ref());
+        self.send_get("stuck", "/v1/stuck".to_owned(), params, Duration::ZERO, &|_| true).await
     }
 
-    /// One page of participants, by name.
+    /// Lists one page of participants, ordered by name.
     ///
     /// # Errors
     /// See [`ApiError`].
     pub async fn participants(&self, query: &ParticipantQuery) -> Result<List<ParticipantItem>, ApiError> {
-        let mut pairs = Vec::new();
-        push_query_param(&mut pairs, "prefix", query.prefix.as_ref());
-        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
-        push_query_param(&mut pairs, "pageToken", query.page_token.as_ref());
-        self.send_get("participants", "/v1/participants".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        let mut params = Vec::new();
+        push_query_param(&mut params, "prefix", query.prefix.as_ref());
+        push_query_param(&mut params, "pageSize", query.page_size.as_ref());
+        push_query_param(&mut params, "pageToken", query.page_token.as_ref());
+        self.send_get("participants", "/v1/participants".to_owned(), params, Duration::ZERO, &|_| true).await
     }
 
     /// Returns durable transaction state changes, oldest first.
@@ -99,12 +100,12 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn events(&self, query: &EventQuery) -> Result<Feed<EventItem>, ApiError> {
-        let mut pairs = wait_query(query.wait);
-        push_query_param(&mut pairs, "after", query.after.as_ref());
-        push_query_param(&mut pairs, "clientPrefix", query.client_prefix.as_ref());
-        push_query_param(&mut pairs, "pageSize", query.page_size.as_ref());
+        let mut params = wait_query(query.wait);
+        push_query_param(&mut params, "after", query.after.as_ref());
+        push_query_param(&mut params, "clientPrefix", query.client_prefix.as_ref());
+        push_query_param(&mut params, "pageSize", query.page_size.as_ref());
         let wait = query.wait.unwrap_or_default();
-        self.send_get("events", "/v1/events".to_owned(), pairs, wait, &|_| true).await
+        self.send_get("events", "/v1/events".to_owned(), params, wait, &|_| true).await
     }
 
     /// Returns a page of the audit log of operator actions, oldest first.
@@ -112,15 +113,15 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn audit(&self, from: &AuditStart, page_size: Option<u32>) -> Result<Feed<AuditItem>, ApiError> {
-        let mut pairs = Vec::new();
+        let mut params = Vec::new();
         match from {
             AuditStart::Oldest => {}
-            AuditStart::Newest => pairs.push(("newest", "true".to_owned())),
-            AuditStart::Before(token) => pairs.extend([("newest", "true".to_owned()), ("pageToken", token.clone())]),
-            AuditStart::After(cursor) => pairs.push(("after", cursor.clone())),
+            AuditStart::Newest => params.push(("newest", "true".to_owned())),
+            AuditStart::Before(token) => params.extend([("newest", "true".to_owned()), ("pageToken", token.clone())]),
+            AuditStart::After(cursor) => params.push(("after", cursor.clone())),
         }
-        push_query_param(&mut pairs, "pageSize", page_size.as_ref());
-        self.send_get("audit", "/v1/audit".to_owned(), pairs, Duration::ZERO, &|_| true).await
+        push_query_param(&mut params, "pageSize", page_size.as_ref());
+        self.send_get("audit", "/v1/audit".to_owned(), params, Duration::ZERO, &|_| true).await
     }
 
     /// Returns the coordinator's status and the last hour of statistics.
@@ -128,18 +129,18 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn overview(&self) -> Result<OverviewAnswer, ApiError> {
-        // A coordinator that is cut off from etcd cannot name its store, and must still be able to report that.
-        let question = self.get_request("overview", "/v1/overview".to_owned(), &|_| true);
-        self.send(Request { requires_store_header: false, ..question }).await
+        // A coordinator that is cut off from etcd cannot send `Ratified-Store`, but must still report its status.
+        let request = self.get_request("overview", "/v1/overview".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..request }).await
     }
 
-    /// The coordinator's effective configuration.
+    /// Returns the coordinator's effective configuration.
     ///
     /// # Errors
     /// See [`ApiError`].
     pub async fn config(&self) -> Result<ConfigAnswer, ApiError> {
-        let question = self.get_request("config", "/v1/config".to_owned(), &|_| true);
-        self.send(Request { requires_store_header: false, ..question }).await
+        let request = self.get_request("config", "/v1/config".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..request }).await
     }
 
     /// Returns the coordinator's version and capabilities.
@@ -147,8 +148,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn version(&self) -> Result<VersionAnswer, ApiError> {
-        let question = self.get_request("version", "/v1".to_owned(), &|_| true);
-        self.send(Request { requires_store_header: false, ..question }).await
+        let request = self.get_request("version", "/v1".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..request }).await
     }
 
     /// Returns one coordinator's view of cluster members and partition owners. It may be stale.
@@ -156,19 +157,19 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn cluster(&self) -> Result<ClusterAnswer, ApiError> {
-        let question = self.get_request("cluster", "/v1/cluster".to_owned(), &|_| true);
-        self.send(Request { requires_store_header: false, ..question }).await
+        let request = self.get_request("cluster", "/v1/cluster".to_owned(), &|_| true);
+        self.send(Request { requires_store_header: false, ..request }).await
     }
 
-    /// Asks a call that only looks.
+    /// Sends a GET with a query. `wait` is how long the coordinator may hold it as a long poll.
     async fn send_get<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
         path: String,
         query: Vec<(&'static str, String)>,
         wait: Duration,
-        is_answer: &(dyn Fn(&T) -> bool + Send + Sync),
+        is_matching: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
-        self.send(Request { query, wait, ..self.get_request(call, path, is_answer) }).await
+        self.send(Request { query, wait, ..self.get_request(call, path, is_matching) }).await
     }
 }

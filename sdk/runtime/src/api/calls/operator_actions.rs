@@ -1,4 +1,7 @@
-//! Operator actions, and their dry runs.
+//! The calls by which an operator changes the coordinator's state, and their dry runs.
+//!
+//! Each call checks that its response shows the action's effect, or that it is marked as a dry run. The retry loop
+//! (`../retry.rs`) treats any other response as lost.
 
 use std::time::Duration;
 
@@ -24,12 +27,12 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn resolve(&self, client: &ClientName, id: TxnId, request: &ResolveRequest) -> Result<Txn, ApiError> {
         let outcome = request.outcome.outcome();
-        // A state of a later version is judged by the status that came with it.
-        let is_answer = |txn: &Txn| {
+        let is_matching = |txn: &Txn| {
+            // A state that only a newer coordinator knows is accepted, since it came with a 2xx status.
             let is_decided = txn.state.known().is_none_or(|state| state.outcome() == Some(outcome));
-            is_about(txn, client, id) && is_decided && txn.dry_run.is_none()
+            is_same_txn(txn, client, id) && is_decided && txn.dry_run.is_none()
         };
-        self.send_action("resolve", &txn_path(client, id), false, request, &is_answer).await
+        self.send_action("resolve", &txn_path(client, id), false, request, &is_matching).await
     }
 
     /// Permanently deletes the outcomes and last commit of a decommissioned client.
@@ -37,8 +40,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
-        let is_answer = |item: &ClientItem| item.client_name == *client && item.forgotten && item.dry_run.is_none();
-        self.send_action("forget", &client_path(client), false, request, &is_answer).await
+        let is_matching = |item: &ClientItem| item.client_name == *client && item.forgotten && item.dry_run.is_none();
+        self.send_action("forget", &client_path(client), false, request, &is_matching).await
     }
 
     /// Lets a client resume from the state in a restored backup. The coordinator has no record of later commits, so
@@ -47,8 +50,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
-        let is_answer = |item: &ClientItem| item.client_name == *client && !item.unaccepted && item.dry_run.is_none();
-        self.send_action("accept", &client_path(client), false, request, &is_answer).await
+        let is_matching = |item: &ClientItem| item.client_name == *client && !item.unaccepted && item.dry_run.is_none();
+        self.send_action("accept", &client_path(client), false, request, &is_matching).await
     }
 
     /// Retires a participant, so that transactions stop waiting for its acknowledgements.
@@ -60,8 +63,8 @@ impl CoordinatorApi {
         participant: &ParticipantName,
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
-        let is_answer = |answer: &ParticipantAnswer| answer.name == *participant && answer.retired;
-        self.send_action("retire", &participant_path(participant), false, request, &is_answer).await
+        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.retired;
+        self.send_action("retire", &participant_path(participant), false, request, &is_matching).await
     }
 
     /// Allows a retired participant to join transactions again.
@@ -73,8 +76,8 @@ impl CoordinatorApi {
         participant: &ParticipantName,
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
-        let is_answer = |answer: &ParticipantAnswer| answer.name == *participant && !answer.retired;
-        self.send_action("reinstate", &participant_path(participant), false, request, &is_answer).await
+        let is_matching = |response: &ParticipantAnswer| response.name == *participant && !response.retired;
+        self.send_action("reinstate", &participant_path(participant), false, request, &is_matching).await
     }
 
     /// Previews operator actions. Each is validated as usual and returns the unchanged state, with its effect described
@@ -83,18 +86,19 @@ impl CoordinatorApi {
         DryRun(self)
     }
 
+    /// Posts an action to `{resource_path}/{call}`.
     async fn send_action<T: DeserializeOwned + Send + 'static>(
         &self,
         call: &'static str,
-        subject: &str,
+        resource_path: &str,
         is_dry_run: bool,
         request: &impl Serialize,
-        is_answer: &(dyn Fn(&T) -> bool + Send + Sync),
+        is_matching: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
-        let question = Request {
+        let post = Request {
             call,
             method: Method::POST,
-            path: format!("{subject}/{call}").into(),
+            path: format!("{resource_path}/{call}").into(),
             client: None,
             query: if is_dry_run { vec![("dryRun", "true".to_owned())] } else { Vec::new() },
             body: Some(encode_body(request)?),
@@ -103,10 +107,10 @@ impl CoordinatorApi {
             must_complete: false,
             requires_store_header: true,
             batch_operation: None,
-            is_matching_response: is_answer,
+            is_matching_response: is_matching,
             is_matching_txn: &|_| true,
         };
-        self.send(question).await
+        self.send(post).await
     }
 }
 
@@ -120,8 +124,8 @@ impl DryRun<'_> {
     /// # Errors
     /// The same errors as the real action.
     pub async fn resolve(&self, client: &ClientName, id: TxnId, request: &ResolveRequest) -> Result<Txn, ApiError> {
-        let is_answer = |txn: &Txn| is_about(txn, client, id) && txn.dry_run.is_some();
-        self.0.send_action("resolve", &txn_path(client, id), true, request, &is_answer).await
+        let is_matching = |txn: &Txn| is_same_txn(txn, client, id) && txn.dry_run.is_some();
+        self.0.send_action("resolve", &txn_path(client, id), true, request, &is_matching).await
     }
 
     /// Previews `forget`.
@@ -129,8 +133,8 @@ impl DryRun<'_> {
     /// # Errors
     /// The same errors as the real action.
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
-        let is_answer = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.send_action("forget", &client_path(client), true, request, &is_answer).await
+        let is_matching = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
+        self.0.send_action("forget", &client_path(client), true, request, &is_matching).await
     }
 
     /// Previews `accept`.
@@ -138,8 +142,8 @@ impl DryRun<'_> {
     /// # Errors
     /// The same errors as the real action.
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
-        let is_answer = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.send_action("accept", &client_path(client), true, request, &is_answer).await
+        let is_matching = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
+        self.0.send_action("accept", &client_path(client), true, request, &is_matching).await
     }
 
     /// Previews `retire`.
@@ -151,8 +155,8 @@ impl DryRun<'_> {
         participant: &ParticipantName,
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
-        let is_answer = |told: &ParticipantAnswer| told.name == *participant && told.dry_run.is_some();
-        self.0.send_action("retire", &participant_path(participant), true, request, &is_answer).await
+        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
+        self.0.send_action("retire", &participant_path(participant), true, request, &is_matching).await
     }
 
     /// Previews `reinstate`.
@@ -164,12 +168,12 @@ impl DryRun<'_> {
         participant: &ParticipantName,
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
-        let is_answer = |told: &ParticipantAnswer| told.name == *participant && told.dry_run.is_some();
-        self.0.send_action("reinstate", &participant_path(participant), true, request, &is_answer).await
+        let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
+        self.0.send_action("reinstate", &participant_path(participant), true, request, &is_matching).await
     }
 }
 
-fn is_about(txn: &Txn, client: &ClientName, id: TxnId) -> bool {
+fn is_same_txn(txn: &Txn, client: &ClientName, id: TxnId) -> bool {
     txn.client_name == *client && txn.txn_id == id
 }
 

@@ -1,4 +1,7 @@
-//! Long polls: the decisions that a participant must apply, and the checks that are due for a check-back group.
+//! The two long polls through which the coordinator hands out work.
+//!
+//! A *participant* has joined another client's transactions, and polls for the outcomes that it must apply. A
+//! *check-back group* polls for undecided half messages, and reports whether their local transactions have committed.
 
 use std::time::Duration;
 
@@ -7,7 +10,7 @@ use ratified_protocol::{ChecksAnswer, DecisionsAnswer, ParticipantName};
 use crate::{
     api::{
         CoordinatorApi,
-        request::{Request, wait_query},
+        request::{Request, push_query_param, wait_query},
     },
     error::ApiError,
 };
@@ -25,7 +28,7 @@ impl CoordinatorApi {
         after: Option<&str>,
     ) -> Result<DecisionsAnswer, ApiError> {
         let mut query = wait_query(wait);
-        query.extend(after.map(|cursor| ("after", cursor.to_owned())));
+        push_query_param(&mut query, "after", after.as_ref());
         let path = format!("/v1/participants/{participant}/decisions");
         let wait = wait.unwrap_or_default();
         self.send(Request { query, wait, ..self.get_request("decisions", path, &|_| true) }).await
@@ -42,7 +45,7 @@ impl CoordinatorApi {
         max: Option<u32>,
     ) -> Result<ChecksAnswer, ApiError> {
         let mut query = wait_query(wait);
-        query.extend(max.map(|max| ("max", max.to_string())));
+        push_query_param(&mut query, "max", max.as_ref());
         let path = format!("/v1/groups/{group}/checks");
         let wait = wait.unwrap_or_default();
         self.send(Request { query, wait, ..self.get_request("checks", path, &|_| true) }).await

@@ -1,4 +1,8 @@
-//! Calls about one transaction.
+//! The calls in the life of a transaction, such as begin, prepare, commit, abort and ack.
+//!
+//! Each call lists the states that a valid response can have. The retry loop (`../retry.rs`) treats a response with
+//! another state, or for another transaction, as lost. A *participant* is a party that must apply the outcome and
+//! acknowledge it. Until all have done so, a decided transaction stays COMMITTING or ABORTING.
 
 use std::time::Duration;
 
@@ -18,26 +22,51 @@ use crate::{
     error::ApiError,
 };
 
+/// The parts of a [`Request`] that differ between the calls on one transaction.
 struct TxnCall<'a> {
-    call: &'static str,
+    /// The call's name, which also determines its path and its `op` in a batch.
+    name: &'static str,
     method: Method,
     body: Option<Vec<u8>>,
+    /// How long the coordinator may hold the request as a long poll.
     wait: Option<Duration>,
     retry_limit: RetryLimit,
+    /// Whether the transaction can be in a given state after this call has succeeded.
     is_expected_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
     participant: Option<&'a ParticipantName>,
 }
 
 impl<'a> TxnCall<'a> {
-    /// What the call is among many. One that waits would hold up the others; one that is not among them goes alone.
+    /// Describes a POST without a long poll or a participant.
+    fn post(
+        name: &'static str,
+        body: Vec<u8>,
+        retry_limit: RetryLimit,
+        is_expected_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
+    ) -> Self {
+        Self {
+            name,
+            method: Method::POST,
+            body: Some(body),
+            wait: None,
+            retry_limit,
+            is_expected_state,
+            participant: None,
+        }
+    }
+
+    /// Returns the call as an item of a batch, or `None` if it must be sent alone. A long poll is never batched,
+    /// because it would delay the other items.
     fn batch_operation(&self, client: &'a ClientName, id: TxnId) -> Option<Operation<'a>> {
-        let is_one = matches!(self.call, "begin" | "prepare" | "commit" | "abort" | "ack" | "get");
-        let participant = self.participant;
-        (is_one && self.wait.is_none()).then_some(Operation { client, id, op: self.call, participant })
+        let is_batchable = matches!(self.name, "begin" | "prepare" | "commit" | "abort" | "ack" | "get");
+        if !is_batchable || self.wait.is_some() {
+            return None;
+        }
+        Some(Operation { client, id, op: self.name, participant: self.participant })
     }
 }
 
-/// What the path of a call has below that of its transaction.
+/// Returns the part of a call's path that follows `/v1/clients/{client}/txns/{id}`.
 fn path_suffix(call: &str, participant: Option<&ParticipantName>) -> String {
     match (call, participant) {
         ("begin" | "get", _) => String::new(),
@@ -54,7 +83,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn begin(&self, client: &ClientName, id: TxnId, request: &BeginRequest) -> Result<Txn, ApiError> {
         let call = TxnCall {
-            call: "begin",
+            name: "begin",
             method: Method::PUT,
             body: Some(encode_body(request)?),
             wait: None,
@@ -71,8 +100,8 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn prepare(&self, client: &ClientName, id: TxnId, request: &PrepareRequest) -> Result<Txn, ApiError> {
-        let is_state = |state| matches!(state, TxnState::Prepared | TxnState::Committing | TxnState::Committed);
-        let call = self.post("prepare", encode_body(request)?, self.call_limit(), &is_state);
+        let is_expected = |state| matches!(state, TxnState::Prepared | TxnState::Committing | TxnState::Committed);
+        let call = TxnCall::post("prepare", encode_body(request)?, self.call_limit(), &is_expected);
         self.send_txn_call(client, id, call).await
     }
 
@@ -88,8 +117,8 @@ impl CoordinatorApi {
         request: &CommitRequest,
         wait: Option<Duration>,
     ) -> Result<Txn, ApiError> {
-        let is_state = |state: TxnState| state.outcome() == Some(Outcome::Committed);
-        let call = TxnCall { wait, ..self.post("commit", encode_body(request)?, self.retry_limit, &is_state) };
+        let is_expected = |state: TxnState| state.outcome() == Some(Outcome::Committed);
+        let call = TxnCall { wait, ..TxnCall::post("commit", encode_body(request)?, self.retry_limit, &is_expected) };
         self.send_txn_call(client, id, call).await
     }
 
@@ -104,8 +133,8 @@ impl CoordinatorApi {
         request: &AbortRequest,
         wait: Option<Duration>,
     ) -> Result<Txn, ApiError> {
-        let is_state = |state: TxnState| state.outcome() == Some(Outcome::Aborted);
-        let call = TxnCall { wait, ..self.post("abort", encode_body(request)?, self.retry_limit, &is_state) };
+        let is_expected = |state: TxnState| state.outcome() == Some(Outcome::Aborted);
+        let call = TxnCall { wait, ..TxnCall::post("abort", encode_body(request)?, self.retry_limit, &is_expected) };
         self.send_txn_call(client, id, call).await
     }
 
@@ -114,9 +143,9 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn keep_alive(&self, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<Txn, ApiError> {
-        let is_state = |state: TxnState| state.outcome() != Some(Outcome::Aborted);
+        let is_expected = |state: TxnState| state.outcome() != Some(Outcome::Aborted);
         let body = encode_body(&EpochRequest { epoch: Some(epoch) })?;
-        let call = self.post("keep-alive", body, self.call_limit(), &is_state);
+        let call = TxnCall::post("keep-alive", body, self.call_limit(), &is_expected);
         self.send_txn_call(client, id, call).await
     }
 
@@ -126,7 +155,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn get(&self, client: &ClientName, id: TxnId, wait: Option<Duration>) -> Result<Txn, ApiError> {
         let call = TxnCall {
-            call: "get",
+            name: "get",
             method: Method::GET,
             body: None,
             wait,
@@ -149,7 +178,7 @@ impl CoordinatorApi {
         epoch: Epoch,
     ) -> Result<Txn, ApiError> {
         let call = TxnCall {
-            call: "register",
+            name: "register",
             method: Method::PUT,
             body: Some(encode_body(&EpochRequest { epoch: Some(epoch) })?),
             wait: None,
@@ -171,24 +200,25 @@ impl CoordinatorApi {
         participant: &ParticipantName,
         outcome: Outcome,
     ) -> Result<Txn, ApiError> {
-        let is_state = move |state: TxnState| state.outcome() == Some(outcome);
-        let call = self.post("ack", encode_body(&AckRequest { outcome })?, self.retry_limit, &is_state);
+        let is_expected = move |state: TxnState| state.outcome() == Some(outcome);
+        let call = TxnCall::post("ack", encode_body(&AckRequest { outcome })?, self.retry_limit, &is_expected);
         let call = TxnCall { participant: Some(participant), ..call };
         self.send_txn_call(client, id, call).await
     }
 
-    /// Reports a local transaction's outcome in response to a check. If this call fails, the check is redelivered.
+    /// Responds to a check-back, in which the coordinator requests the outcome of the local database transaction behind
+    /// a half message. If this call fails, the check is redelivered.
     ///
     /// # Errors
     /// See [`ApiError`]. OUTCOME_COMMITTED and OUTCOME_ABORTED mean that the opposite decision was already made.
     pub async fn check(&self, client: &ClientName, id: TxnId, request: &CheckRequest) -> Result<Txn, ApiError> {
-        let answer = request.answer;
-        let is_state = move |state: TxnState| match answer {
+        let local_outcome = request.answer;
+        let is_expected = move |state: TxnState| match local_outcome {
             Verdict::Commit => state.outcome() == Some(Outcome::Committed),
             Verdict::Abort => state.outcome() == Some(Outcome::Aborted),
             Verdict::Unknown => state != TxnState::Open,
         };
-        let call = self.post("check", encode_body(request)?, self.call_limit(), &is_state);
+        let call = TxnCall::post("check", encode_body(request)?, self.call_limit(), &is_expected);
         self.send_txn_call(client, id, call).await
     }
 
@@ -197,17 +227,21 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn batch(&self, client: &ClientName, request: &BatchRequest) -> Result<BatchAnswer, ApiError> {
-        let count = request.operations.len();
-        let is_answer = |answer: &BatchAnswer| {
-            let all = answer.results.len() == count || (answer.stopped_at.is_some() && answer.results.len() < count);
-            let is_ours = |txn: &Txn| txn.client_name == *client;
-            all && answer.results.iter().all(|r| match (&r.txn, &r.problem) {
-                (Some(txn), None) => (200..300).contains(&r.status) && is_ours(txn),
-                (None, Some(problem)) => problem.code.known().map_or(problem.status, Code::status) == r.status,
+        let operation_count = request.operations.len();
+        let is_matching = |response: &BatchAnswer| {
+            // There is one result for each operation, unless the batch has stopped early.
+            let has_stopped_early = response.stopped_at.is_some() && response.results.len() < operation_count;
+            if response.results.len() != operation_count && !has_stopped_early {
+                return false;
+            }
+            // Each result has either a transaction or an error, and a status that agrees with it.
+            response.results.iter().all(|result| match (&result.txn, &result.problem) {
+                (Some(txn), None) => (200..300).contains(&result.status) && txn.client_name == *client,
+                (None, Some(problem)) => problem.code.known().map_or(problem.status, Code::status) == result.status,
                 _ => false,
             })
         };
-        let question = Request {
+        let post = Request {
             call: "batch",
             method: Method::POST,
             path: format!("/v1/clients/{client}/batch").into(),
@@ -219,36 +253,18 @@ impl CoordinatorApi {
             must_complete: false,
             requires_store_header: true,
             batch_operation: None,
-            is_matching_response: &is_answer,
+            is_matching_response: &is_matching,
             is_matching_txn: &|txn| txn.client_name == *client,
         };
-        self.send(question).await
-    }
-
-    fn post<'a>(
-        &self,
-        call: &'static str,
-        body: Vec<u8>,
-        limit: RetryLimit,
-        is_state: &'a (dyn Fn(TxnState) -> bool + Send + Sync),
-    ) -> TxnCall<'a> {
-        TxnCall {
-            call,
-            method: Method::POST,
-            body: Some(body),
-            wait: None,
-            retry_limit: limit,
-            is_expected_state: is_state,
-            participant: None,
-        }
+        self.send(post).await
     }
 
     async fn send_txn_call(&self, client: &ClientName, id: TxnId, call: TxnCall<'_>) -> Result<Txn, ApiError> {
-        let is_subject = |txn: &Txn| txn.client_name == *client && txn.txn_id == id;
+        let is_same_txn = |txn: &Txn| txn.client_name == *client && txn.txn_id == id;
         let operation = call.batch_operation(client, id);
-        let path = || format!("/v1/clients/{client}/txns/{id}{}", path_suffix(call.call, call.participant));
-        let question = Request {
-            call: call.call,
+        let path = || format!("/v1/clients/{client}/txns/{id}{}", path_suffix(call.name, call.participant));
+        let request = Request {
+            call: call.name,
             method: call.method,
             path: RequestPath::Lazy(&path),
             client: Some(client),
@@ -256,13 +272,13 @@ impl CoordinatorApi {
             body: call.body,
             wait: call.wait.unwrap_or_default(),
             retry_limit: call.retry_limit,
-            must_complete: matches!(call.call, "commit" | "abort" | "ack"),
+            must_complete: matches!(call.name, "commit" | "abort" | "ack"),
             requires_store_header: true,
             batch_operation: operation,
-            // A state of a later version is judged by the status that came with it.
-            is_matching_response: &|txn: &Txn| is_subject(txn) && txn.state.known().is_none_or(call.is_expected_state),
-            is_matching_txn: &is_subject,
+            // A state that only a newer coordinator knows is accepted, since it came with a 2xx status.
+            is_matching_response: &|txn: &Txn| is_same_txn(txn) && txn.state.known().is_none_or(call.is_expected_state),
+            is_matching_txn: &is_same_txn,
         };
-        self.send(question).await
+        self.send(request).await
     }
 }

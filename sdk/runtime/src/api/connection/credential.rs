@@ -1,4 +1,7 @@
-//! Who the SDK says it is: a token, and where it is kept. Nothing here ever shows it.
+//! The bearer token with which the SDK authenticates to the coordinator.
+//!
+//! [`Credential`] is the configured source of the token. [`Authorization`] turns it into a request header, and reloads
+//! a token file so that the token can be rotated. No error, log line or `Debug` output contains the token.
 
 use std::{
     env, fmt,
@@ -14,10 +17,10 @@ use tokio::time::Instant;
 
 use crate::error::{ApiError, Cause};
 
-/// How often a file is read again.
-const EVERY: Duration = Duration::from_secs(1);
-/// Longest token that is read.
-const MAX_BYTES: u64 = 8192;
+/// How often a token file is reloaded.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// How much of a token file is read.
+const MAX_TOKEN_FILE_BYTES: u64 = 8192;
 
 /// A bearer token created by `ratifyd token`. It is sent only over `https` or to a loopback address, and never logged.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,8 +28,10 @@ pub struct Credential(Source);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
+    /// The token itself.
     Given(String),
     File(PathBuf),
+    /// The name of an environment variable.
     Variable(String),
 }
 
@@ -57,110 +62,125 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// A credential in use: what the next request says.
+/// The current `Authorization` header of a credential. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Authorization {
+    /// The file to reload. `None` if the token never changes.
     file: Option<PathBuf>,
-    kept: Arc<Mutex<Kept>>,
+    state: Arc<Mutex<TokenState>>,
 }
 
-struct Kept {
+struct TokenState {
     header: HeaderValue,
     read_at: Instant,
-    /// Whether the file could not be read, which is told once.
-    is_lost: bool,
-    has_worked: bool,
+    /// Whether the last reload has failed. Only the first failure in a row is logged.
+    has_reload_failed: bool,
+    has_been_accepted: bool,
 }
 
 impl Authorization {
-    pub(crate) fn record_success(&self) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).has_worked = true;
-    }
-
-    /// Whether the coordinator has accepted a token of this credential. A rejection is then an outage, as during a rotation.
-    pub(crate) fn has_been_accepted(&self) -> bool {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).has_worked
-    }
-
-    /// Reads the credential for requests to these URLs.
+    /// Loads the token for requests to `urls`.
     ///
     /// # Errors
-    /// [`ApiError::Setup`]: there is no token, or it could be overheard; the caller must mend that.
+    /// [`ApiError::Setup`] if the token is missing or invalid, or if a URL would expose it to the network unencrypted.
     pub(crate) fn new(credential: &Credential, urls: &[&reqwest::Url]) -> Result<Self, ApiError> {
-        let setup = |problem: String| ApiError::Setup(Cause::new(problem));
+        let setup_error = |problem: String| ApiError::Setup(Cause::new(problem));
         if let Some(url) = urls.iter().find(|url| !is_https_or_loopback(url)) {
-            return Err(setup(format!("{url}: cannot send a token unencrypted; use https or a loopback address")));
+            return Err(setup_error(format!(
+                "{url}: cannot send a token unencrypted; use https or a loopback address"
+            )));
         }
-        let (header, file) = match &credential.0 {
-            Source::Given(token) => (header(token).map_err(|e| format!("the token is invalid: {e}")), None),
-            Source::File(path) => (read(path).map_err(|e| format!("{}: {e}", path.display())), Some(path.clone())),
+        let header = match &credential.0 {
+            Source::Given(token) => bearer_header(token).map_err(|e| format!("the token is invalid: {e}")),
+            Source::File(path) => header_from_file(path).map_err(|e| format!("{}: {e}", path.display())),
             Source::Variable(name) => {
-                (variable(name).map_err(|e| format!("cannot use {name} from the environment: {e}")), None)
+                header_from_env(name).map_err(|e| format!("cannot use {name} from the environment: {e}"))
             }
         };
-        let kept = Kept { header: header.map_err(setup)?, read_at: Instant::now(), is_lost: false, has_worked: false };
-        Ok(Self { file, kept: Arc::new(Mutex::new(kept)) })
+        let file = match &credential.0 {
+            Source::File(path) => Some(path.clone()),
+            Source::Given(_) | Source::Variable(_) => None,
+        };
+        let state = TokenState {
+            header: header.map_err(setup_error)?,
+            read_at: Instant::now(),
+            has_reload_failed: false,
+            has_been_accepted: false,
+        };
+        Ok(Self { file, state: Arc::new(Mutex::new(state)) })
     }
 
-    /// What a request says now. A file that cannot be read leaves what it said before.
+    /// Records that a request has passed authentication.
+    pub(crate) fn record_success(&self) {
+        self.lock().has_been_accepted = true;
+    }
+
+    /// Returns whether the coordinator has ever accepted a token of this credential. The retry loop then treats a
+    /// rejection as an outage, such as a rotation in progress.
+    pub(crate) fn has_been_accepted(&self) -> bool {
+        self.lock().has_been_accepted
+    }
+
+    /// Returns the header for the next request. If the token file cannot be reloaded, the previous token stays in use.
     pub(crate) fn header(&self) -> HeaderValue {
-        let mut kept = self.lock();
-        if kept.read_at.elapsed() >= EVERY {
-            self.read_again(&mut kept);
+        let mut state = self.lock();
+        if state.read_at.elapsed() >= RELOAD_INTERVAL {
+            self.reload(&mut state);
         }
-        kept.header.clone()
+        state.header.clone()
     }
 
-    /// Whether there is another token than the one that was refused.
-    pub(crate) fn has_changed_from(&self, refused: &HeaderValue) -> bool {
-        let mut kept = self.lock();
-        if kept.header == *refused {
-            self.read_again(&mut kept);
+    /// Returns whether the token differs from the rejected one. Reloads the token file at once to find out.
+    pub(crate) fn has_changed_from(&self, rejected: &HeaderValue) -> bool {
+        let mut state = self.lock();
+        if state.header == *rejected {
+            self.reload(&mut state);
         }
-        kept.header != *refused
+        state.header != *rejected
     }
 
-    fn read_again(&self, kept: &mut Kept) {
+    fn reload(&self, state: &mut TokenState) {
         let Some(path) = &self.file else { return };
-        kept.read_at = Instant::now();
-        let found = read(path);
-        let was_lost = std::mem::replace(&mut kept.is_lost, found.is_err());
-        match found {
-            Ok(header) => kept.header = header,
-            Err(error) if !was_lost => {
+        state.read_at = Instant::now();
+        let reloaded = header_from_file(path);
+        let had_reload_failed = state.has_reload_failed;
+        state.has_reload_failed = reloaded.is_err();
+        match reloaded {
+            Ok(header) => state.header = header,
+            Err(error) if !had_reload_failed => {
                 tracing::warn!(file = %path.display(), %error, "cannot reload the token; keeping the previous one");
             }
             Err(_) => {}
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, TokenState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether nobody on the way can read what is sent.
+/// Returns whether a request to `url` is safe from eavesdropping on the network.
 pub(crate) fn is_https_or_loopback(url: &reqwest::Url) -> bool {
     let host = url.host_str().unwrap_or_default();
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<std::net::IpAddr>();
     url.scheme() == "https" || address.map_or(host == "localhost", |address| address.is_loopback())
 }
 
-fn variable(name: &str) -> io::Result<HeaderValue> {
-    header(&env::var(name).map_err(|_| io::Error::other("it is not set or is not valid UTF-8"))?)
+fn header_from_env(name: &str) -> io::Result<HeaderValue> {
+    bearer_header(&env::var(name).map_err(|_| io::Error::other("it is not set or is not valid UTF-8"))?)
 }
 
-fn read(path: &Path) -> io::Result<HeaderValue> {
+fn header_from_file(path: &Path) -> io::Result<HeaderValue> {
     let mut text = String::new();
-    File::open(path)?.take(MAX_BYTES).read_to_string(&mut text)?;
-    header(&text)
+    File::open(path)?.take(MAX_TOKEN_FILE_BYTES).read_to_string(&mut text)?;
+    bearer_header(&text)
 }
 
-/// The header that a token is sent in. An error does not show it.
-fn header(token: &str) -> io::Result<HeaderValue> {
+/// Builds the header for `token`, marked as sensitive so that `Debug` hides it. The error does not quote the token.
+fn bearer_header(token: &str) -> io::Result<HeaderValue> {
     let token = token.trim();
-    let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-    let header = HeaderValue::try_from(format!("Bearer {token}")).ok().filter(|_| is_token);
+    let is_valid = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+    let header = HeaderValue::try_from(format!("Bearer {token}")).ok().filter(|_| is_valid);
     let mut header =
         header.ok_or_else(|| io::Error::other("expected exactly one token, as created by `ratifyd token`"))?;
     header.set_sensitive(true);
@@ -173,14 +193,14 @@ mod tests {
 
     use super::*;
 
-    fn at(url: &str, credential: &Credential) -> Result<Authorization, ApiError> {
+    fn load(url: &str, credential: &Credential) -> Result<Authorization, ApiError> {
         Authorization::new(credential, &[&reqwest::Url::parse(url).unwrap()])
     }
 
     #[test]
-    fn a_token_is_sent_only_where_nobody_overhears_it() {
+    fn token_requires_https_or_a_loopback_address() {
         let credential = Credential::token("rtf1_x");
-        for (url, is_taken) in [
+        for (url, is_allowed) in [
             ("https://ratifyd.example", true),
             ("http://127.0.0.1:7117", true),
             ("http://[::1]:7117", true),
@@ -190,45 +210,45 @@ mod tests {
             ("http://10.0.0.1", false),
             ("http://127.0.0.1@10.0.0.1", false),
         ] {
-            assert_eq!(at(url, &credential).is_ok(), is_taken, "{url}");
+            assert_eq!(load(url, &credential).is_ok(), is_allowed, "{url}");
         }
     }
 
     #[test]
-    fn no_text_shows_a_token() {
+    fn token_never_appears_in_debug_output_or_errors() {
         let secret = "rtf1_secret";
         let credential = Credential::token(secret);
-        let authorization = at("https://a", &credential).unwrap();
-        let shown = format!("{credential:?} {:?}", authorization.header());
-        assert_eq!(shown, "Credential::token(..) Sensitive");
+        let authorization = load("https://a", &credential).unwrap();
+        let debug_output = format!("{credential:?} {:?}", authorization.header());
+        assert_eq!(debug_output, "Credential::token(..) Sensitive");
         for token in [format!("{secret} {secret}"), format!("{secret}\u{7f}"), format!("{secret}\n{secret}")] {
-            let error = at("https://a", &Credential::token(token)).err().unwrap();
+            let error = load("https://a", &Credential::token(token)).err().unwrap();
             assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
         }
     }
 
     #[test]
-    fn what_is_missing_is_named() {
-        let missing = at("https://a", &Credential::token_env("RATIFIED_NOT_SET")).err().unwrap().to_string();
+    fn error_names_the_missing_variable_or_file() {
+        let missing = load("https://a", &Credential::token_env("RATIFIED_NOT_SET")).err().unwrap().to_string();
         assert!(
             missing.ends_with("RATIFIED_NOT_SET from the environment: it is not set or is not valid UTF-8"),
             "{missing}"
         );
-        let missing = at("https://a", &Credential::token_file("/nowhere/token")).err().unwrap().to_string();
+        let missing = load("https://a", &Credential::token_file("/nowhere/token")).err().unwrap().to_string();
         assert!(missing.contains("/nowhere/token: No such file"), "{missing}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_file_is_read_again_each_second_and_when_its_token_was_refused() {
+    async fn token_file_is_reloaded_every_second_and_after_a_rejection() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("token");
         fs::write(&file, "first\n").unwrap();
-        let authorization = at("https://a", &Credential::token_file(&file)).unwrap();
+        let authorization = load("https://a", &Credential::token_file(&file)).unwrap();
         let first = authorization.header();
         assert_eq!(first, "Bearer first");
         fs::write(&file, "second").unwrap();
         assert_eq!(authorization.header(), first);
-        tokio::time::advance(EVERY).await;
+        tokio::time::advance(RELOAD_INTERVAL).await;
         let second = authorization.header();
         assert_eq!(second, "Bearer second");
 
@@ -237,7 +257,7 @@ mod tests {
         assert!(authorization.has_changed_from(&second) && authorization.has_changed_from(&first));
         assert_eq!(authorization.header(), "Bearer third");
         fs::remove_file(&file).unwrap();
-        tokio::time::advance(EVERY).await;
+        tokio::time::advance(RELOAD_INTERVAL).await;
         assert_eq!(authorization.header(), "Bearer third");
     }
 }

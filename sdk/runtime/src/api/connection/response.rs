@@ -1,4 +1,6 @@
-//! An answer of the coordinator, read within bounds, before anything is made of it.
+//! Reads an HTTP response into memory, up to a size limit, and parses the coordinator's headers.
+//!
+//! Nothing is validated here, and the response may come from a proxy. `../classify.rs` decides what it means.
 
 use std::{any::Any, sync::Arc, time::Duration};
 
@@ -8,42 +10,45 @@ use serde::de::DeserializeOwned;
 
 use crate::{error::Cause, store_identity::StoreIdentity};
 
-/// Largest answer that is read, in bytes. The longest legitimate one is a listing of preserved outcomes.
+/// The size limit of a response body. The largest legitimate one is the list of a client's retained outcomes.
 pub(in crate::api) const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
-/// Most bytes of a stranger's body that an error shows.
-const SHOWN_BYTES: usize = 100;
+/// How many bytes of an unexpected body an error message quotes.
+const EXCERPT_BYTES: usize = 100;
 
-/// See the module.
+/// A response that has not been validated. A header that is missing or malformed is `None`.
 #[derive(Clone)]
 pub(in crate::api) struct RawResponse {
     pub(in crate::api) status: u16,
+    /// `Ratified-Store` and `Ratified-Load`: the identity of the coordinator's durable state.
     pub(in crate::api) store: Option<Arc<StoreIdentity>>,
-    /// Who owns the partition of the client that it is about.
+    /// `Ratified-Owner`: the URL of the cluster node that owns the client's partition.
     pub(in crate::api) owner: Option<Arc<reqwest::Url>>,
     pub(in crate::api) retry_after: Option<Duration>,
     pub(in crate::api) body: Body,
 }
 
-/// What an answer says.
+/// A response body. The result of a batched call is already decoded, because the batch was parsed as a whole.
 #[derive(Clone)]
 pub(in crate::api) enum Body {
-    /// As it came.
+    /// The bytes as they were received.
     Bytes(Vec<u8>),
-    /// To one call of many, which were read together.
+    /// The result of a batched call that succeeded.
     Txn(Box<Txn>),
-    /// The same, of one that was refused.
+    /// The result of a batched call that failed.
     Problem(Box<Problem>),
 }
 
 impl Body {
-    /// What a 2xx says. One that was read before is given out once.
+    /// Decodes the body of a 2xx response. Raw bytes stay available afterwards. An already decoded value is moved out,
+    /// which leaves an empty body.
     pub(in crate::api) fn decode<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
         match std::mem::replace(self, Self::Bytes(Vec::new())) {
-            Self::Bytes(text) => {
-                let read = serde_json::from_slice(&text).map_err(Cause::new);
-                *self = Self::Bytes(text);
-                read
+            Self::Bytes(bytes) => {
+                let decoded = serde_json::from_slice(&bytes).map_err(Cause::new);
+                *self = Self::Bytes(bytes);
+                decoded
             }
+            // Every call that can be batched expects a `Txn`.
             Self::Txn(txn) => (txn as Box<dyn Any>)
                 .downcast()
                 .map(|txn| *txn)
@@ -52,34 +57,34 @@ impl Body {
         }
     }
 
-    /// What anything else says, if it says it as the protocol has it.
+    /// Returns the error in the body, or `None` if the body is not in the protocol's error format.
     pub(in crate::api) fn problem(&self) -> Option<Problem> {
         match self {
-            Self::Bytes(text) => serde_json::from_slice(text).ok(),
+            Self::Bytes(bytes) => serde_json::from_slice(bytes).ok(),
             Self::Txn(_) => None,
             Self::Problem(problem) => Some(Problem::clone(problem)),
         }
     }
 
-    /// The body as it came; nothing if it was read with others.
+    /// Returns the bytes as they were received. The result of a batched call has none.
     pub(in crate::api) fn bytes(&self) -> &[u8] {
         match self {
-            Self::Bytes(text) => text,
+            Self::Bytes(bytes) => bytes,
             Self::Txn(_) | Self::Problem(_) => &[],
         }
     }
 
-    /// How it begins, for people.
+    /// Returns the start of the body as printable text, for an error message.
     pub(in crate::api) fn excerpt(&self) -> String {
         match self {
-            Self::Bytes(text) => text.get(..SHOWN_BYTES).unwrap_or(text).escape_ascii().to_string(),
+            Self::Bytes(bytes) => bytes.get(..EXCERPT_BYTES).unwrap_or(bytes).escape_ascii().to_string(),
             Self::Txn(txn) => txn.state.to_string(),
             Self::Problem(problem) => problem.to_string(),
         }
     }
 }
 
-/// Reads an answer, within bounds.
+/// Reads the headers and the whole body. Fails if the body exceeds [`MAX_RESPONSE_BYTES`].
 pub(in crate::api) async fn read(mut response: reqwest::Response) -> Result<RawResponse, Cause> {
     let status = response.status().as_u16();
     let nonce = parse_header::<LoadNonce>(response.headers(), LOAD_HEADER);

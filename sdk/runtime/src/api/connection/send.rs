@@ -12,39 +12,39 @@ use tokio::time::Instant;
 use super::{response, response::RawResponse, transport::HttpTransport};
 use crate::error::Cause;
 
-/// What a request says of its caller.
+/// The request headers that depend on the caller. Only calls with equal values can be batched together.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::api) struct CallerHeaders {
-    /// The store that it knows.
+    /// `Ratified-Known`: the store that the caller has observed, so that the coordinator can detect a rollback.
     pub(in crate::api) known_store: Option<Arc<str>>,
-    /// Who it is.
+    /// `Authorization`: the bearer token.
     pub(in crate::api) authorization: Option<HeaderValue>,
-    /// In which span it calls.
+    /// `traceparent`: the caller's trace context.
     pub(in crate::api) trace: Option<TraceParent>,
 }
 
-/// A request with this body that says so.
-pub(in crate::api) fn build_post(url: reqwest::Url, says: &CallerHeaders, body: Vec<u8>) -> reqwest::Request {
-    build_request(Method::POST, url, says, Some(body))
+pub(in crate::api) fn build_post(url: reqwest::Url, caller: &CallerHeaders, body: Vec<u8>) -> reqwest::Request {
+    build_request(Method::POST, url, caller, Some(body))
 }
 
+/// Builds a request with the protocol's headers. `body` must be JSON.
 pub(in crate::api) fn build_request(
     method: Method,
     url: reqwest::Url,
-    says: &CallerHeaders,
+    caller: &CallerHeaders,
     body: Option<Vec<u8>>,
 ) -> reqwest::Request {
     let mut request = reqwest::Request::new(method, url);
     let headers = request.headers_mut();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json, application/problem+json"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if let Some(known) = says.known_store.as_ref().and_then(|known| HeaderValue::from_str(known).ok()) {
+    if let Some(known) = caller.known_store.as_ref().and_then(|known| HeaderValue::from_str(known).ok()) {
         headers.insert(KNOWN_HEADER, known);
     }
-    if let Some(authorization) = &says.authorization {
+    if let Some(authorization) = &caller.authorization {
         headers.insert(AUTHORIZATION, authorization.clone());
     }
-    if let Some(trace) = says.trace.and_then(|trace| HeaderValue::try_from(trace.to_string()).ok()) {
+    if let Some(trace) = caller.trace.and_then(|trace| HeaderValue::try_from(trace.to_string()).ok()) {
         headers.insert(TRACE_HEADER, trace);
     }
     if let Some(body) = body {
@@ -54,19 +54,20 @@ pub(in crate::api) fn build_request(
     request
 }
 
-/// Sends a request and reads its answer, within bounds.
+/// Sends a request and reads its whole response, or fails at `deadline`.
 pub(in crate::api) async fn fetch(
     transport: &dyn HttpTransport,
     request: reqwest::Request,
-    end: Instant,
+    deadline: Instant,
 ) -> Result<RawResponse, Cause> {
     let fetched = async { response::read(transport.execute(request).await?).await };
-    tokio::time::timeout_at(end, fetched).await.unwrap_or_else(|_| Err(timeout_error()))
+    tokio::time::timeout_at(deadline, fetched).await.unwrap_or_else(|_| Err(timeout_error()))
 }
 
-/// Why there is no answer when it did not come by the end.
+/// Returns the error for a response that has not arrived in time.
 pub(in crate::api) fn timeout_error() -> Cause {
     Cause::new("the request timed out").attach(TimedOut)
 }
 
+/// Marks a [`Cause`] as a timeout, to which the retry loop adds the URL.
 pub(in crate::api) struct TimedOut;

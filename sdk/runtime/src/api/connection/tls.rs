@@ -1,4 +1,7 @@
-//! TLS as the SDK speaks it: rustls over ring, trusting whom the system trusts unless it is told otherwise.
+//! TLS for the SDK's connections, using rustls with the ring provider.
+//!
+//! [`Tls`] holds the paths of the PEM files. [`PemFiles`] holds their contents, and builds the rustls configuration.
+//! `transport.rs` rereads the files, and reconnects when they have changed.
 
 use std::{
     fs, io,
@@ -20,8 +23,10 @@ use rustls_platform_verifier::Verifier;
 
 use crate::error::Cause;
 
-/// rustls 0.23.48 deprecates its ring provider for lacking post-quantum key exchange. The replacement, aws-lc-rs, is not a
-/// drop-in: with both features enabled, `ClientConfig::builder()` panics in programs that rely on ring being the only one.
+/// Returns the ring provider.
+///
+/// rustls 0.23.48 deprecates it for lacking post-quantum key exchange. The replacement, aws-lc-rs, is not a drop-in:
+/// with both features enabled, `ClientConfig::builder()` panics in programs that rely on ring being the only one.
 #[allow(deprecated, reason = "rustls offers no other constructor for ring")]
 pub(crate) fn crypto_provider() -> CryptoProvider {
     ring::default_provider()
@@ -29,8 +34,8 @@ pub(crate) fn crypto_provider() -> CryptoProvider {
 
 /// Makes ring the process's default provider for rustls, unless it has one. The SDK itself needs none.
 ///
-/// The SDK enables rustls' feature `ring` and reqwest's feature `rustls-no-provider`. Call this at the start of `main` if another
-/// crate's `ClientConfig::builder()` or `reqwest::Client::new()` then panics for lack of a provider.
+/// The SDK enables rustls' feature `ring` and reqwest's feature `rustls-no-provider`. Call this at the start of `main`
+/// if another crate's `ClientConfig::builder()` or `reqwest::Client::new()` then panics for lack of a provider.
 pub fn install_tls_provider() {
     // An error means that the program has chosen another provider.
     let _ = crypto_provider().install_default();
@@ -40,8 +45,11 @@ pub fn install_tls_provider() {
 /// and are reloaded while the job runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tls {
+    /// The authorities that replace the system's.
     only: Option<PathBuf>,
+    /// The authorities that are trusted in addition.
     added: Option<PathBuf>,
+    /// The client's certificate chain and its private key.
     identity: Option<(PathBuf, PathBuf)>,
 }
 
@@ -67,25 +75,25 @@ impl Tls {
         self
     }
 
-    /// What the files say now.
+    /// Reads the current contents of the configured files.
     ///
     /// # Errors
-    /// One cannot be read; it is named.
+    /// A file cannot be read. The error contains its path.
     pub(crate) fn read_files(&self) -> io::Result<PemFiles> {
         let read =
             |file: &PathBuf| fs::read(file).map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", file.display())));
-        let identity = self.identity.as_ref();
         Ok(PemFiles {
             only: self.only.as_ref().map(read).transpose()?,
             added: self.added.as_ref().map(read).transpose()?,
-            identity: identity
-                .map(|(certificate, key)| Ok::<_, io::Error>((read(certificate)?, read(key)?)))
-                .transpose()?,
+            identity: match &self.identity {
+                Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
+                None => None,
+            },
         })
     }
 }
 
-/// What the files of [`Tls`] say. There is no way to show it.
+/// The contents of the files of a [`Tls`], field by field. It does not implement `Debug`, since it holds a private key.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct PemFiles {
     only: Option<Vec<u8>>,
@@ -94,59 +102,66 @@ pub(crate) struct PemFiles {
 }
 
 impl PemFiles {
-    /// The configuration that follows.
+    /// Builds the rustls configuration.
     ///
     /// # Errors
-    /// What a file says cannot be used.
+    /// A certificate or the key is invalid.
     pub(crate) fn client_config(&self) -> Result<ClientConfig, Cause> {
         let provider = Arc::new(crypto_provider());
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_safe_default_protocol_versions().map_err(Cause::new)?;
-        let builder = self.trusting(builder, provider)?;
+        let builder = self.with_trusted_roots(builder, provider)?;
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| Cause::new(format!("invalid client key: {e}")))?;
         builder
-            .with_client_auth_cert(certificates("identity", certificate)?, key)
+            .with_client_auth_cert(parse_certificates("identity", certificate)?, key)
             .map_err(|e| Cause::new(format!("invalid client certificate or key: {e}")))
     }
 
-    fn trusting(
+    /// Configures which certificate authorities are trusted.
+    fn with_trusted_roots(
         &self,
         builder: ConfigBuilder<ClientConfig, WantsVerifier>,
         provider: Arc<CryptoProvider>,
     ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Cause> {
-        let added = self.added.as_deref().map(|pem| certificates("add_ca", pem)).transpose()?.unwrap_or_default();
-        if let Some(only) = &self.only {
-            return Ok(builder.with_root_certificates(roots(certificates("only_ca", only)?.into_iter().chain(added))?));
+        let added = match &self.added {
+            Some(pem) => parse_certificates("add_ca", pem)?,
+            None => Vec::new(),
+        };
+        if let Some(pem) = &self.only {
+            let trusted = parse_certificates("only_ca", pem)?.into_iter().chain(added);
+            return Ok(builder.with_root_certificates(root_store(trusted)?));
         }
-        // What cannot be used is told now.
-        roots(added.iter().cloned())?;
-        let verifier = TrustedBySystem { added, provider, verifier: OnceLock::new() };
+        // The verifier is built only at the first handshake, so validate the added certificates now.
+        root_store(added.iter().cloned())?;
+        let verifier = LazySystemVerifier { added, provider, verifier: OnceLock::new() };
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
     }
 }
 
-/// Whom the system trusts, and who was added. Read when TLS is first spoken: most coordinators are near and asked without, and it
-/// is half a megabyte.
+/// Verifies a server against the system's certificate authorities and the added ones.
+///
+/// The system's certificates are loaded at the first handshake. They take half a megabyte, and most coordinators are
+/// local and reached without TLS.
 #[derive(Debug)]
-struct TrustedBySystem {
+struct LazySystemVerifier {
     added: Vec<CertificateDer<'static>>,
     provider: Arc<CryptoProvider>,
-    /// `None`: nobody is trusted.
+    /// Holds `None` if no authority could be loaded. Every server is then rejected.
     verifier: OnceLock<Option<Verifier>>,
 }
 
-impl TrustedBySystem {
+impl LazySystemVerifier {
     fn verifier(&self) -> Result<&Verifier, rustls::Error> {
-        let read = || {
+        let load = || {
             let verifier = Verifier::new_with_extra_roots(self.added.clone(), self.provider.clone());
             verifier.inspect_err(|error| tracing::warn!(%error, "no certificate authorities on this host")).ok()
         };
-        self.verifier.get_or_init(read).as_ref().ok_or_else(|| CertificateError::UnknownIssuer.into())
+        self.verifier.get_or_init(load).as_ref().ok_or_else(|| CertificateError::UnknownIssuer.into())
     }
 }
 
-impl ServerCertVerifier for TrustedBySystem {
+impl ServerCertVerifier for LazySystemVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -181,16 +196,22 @@ impl ServerCertVerifier for TrustedBySystem {
     }
 }
 
-/// The certificates of a file. An error names by which method of [`Tls`] it was given.
-fn certificates(given: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Cause> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|e| Cause::new(format!("{given}: {e}")))?;
-    if found.is_empty() { Err(Cause::new(format!("{given}: the file contains no PEM certificate"))) } else { Ok(found) }
+/// Parses a PEM file with at least one certificate. `setting` names the method of [`Tls`] in errors.
+fn parse_certificates(setting: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Cause> {
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let parsed = parsed.map_err(|e| Cause::new(format!("{setting}: {e}")))?;
+    if parsed.is_empty() {
+        Err(Cause::new(format!("{setting}: the file contains no PEM certificate")))
+    } else {
+        Ok(parsed)
+    }
 }
 
-fn roots(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<RootCertStore, Cause> {
+fn root_store(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Result<RootCertStore, Cause> {
     let mut roots = RootCertStore::empty();
-    certificates.into_iter().try_for_each(|certificate| roots.add(certificate)).map_err(Cause::new)?;
+    for certificate in certificates {
+        roots.add(certificate).map_err(Cause::new)?;
+    }
     Ok(roots)
 }
 
@@ -199,12 +220,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_the_system_trusts_is_read_when_tls_is_first_spoken() {
+    fn system_certificates_are_loaded_at_the_first_handshake() {
         let provider = Arc::new(crypto_provider());
-        let trusted = TrustedBySystem { added: Vec::new(), provider, verifier: OnceLock::new() };
+        let trusted = LazySystemVerifier { added: Vec::new(), provider, verifier: OnceLock::new() };
         assert!(!trusted.supported_verify_schemes().is_empty());
-        assert!(trusted.verifier.get().is_none(), "a call without TLS needs nobody's trust");
-        let (name, certificate) = (ServerName::try_from("localhost").unwrap(), CertificateDer::from(vec![0x30, 0]));
+        assert!(trusted.verifier.get().is_none(), "nothing is loaded before a handshake");
+        let name = ServerName::try_from("localhost").unwrap();
+        let certificate = CertificateDer::from(vec![0x30, 0]);
         assert!(trusted.verify_server_cert(&certificate, &[], &name, &[], UnixTime::now()).is_err());
         assert!(trusted.verifier.get().is_some());
     }

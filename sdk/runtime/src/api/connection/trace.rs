@@ -1,4 +1,4 @@
-//! The trace that a call to the coordinator belongs to.
+//! [`Tracer`] supplies the W3C `traceparent` header, which links a coordinator request to the caller's trace.
 
 use std::{fmt, sync::Arc};
 
@@ -14,7 +14,7 @@ impl Tracer {
         Self(Arc::new(current))
     }
 
-    /// The span that runs.
+    /// Returns the calling task's trace context, or `None` outside a trace.
     pub(crate) fn current(&self) -> Option<TraceParent> {
         (self.0)()
     }

@@ -1,4 +1,4 @@
-//! The way to the coordinator: one request, one response, no policy. Retries and timeouts live above it.
+//! [`HttpTransport`] sends one HTTP request to the coordinator. Its callers handle timeouts and retries.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::tls::{PemFiles, Tls};
 use crate::error::{ApiError, Cause};
 
-/// How often the files of TLS are read again.
-const EVERY: Duration = Duration::from_secs(1);
+/// How often the TLS files are checked for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Carries one HTTP request. Production is [`reqwest::Client`]; a simulated network brings its own.
+/// Sends HTTP requests. Production uses [`reqwest::Client`], and a simulated network has its own implementation.
 #[async_trait]
 pub trait HttpTransport: Send + Sync + 'static {
-    /// Sends the request and returns when the response's head has arrived. Dropping the future gives the request up.
+    /// Sends the request, and returns once the response headers have arrived. Dropping the future cancels the request.
     ///
     /// # Errors
     /// Any failure is indeterminate: the request may have been carried out.
@@ -31,7 +31,7 @@ impl HttpTransport for reqwest::Client {
     }
 }
 
-/// Sends nothing.
+/// Fails every request. This is the transport of a job that has no coordinator.
 pub(crate) struct DisabledTransport;
 
 #[async_trait]
@@ -41,18 +41,19 @@ impl HttpTransport for DisabledTransport {
     }
 }
 
-/// The transport of production. Redirects are not followed, and no proxy of the environment is asked: only the coordinator
-/// itself may answer, and be told who calls.
+/// Creates the production transport. If `tls` has any files, the transport reloads them while it is in use.
 pub(crate) fn default_transport(tls: &Tls) -> Result<Arc<dyn HttpTransport>, ApiError> {
     let files = tls.read_files().map_err(|e| ApiError::Setup(Cause::new(e)))?;
     let client = build_http_client(&files).map_err(ApiError::Setup)?;
     if *tls == Tls::default() {
         return Ok(Arc::new(client));
     }
-    let kept = Mutex::new(Kept { client, files, read_at: Instant::now() });
-    Ok(Arc::new(Renewing { tls: tls.clone(), kept }))
+    let current = Mutex::new(LoadedClient { client, files, read_at: Instant::now() });
+    Ok(Arc::new(ReloadingTransport { tls: tls.clone(), current }))
 }
 
+/// Builds an HTTP client that follows no redirects and ignores the environment's proxy settings, so that only the
+/// configured server receives the token and responds.
 pub(crate) fn build_http_client(files: &PemFiles) -> Result<reqwest::Client, Cause> {
     reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
@@ -65,38 +66,45 @@ pub(crate) fn build_http_client(files: &PemFiles) -> Result<reqwest::Client, Cau
         .map_err(Cause::new)
 }
 
-/// Makes new connections once the files of TLS say something else. Requests that are in flight keep theirs.
-struct Renewing {
+/// Replaces its HTTP client when the TLS files change. Requests in flight keep their connections.
+struct ReloadingTransport {
     tls: Tls,
-    kept: Mutex<Kept>,
+    current: Mutex<LoadedClient>,
 }
 
-struct Kept {
+/// An HTTP client, and the file contents that it was built from.
+struct LoadedClient {
     client: reqwest::Client,
     files: PemFiles,
     read_at: Instant,
 }
 
-impl Renewing {
-    /// What cannot be used, as half of an exchange, leaves what was there before.
+impl ReloadingTransport {
+    /// Returns the current client. If the files are unusable, the previous client stays in use. That happens during a
+    /// rotation, when the certificate has been replaced and the key has not.
     fn client(&self) -> reqwest::Client {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.read_at.elapsed() >= EVERY {
-            kept.read_at = Instant::now();
-            match self.tls.read_files().map_err(Cause::new) {
-                Ok(files) if files == kept.files => {}
-                read => match read.and_then(|files| Ok((build_http_client(&files)?, files))) {
-                    Ok((client, files)) => (kept.client, kept.files) = (client, files),
-                    Err(error) => tracing::warn!(%error, "cannot reload certificates; keeping the previous ones"),
-                },
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.read_at.elapsed() >= RELOAD_INTERVAL {
+            current.read_at = Instant::now();
+            if let Err(error) = self.reload(&mut current) {
+                tracing::warn!(%error, "cannot reload certificates; keeping the previous ones");
             }
         }
-        kept.client.clone()
+        current.client.clone()
+    }
+
+    fn reload(&self, current: &mut LoadedClient) -> Result<(), Cause> {
+        let files = self.tls.read_files().map_err(Cause::new)?;
+        if files != current.files {
+            current.client = build_http_client(&files)?;
+            current.files = files;
+        }
+        Ok(())
     }
 }
 
 #[async_trait]
-impl HttpTransport for Renewing {
+impl HttpTransport for ReloadingTransport {
     async fn execute(&self, request: reqwest::Request) -> Result<reqwest::Response, Cause> {
         HttpTransport::execute(&self.client(), request).await
     }
