@@ -1,16 +1,17 @@
-//! The pending file, byte by byte. All numbers are little-endian.
+//! The format of the pending file, a client's append-only log of unfinished transaction ids. Numbers are little-endian.
 //!
 //! ```text
-//! header   "RATIFPND"  version u8 = 2  durable u64  nameLength u8  name  crc32 of all before
+//! header   "RATIFPND"  version u8 = 2  syncedLength u64  nameLength u8  client name  crc32 of all before
 //! record   length u32  !length u32  crc32 of length and body  body
-//! body     durable u64  kind u8  content
-//! content  2 BEGIN: id 16 bytes    3 HANDLE: id 16 bytes, handle    4 REMOVE: id 16 bytes
-//!          5 STORE: the store as it was met, as text    6 BEGIN_AT_LEAST_ONCE: id 16 bytes
+//! body     syncedLength u64  kind u8  content
+//! content  2 BEGIN: id 16 bytes    3 HANDLE: id 16 bytes, the sink's handle    4 REMOVE: id 16 bytes
+//!          5 STORE: the coordinator's `StoreIdentity` as text    6 BEGIN_AT_LEAST_ONCE: id 16 bytes
 //! ```
-//! Version 1 had `1 STORE: cluster 16 bytes, loads u64` instead; it is read, and written anew as version 2.
+//! Version 1 has `1 STORE: cluster id 16 bytes, load count u64` instead. Loading such a file converts it to version 2.
 //!
-//! `durable` is the length of the file that was known to be on disk when the header or record was written. It tells a
-//! torn tail, which a crash may leave behind, from damage, which it cannot.
+//! `syncedLength` is how much of the file was known to be on disk when the header or record was written. A crash can
+//! only tear data that was not synced. An invalid record is therefore corruption if any `syncedLength` reaches past its
+//! start. Otherwise it begins a torn tail, which is discarded.
 
 use ratified_protocol::{ClientName, StoreId, TxnId};
 use uuid::Uuid;
@@ -21,49 +22,64 @@ use crate::store_identity::StoreIdentity;
 const MAGIC: &[u8; 8] = b"RATIFPND";
 const VERSION: u8 = 2;
 const OLDEST_VERSION: u8 = 1;
+/// The size of a record's length, inverted length and checksum.
 const RECORD_HEAD_BYTES: usize = 12;
-/// Longest body of a record: a handle of 64 KiB and what goes with it.
+/// The maximum size of a record's body: a handle of 64 KiB and the other fields.
 const MAX_BODY_BYTES: usize = 64 * 1024 + 64;
 
-/// Why bytes are not a pending file.
+const KIND_STORE_V1: u8 = 1;
+const KIND_BEGIN: u8 = 2;
+const KIND_HANDLE: u8 = 3;
+const KIND_REMOVE: u8 = 4;
+const KIND_STORE: u8 = 5;
+const KIND_BEGIN_AT_LEAST_ONCE: u8 = 6;
+
+/// Why a pending file cannot be used.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DecodeError {
-    /// Damage at this offset.
+    /// The file is corrupt: the byte offset, and a description.
     Damaged(usize, &'static str),
-    /// An unknown version.
+    /// The header has this unknown version.
     Version(u8),
-    /// It is sound, and of this client.
+    /// The header is valid, but belongs to this other client.
     OtherClient(ClientName),
 }
 
-/// What was read from a pending file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DecodedFile {
     pub(super) changes: Vec<Change>,
-    /// Where the good part ends; what follows is a torn tail.
+    /// The length of the valid prefix. Any bytes after it are a torn tail.
     pub(super) valid_length: usize,
-    /// Whether an older version wrote it: it must be written anew before anything is added.
+    /// Whether the file must be converted to the current version before a record is appended.
     pub(super) is_old_version: bool,
 }
 
-/// A whole file that makes these changes, all of it durable before it is put in place.
+struct Header {
+    version: u8,
+    synced_length: u64,
+    /// The header's size, which is the offset of the first record.
+    length: usize,
+}
+
+/// Encodes a complete file. Its header marks all of it as synced, so the caller must sync it before renaming it into
+/// place.
 pub(super) fn encode_file(client: &ClientName, changes: impl Iterator<Item = Change>) -> Vec<u8> {
     let mut records = Vec::new();
-    let header_bytes = header(VERSION, client, 0).len();
+    let header_length = encode_header(VERSION, client, 0).len();
     for change in changes {
-        let durable = (header_bytes + records.len()) as u64;
-        records.extend(encode_record(durable, &change));
+        let synced_length = (header_length + records.len()) as u64;
+        records.extend(encode_record(synced_length, &change));
     }
-    let mut file = header(VERSION, client, (header_bytes + records.len()) as u64);
+    let mut file = encode_header(VERSION, client, (header_length + records.len()) as u64);
     file.extend(records);
     file
 }
 
-fn header(version: u8, client: &ClientName, durable: u64) -> Vec<u8> {
+fn encode_header(version: u8, client: &ClientName, synced_length: u64) -> Vec<u8> {
     let name = client.as_str().as_bytes();
     let mut bytes = MAGIC.to_vec();
     bytes.push(version);
-    bytes.extend(durable.to_le_bytes());
+    bytes.extend(synced_length.to_le_bytes());
     // A client name has at most 200 bytes.
     bytes.push(u8::try_from(name.len()).unwrap_or(u8::MAX));
     bytes.extend(name);
@@ -71,21 +87,21 @@ fn header(version: u8, client: &ClientName, durable: u64) -> Vec<u8> {
     bytes
 }
 
-/// One record, written when the file was durable up to `durable`.
-pub(super) fn encode_record(durable: u64, change: &Change) -> Vec<u8> {
-    let mut body = durable.to_le_bytes().to_vec();
+/// Encodes one record for a file whose first `synced_length` bytes are on disk.
+pub(super) fn encode_record(synced_length: u64, change: &Change) -> Vec<u8> {
+    let mut body = synced_length.to_le_bytes().to_vec();
     match change {
         Change::Store(store) => {
-            body.push(5);
+            body.push(KIND_STORE);
             body.extend(store.to_string().into_bytes());
         }
-        Change::Begin(id) => tagged(&mut body, 2, *id),
-        Change::BeginAtLeastOnce(id) => tagged(&mut body, 6, *id),
+        Change::Begin(id) => push_kind_and_id(&mut body, KIND_BEGIN, *id),
+        Change::BeginAtLeastOnce(id) => push_kind_and_id(&mut body, KIND_BEGIN_AT_LEAST_ONCE, *id),
         Change::Handle(id, handle) => {
-            tagged(&mut body, 3, *id);
+            push_kind_and_id(&mut body, KIND_HANDLE, *id);
             body.extend(handle);
         }
-        Change::Remove(id) => tagged(&mut body, 4, *id),
+        Change::Remove(id) => push_kind_and_id(&mut body, KIND_REMOVE, *id),
     }
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     let mut record = length.to_le_bytes().to_vec();
@@ -95,7 +111,7 @@ pub(super) fn encode_record(durable: u64, change: &Change) -> Vec<u8> {
     record
 }
 
-fn tagged(body: &mut Vec<u8>, kind: u8, id: TxnId) {
+fn push_kind_and_id(body: &mut Vec<u8>, kind: u8, id: TxnId) {
     body.push(kind);
     body.extend(id.as_bytes());
 }
@@ -107,108 +123,109 @@ fn checksum(length: u32, body: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Reads a file that must be this client's.
+/// Decodes the file of `client`, up to its end or a torn tail.
 pub(super) fn decode_file(bytes: &[u8], client: &ClientName) -> Result<DecodedFile, DecodeError> {
-    let (version, durable, mut offset) = decode_header(bytes, client)?;
-    let is_old = version < VERSION;
+    let header = decode_header(bytes, client)?;
+    let is_old_version = header.version < VERSION;
     let mut changes = Vec::new();
+    let mut offset = header.length;
     while offset < bytes.len() {
         let Some((body, end)) = record_at(bytes, offset) else {
-            return torn_tail_or_damage(
-                bytes,
-                durable,
-                offset,
-                DecodedFile { changes, valid_length: offset, is_old_version: is_old },
-            );
+            if was_synced(bytes, &header, offset) {
+                return Err(DecodeError::Damaged(offset, "a synced record is corrupt"));
+            }
+            return Ok(DecodedFile { changes, valid_length: offset, is_old_version });
         };
         changes.push(decode_body(body).ok_or(DecodeError::Damaged(offset, "unknown record type"))?);
         offset = end;
     }
-    if (offset as u64) < durable {
+    if (offset as u64) < header.synced_length {
         return Err(DecodeError::Damaged(offset, "the file is truncated"));
     }
-    Ok(DecodedFile { changes, valid_length: offset, is_old_version: is_old })
+    Ok(DecodedFile { changes, valid_length: offset, is_old_version })
 }
 
-fn decode_header(bytes: &[u8], client: &ClientName) -> Result<(u8, u64, usize), DecodeError> {
-    let damaged = DecodeError::Damaged(0, "invalid pending file header");
-    let version_at = MAGIC.len();
-    let version = match (bytes.get(..version_at), bytes.get(version_at)) {
+/// Validates the header by encoding the expected one, and comparing the bytes.
+fn decode_header(bytes: &[u8], client: &ClientName) -> Result<Header, DecodeError> {
+    let version_offset = MAGIC.len();
+    let version = match (bytes.get(..version_offset), bytes.get(version_offset)) {
         (Some(magic), Some(version)) if magic == MAGIC => *version,
-        _ => return Err(damaged),
+        _ => return Err(DecodeError::Damaged(0, "invalid pending file header")),
     };
     if !(OLDEST_VERSION..=VERSION).contains(&version) {
         return Err(DecodeError::Version(version));
     }
-    let durable = number(bytes, version_at + 1);
-    let expected = header(version, client, durable.unwrap_or_default());
-    if bytes.get(..expected.len()) == Some(&expected) {
-        return Ok((version, durable.unwrap_or_default(), expected.len()));
+    let synced_length_offset = version_offset + 1;
+    let synced_length = u64_at(bytes, synced_length_offset).unwrap_or_default();
+    let expected = encode_header(version, client, synced_length);
+    if bytes.starts_with(&expected) {
+        return Ok(Header { version, synced_length, length: expected.len() });
     }
-    let owner = named_in_header(bytes, version_at + 1 + 8);
-    let is_sound = |owner: &ClientName| {
-        let theirs = header(version, owner, durable.unwrap_or_default());
-        bytes.get(..theirs.len()) == Some(&theirs)
-    };
-    match owner.filter(is_sound) {
-        Some(owner) => Err(DecodeError::OtherClient(owner)),
-        None => Err(DecodeError::Damaged(version_at + 1, "the header is corrupt")),
+    // The header is either corrupt, or valid for the client whose name it contains.
+    match client_name_at(bytes, synced_length_offset + 8) {
+        Some(owner) if bytes.starts_with(&encode_header(version, &owner, synced_length)) => {
+            Err(DecodeError::OtherClient(owner))
+        }
+        _ => Err(DecodeError::Damaged(synced_length_offset, "the header is corrupt")),
     }
 }
 
-fn named_in_header(bytes: &[u8], at: usize) -> Option<ClientName> {
-    let length = usize::from(*bytes.get(at)?);
-    std::str::from_utf8(bytes.get(at + 1..at + 1 + length)?).ok()?.parse().ok()
+/// Reads a client name that is preceded by its length.
+fn client_name_at(bytes: &[u8], offset: usize) -> Option<ClientName> {
+    let length = usize::from(*bytes.get(offset)?);
+    let name = bytes.get(offset + 1..offset + 1 + length)?;
+    std::str::from_utf8(name).ok()?.parse().ok()
 }
 
-fn number(bytes: &[u8], at: usize) -> Option<u64> {
-    Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
+fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(bytes.get(offset..offset + 8)?.try_into().ok()?))
 }
 
-/// The body of the sound record at this offset, and where it ends.
+fn u32_at(bytes: &[u8], offset: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(bytes.get(offset..offset + 4)?.try_into().ok()?))
+}
+
+/// Returns the body of the record at `offset` and the offset of its end, or `None` if it is incomplete or invalid.
 fn record_at(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
-    let word = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
-    let length = word(offset)?;
+    let length = u32_at(bytes, offset)?;
     let start = offset + RECORD_HEAD_BYTES;
     let end = start + length as usize;
-    if word(offset + 4)? != !length || length as usize > MAX_BODY_BYTES {
+    if u32_at(bytes, offset + 4)? != !length || length as usize > MAX_BODY_BYTES {
         return None;
     }
     let body = bytes.get(start..end)?;
-    (word(offset + 8)? == checksum(length, body)).then_some((body, end))
+    (u32_at(bytes, offset + 8)? == checksum(length, body)).then_some((body, end))
 }
 
+/// Returns `None` if the kind is unknown, or the content does not fit the kind.
 fn decode_body(body: &[u8]) -> Option<Change> {
+    let kind = *body.get(8)?;
     let content = body.get(9..)?;
     let id = || TxnId::from_bytes(content.get(..16)?.try_into().ok()?).ok();
-    let is_bare = content.len() == 16;
-    match body.get(8)? {
-        1 if content.len() == 24 => {
+    let has_only_id = content.len() == 16;
+    match kind {
+        KIND_STORE_V1 if content.len() == 24 => {
             let cluster_id = Uuid::from_bytes(content.get(..16)?.try_into().ok()?);
-            Some(Change::Store(StoreId::new(cluster_id, number(content, 16)?).into()))
+            Some(Change::Store(StoreId::new(cluster_id, u64_at(content, 16)?).into()))
         }
-        5 => Some(Change::Store(std::str::from_utf8(content).ok()?.parse::<StoreIdentity>().ok()?)),
-        2 if is_bare => Some(Change::Begin(id()?)),
-        3 => Some(Change::Handle(id()?, content.get(16..)?.to_vec())),
-        4 if is_bare => Some(Change::Remove(id()?)),
-        6 if is_bare => Some(Change::BeginAtLeastOnce(id()?)),
+        KIND_STORE => Some(Change::Store(std::str::from_utf8(content).ok()?.parse::<StoreIdentity>().ok()?)),
+        KIND_BEGIN if has_only_id => Some(Change::Begin(id()?)),
+        KIND_HANDLE => Some(Change::Handle(id()?, content.get(16..)?.to_vec())),
+        KIND_REMOVE if has_only_id => Some(Change::Remove(id()?)),
+        KIND_BEGIN_AT_LEAST_ONCE if has_only_id => Some(Change::BeginAtLeastOnce(id()?)),
         _ => None,
     }
 }
 
-/// A bad record is a torn tail only if nothing says that it had been durable.
-fn torn_tail_or_damage(
-    bytes: &[u8],
-    durable: u64,
-    offset: usize,
-    good: DecodedFile,
-) -> Result<DecodedFile, DecodeError> {
-    let was_durable = |claimed: u64| claimed > offset as u64;
-    let later = || (offset + 1..bytes.len()).filter_map(|at| number(record_at(bytes, at)?.0, 0));
-    if was_durable(durable) || later().any(was_durable) {
-        return Err(DecodeError::Damaged(offset, "a synced record is corrupt"));
+/// Returns whether the header or a later record proves that the invalid record at `offset` had been synced.
+fn was_synced(bytes: &[u8], header: &Header, offset: usize) -> bool {
+    let covers_record = |synced_length: u64| synced_length > offset as u64;
+    if covers_record(header.synced_length) {
+        return true;
     }
-    Ok(good)
+    // The invalid record's length cannot be trusted, so every later offset is tried as the start of a record.
+    let later_records = (offset + 1..bytes.len()).filter_map(|start| record_at(bytes, start));
+    later_records.filter_map(|(body, _)| u64_at(body, 0)).any(covers_record)
 }
 
 #[cfg(test)]
@@ -243,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_these_bytes() {
+    fn encoding_matches_the_golden_bytes() {
         let file = encode_file(&client(), [Change::Store(store()), Change::Begin(id(1))].into_iter());
         assert_eq!(hex(&file[..27]), GOLDEN_HEAD);
         let store_end = 27 + 92;
@@ -256,8 +273,8 @@ mod tests {
 
     const GOLDEN_HEAD: &str = "5241544946504e44029c00000000000000056a6f622e303819b265";
     const GOLDEN_BEGIN: &str = "19000000e6ffffffec1022a27700000000000000020102030405067008900a0b0c0d0e0f01";
-    /// A whole file of version 1: a store and an id.
-    const OLD: &str = concat!(
+    /// A complete file of version 1, with a store record and a begin record.
+    const VERSION_1_FILE: &str = concat!(
         "5241544946504e44016d00000000000000056a6f622e3090cedc80",
         "21000000deffffff54d417f21b0000000000000001090909090909090909090909090909090300000000000000",
         "19000000e6ffffff411640a84800000000000000020102030405067008900a0b0c0d0e0f01"
@@ -265,8 +282,10 @@ mod tests {
 
     #[test]
     fn a_file_of_version_1_is_read() {
-        let file: Vec<u8> =
-            (0..OLD.len()).step_by(2).map(|at| u8::from_str_radix(&OLD[at..at + 2], 16).unwrap()).collect();
+        let file: Vec<u8> = (0..VERSION_1_FILE.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&VERSION_1_FILE[at..at + 2], 16).unwrap())
+            .collect();
         let store: StoreIdentity = "09090909-0909-0909-0909-090909090909.3".parse().unwrap();
         let changes = vec![Change::Store(store), Change::Begin(id(1))];
         assert_eq!(
@@ -279,7 +298,7 @@ mod tests {
     const GOLDEN_REMOVE: &str = "19000000e6ffffffaf5502560700000000000000040102030405067008900a0b0c0d0e0f01";
 
     #[test]
-    fn what_was_written_is_read() {
+    fn every_kind_of_record_round_trips() {
         let file = encode_file(&client(), changes().into_iter());
         assert_eq!(
             decode_file(&file, &client()),
@@ -288,13 +307,13 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_what_was_durable_is_refused_wherever_it_is() {
+    fn any_flipped_bit_in_synced_data_is_detected() {
         let file = encode_file(&client(), changes().into_iter());
         for at in 0..file.len() * 8 {
             let mut damaged = file.clone();
             damaged[at / 8] ^= 1 << (at % 8);
-            let refused = decode_file(&damaged, &client()).unwrap_err();
-            match refused {
+            let error = decode_file(&damaged, &client()).unwrap_err();
+            match error {
                 DecodeError::Damaged(offset, _) => assert!(offset <= at / 8, "{offset} {at}"),
                 DecodeError::Version(_) => assert_eq!(at / 8, 8),
                 DecodeError::OtherClient(owner) => panic!("{owner}"),
@@ -303,17 +322,17 @@ mod tests {
     }
 
     #[test]
-    fn a_short_file_is_refused_up_to_where_it_was_durable() {
+    fn truncation_is_an_error_only_within_synced_data() {
         let mut file = encode_file(&client(), changes().into_iter());
         let durable = file.len();
         file.extend(encode_record(durable as u64, &Change::Begin(id(3))));
         for length in 0..file.len() {
-            let read = decode_file(&file[..length], &client());
+            let decoded = decode_file(&file[..length], &client());
             if length < durable {
-                assert!(matches!(read, Err(DecodeError::Damaged(..))), "{length}");
+                assert!(matches!(decoded, Err(DecodeError::Damaged(..))), "{length}");
             } else {
                 assert_eq!(
-                    read,
+                    decoded,
                     Ok(DecodedFile { changes: changes(), valid_length: durable, is_old_version: false }),
                     "{length}"
                 );
@@ -322,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_tail_is_told_from_damage_by_what_follows() {
+    fn later_records_distinguish_damage_from_a_torn_tail() {
         let mut file = encode_file(&client(), changes().into_iter());
         let durable = file.len() as u64;
         let unsynced = file.len();
@@ -347,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_and_another_client_are_refused() {
+    fn unknown_version_and_another_client_are_rejected() {
         let mut file = encode_file(&client(), changes().into_iter());
         let other = "job.1".parse().unwrap();
         assert_eq!(decode_file(&file, &other), Err(DecodeError::OtherClient(client())));

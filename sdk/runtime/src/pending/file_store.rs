@@ -1,4 +1,7 @@
-//! [`FileStore`]: opens and locks one pending file for each client. `synced_file.rs` writes to it.
+//! [`FileStore`] opens and locks one pending file for each client. The file is a log of the client's unfinished
+//! transaction ids, which `synced_file.rs` writes.
+//!
+//! The log is `<client>.pending`. The lock is on a separate file, `<client>.lock`, because compaction replaces the log.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +20,7 @@ use super::{
 };
 use crate::{error::Cause, ids::this_process, span::traced_blocking, store_identity::StoreIdentity};
 
-/// As much as is told of what stands in a lock file.
+/// How much of a lock file's contents, the holder's host and process id, an error quotes.
 const MAX_HOLDER_BYTES: u64 = 200;
 
 /// Keeps pending transactions in a directory, one file per client.
@@ -49,62 +52,68 @@ impl FileStore {
 #[async_trait]
 impl PendingStore for FileStore {
     async fn open(&self, client: &ClientName) -> Result<Arc<dyn PendingLog>, PendingError> {
-        let (dir, client) = (self.dir.clone(), client.clone());
-        let log = blocking(self.dir.clone(), move || FileLog::open_shared(&dir, &client)).await?;
+        let dir = self.dir.clone();
+        let client = client.clone();
+        let log = run_blocking(self.dir.clone(), move || FileLog::open_shared(&dir, &client)).await?;
         Ok(log)
     }
 }
 
-/// Logs this process has open. A second `open` in one process shares the first one's file: the lock is against other
-/// processes, owners within one are told apart by the coordinator's epoch.
-static OPEN: Mutex<BTreeMap<PathBuf, Weak<FileLog>>> = Mutex::new(BTreeMap::new());
+/// The logs that this process has open, by path. A second `open` in the same process shares the first one's log. The
+/// file lock only excludes other processes: within one, the coordinator's epoch fences the earlier user.
+static OPEN_LOGS: Mutex<BTreeMap<PathBuf, Weak<FileLog>>> = Mutex::new(BTreeMap::new());
 
-/// Told whenever a log was closed: between its last use and the end of its lock it can be neither shared nor opened.
-static CLOSED: Condvar = Condvar::new();
+/// Notified when a log has been closed. Between the drop of its last reference and the release of its file lock, a log
+/// can be neither shared nor opened again, so `open` waits for this.
+static LOG_CLOSED: Condvar = Condvar::new();
 
 struct FileLog {
     path: PathBuf,
     state: Arc<Mutex<SyncedFile>>,
+    /// `None` only during `drop`.
     lock_file: Option<File>,
 }
 
 impl Drop for FileLog {
     fn drop(&mut self) {
-        let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open_logs = OPEN_LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+        // Closing the file may not release the lock: a forked child shares the descriptor until it calls `exec`.
         if let Some(file) = self.lock_file.take()
-            // A child of this process that has not executed its program yet holds the file open, too.
             && let Err(error) = file.unlock()
         {
             tracing::warn!(path = %self.path.display(), %error, "cannot unlock the pending file; the lock is held until the process exits");
         }
-        open.remove(&self.path);
-        CLOSED.notify_all();
+        open_logs.remove(&self.path);
+        LOG_CLOSED.notify_all();
     }
 }
 
 impl FileLog {
+    /// Returns the client's log if this process has it open, and otherwise locks and loads it.
     fn open_shared(dir: &Path, client: &ClientName) -> Result<Arc<Self>, PendingError> {
-        crate::disk::check_local(dir).and_then(|()| fs::create_dir_all(dir)).map_err(io_error_at(dir))?;
+        crate::disk::check_local(dir).map_err(io_error_at(dir))?;
+        fs::create_dir_all(dir).map_err(io_error_at(dir))?;
         let dir = dir.canonicalize().map_err(io_error_at(dir))?;
         let path = dir.join(format!("{client}.pending"));
-        let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some(known) = open.get(&path) {
-            if let Some(log) = known.upgrade() {
-                // Dropping a log takes the registry: it must not be held while the last use of one may end.
-                drop(open);
+        let mut open_logs = OPEN_LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some(entry) = open_logs.get(&path) {
+            if let Some(log) = entry.upgrade() {
+                // `log` may become the last reference, and dropping that locks the registry. Unlock it first.
+                drop(open_logs);
                 let mut state = log.lock();
+                // Opening a log again is how a caller recovers from an I/O error.
                 if state.failure.is_some() {
                     *state = SyncedFile::load(client, &path)?;
                 }
                 drop(state);
                 return Ok(log);
             }
-            open = CLOSED.wait(open).unwrap_or_else(PoisonError::into_inner);
+            open_logs = LOG_CLOSED.wait(open_logs).unwrap_or_else(PoisonError::into_inner);
         }
-        let lock = lock(&dir.join(format!("{client}.lock")))?;
+        let lock_file = acquire_file_lock(&dir.join(format!("{client}.lock")))?;
         let state = Arc::new(Mutex::new(SyncedFile::load(client, &path)?));
-        let log = Arc::new(Self { path: path.clone(), state, lock_file: Some(lock) });
-        open.insert(path, Arc::downgrade(&log));
+        let log = Arc::new(Self { path: path.clone(), state, lock_file: Some(lock_file) });
+        open_logs.insert(path, Arc::downgrade(&log));
         Ok(log)
     }
 
@@ -112,9 +121,9 @@ impl FileLog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn change(&self, change: Change) -> Result<(), PendingError> {
+    async fn append(&self, change: Change) -> Result<(), PendingError> {
         let state = self.state.clone();
-        blocking(self.path.clone(), move || {
+        run_blocking(self.path.clone(), move || {
             let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
             state.append(change)
         })
@@ -129,39 +138,41 @@ impl PendingLog for FileLog {
     }
 
     async fn begin(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::Begin(id)).await
+        self.append(Change::Begin(id)).await
     }
 
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::BeginAtLeastOnce(id)).await
+        self.append(Change::BeginAtLeastOnce(id)).await
     }
 
     async fn attach(&self, id: TxnId, handle: Vec<u8>) -> Result<(), PendingError> {
-        self.change(Change::Handle(id, handle)).await
+        self.append(Change::Handle(id, handle)).await
     }
 
     async fn remove(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::Remove(id)).await
+        self.append(Change::Remove(id)).await
     }
 
     async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
-        self.change(Change::Store(store)).await
+        self.append(Change::Store(store)).await
     }
 }
 
-fn lock(path: &Path) -> Result<File, PendingError> {
+/// Takes an exclusive lock on the file at `path`, and fails at once if another process holds it.
+fn acquire_file_lock(path: &Path) -> Result<File, PendingError> {
     let options = OpenOptions::new().create(true).truncate(false).read(true).write(true).to_owned();
     let mut file = options.open(path).map_err(io_error_at(path))?;
     let this = this_process();
     match file.try_lock() {
         Ok(()) => {
-            // For whoever finds it locked; that nothing can be written now is found out where it matters.
+            // The contents only serve another process's error message, so a failure is ignored. If the disk is
+            // unwritable, the next write to the log reports that.
             let _ = file.set_len(0).and_then(|()| file.write_all(this.as_bytes()));
             Ok(file)
         }
         Err(TryLockError::WouldBlock) => {
             let mut holder = Vec::new();
-            // It may have been locked a moment ago, or by something else.
+            // The file is empty if the holder has only just locked it, or is another program.
             let _ = file.take(MAX_HOLDER_BYTES).read_to_end(&mut holder);
             let holder = String::from_utf8_lossy(&holder).escape_debug().to_string();
             let holder = if holder.is_empty() { "unknown".to_owned() } else { holder };
@@ -171,7 +182,8 @@ fn lock(path: &Path) -> Result<File, PendingError> {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+/// Runs file I/O on Tokio's blocking pool. If the task panics or is cancelled, returns an I/O error for `path`.
+async fn run_blocking<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce() -> Result<T, PendingError> + Send + 'static,
 ) -> Result<T, PendingError> {
@@ -197,10 +209,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_begun_is_there_after_reopening() {
+    async fn contents_survive_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
-        let (a, b, c) = (ids.draw().unwrap(), ids.draw().unwrap(), ids.draw().unwrap());
+        let a = ids.draw().unwrap();
+        let b = ids.draw().unwrap();
+        let c = ids.draw().unwrap();
         let store: StoreIdentity = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.12".parse().unwrap();
         let log = open(dir.path()).await.unwrap();
         log.note_store(store.clone()).await.unwrap();
@@ -218,7 +232,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_torn_tail_is_cut_and_the_log_goes_on() {
+    async fn torn_tail_is_truncated_and_appends_continue() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
         let kept = ids.draw().unwrap();
@@ -226,8 +240,8 @@ mod tests {
         log.begin(kept).await.unwrap();
         drop(log);
         let path = dir.path().join("job.0.pending");
-        let whole = fs::read(&path).unwrap();
-        fs::write(&path, [&whole[..], &[45, 0, 0, 0, 210]].concat()).unwrap();
+        let intact = fs::read(&path).unwrap();
+        fs::write(&path, [&intact[..], &[45, 0, 0, 0, 210]].concat()).unwrap();
         let next = ids.draw().unwrap();
         let log = open(dir.path()).await.unwrap();
         log.begin(next).await.unwrap();
@@ -237,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn damage_is_refused_with_file_and_offset() {
+    async fn damage_is_reported_with_file_and_offset() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
         let log = open(dir.path()).await.unwrap();
@@ -249,12 +263,14 @@ mod tests {
         let mut bytes = fs::read(&path).unwrap();
         bytes[50] ^= 0x10;
         fs::write(&path, bytes).unwrap();
-        let Err(PendingError::Damaged { path: named, offset, .. }) = open(dir.path()).await else { panic!("taken") };
-        assert_eq!((named.file_name(), offset), (path.file_name(), 27));
+        let Err(PendingError::Damaged { path: reported_path, offset, .. }) = open(dir.path()).await else {
+            panic!("the corruption was not reported")
+        };
+        assert_eq!((reported_path.file_name(), offset), (path.file_name(), 27));
     }
 
     #[tokio::test]
-    async fn a_long_life_does_not_make_a_long_file() {
+    async fn compaction_bounds_the_file_size() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
         let log = open(dir.path()).await.unwrap();
@@ -275,31 +291,32 @@ mod tests {
     #[tokio::test]
     async fn a_second_open_in_one_process_shares_the_first_ones_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (open(dir.path()).await.unwrap(), open(dir.path()).await.unwrap());
+        let first = open(dir.path()).await.unwrap();
+        let second = open(dir.path()).await.unwrap();
         first.begin(IdSource::above([]).draw().unwrap()).await.unwrap();
         assert_eq!(second.contents().entries.len(), 1);
     }
 
     #[test]
-    fn a_log_that_is_being_closed_is_waited_for() {
+    fn open_waits_for_a_log_that_is_being_closed() {
         let dir = tempfile::tempdir().unwrap();
         for _ in 0..300 {
             let log = FileLog::open_shared(dir.path(), &client()).unwrap();
             let closing = std::thread::spawn(move || drop(log));
-            let again = FileLog::open_shared(dir.path(), &client());
-            assert!(again.is_ok(), "{:?}", again.err());
+            let reopened = FileLog::open_shared(dir.path(), &client());
+            assert!(reopened.is_ok(), "{:?}", reopened.err());
             closing.join().unwrap();
         }
     }
 
     #[tokio::test]
-    async fn a_file_that_cannot_be_rewritten_grows_and_goes_on() {
+    async fn appends_continue_if_compaction_fails() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
         let log = open(dir.path()).await.unwrap();
-        // What cannot be opened: a directory where the temporary file has to be.
-        let in_the_way = dir.path().join("job.0.pending.new");
-        fs::create_dir(&in_the_way).unwrap();
+        // A directory at the temporary file's path makes compaction fail.
+        let obstacle = dir.path().join("job.0.pending.new");
+        fs::create_dir(&obstacle).unwrap();
         let mut begun = Vec::new();
         for _ in 0..100 {
             let id = ids.draw().unwrap();
@@ -307,7 +324,7 @@ mod tests {
             log.attach(id, vec![7; 200]).await.unwrap();
             begun.push(id);
         }
-        fs::remove_dir(&in_the_way).unwrap();
+        fs::remove_dir(&obstacle).unwrap();
         log.begin(ids.draw().unwrap()).await.unwrap();
         drop(log);
         let entries = open(dir.path()).await.unwrap().contents().entries;
@@ -315,10 +332,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_a_failure_nothing_is_taken_until_the_file_is_read_again() {
+    async fn io_error_fails_all_appends_until_the_log_is_reopened() {
         let dir = tempfile::tempdir().unwrap();
         let mut ids = IdSource::above([]);
-        let (kept, next) = (ids.draw().unwrap(), ids.draw().unwrap());
+        let kept = ids.draw().unwrap();
+        let next = ids.draw().unwrap();
         let log = FileLog::open_shared(dir.path(), &client()).unwrap();
         log.begin(kept).await.unwrap();
         let read_only = File::open(dir.path().join("job.0.pending")).unwrap();
@@ -326,14 +344,14 @@ mod tests {
         assert!(matches!(log.begin(next).await, Err(PendingError::Io { .. })));
         log.lock().file = writable;
         assert!(matches!(log.begin(next).await, Err(PendingError::Io { .. })));
-        let again = open(dir.path()).await.unwrap();
-        assert_eq!(again.contents().entries, BTreeMap::from([(kept, None)]));
-        again.begin(next).await.unwrap();
+        let reopened = open(dir.path()).await.unwrap();
+        assert_eq!(reopened.contents().entries, BTreeMap::from([(kept, None)]));
+        reopened.begin(next).await.unwrap();
         log.remove(kept).await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_handle_is_kept_up_to_its_bound() {
+    async fn handle_is_stored_up_to_the_size_limit() {
         let dir = tempfile::tempdir().unwrap();
         let id = IdSource::above([]).draw().unwrap();
         let log = open(dir.path()).await.unwrap();
@@ -345,11 +363,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_second_process_is_kept_out_until_the_first_one_ends() {
+    async fn lock_excludes_a_second_process_until_the_first_exits() {
         let dir = tempfile::tempdir().unwrap();
         let lock_path = dir.path().join("job.0.lock");
         fs::write(&lock_path, "").unwrap();
-        // `flock` says when it holds the lock, and holds it until its input ends.
+        // The child prints a line once it holds the lock, and holds it until its input is closed.
         let mut holder = Command::new("flock")
             .arg(&lock_path)
             .args(["sh", "-c", "echo held; cat"])
@@ -357,19 +375,20 @@ mod tests {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = [0; 5];
-        holder.stdout.as_mut().unwrap().read_exact(&mut said).unwrap();
-        let told = open(dir.path()).await.map(drop).unwrap_err().to_string();
-        let (path, this) = (lock_path.canonicalize().unwrap(), this_process());
-        let held = |holder: &str| {
+        let mut line = [0; 5];
+        holder.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
+        let message = open(dir.path()).await.map(drop).unwrap_err().to_string();
+        let path = lock_path.canonicalize().unwrap();
+        let this = this_process();
+        let locked_message = |holder: &str| {
             format!(
                 "{} is held by another process: {holder}; this is {this}. Stop the other process, or use another client name",
                 path.display()
             )
         };
-        assert_eq!(told, held("unknown"));
+        assert_eq!(message, locked_message("unknown"));
         fs::write(&lock_path, "elsewhere:7\n").unwrap();
-        assert_eq!(open(dir.path()).await.map(drop).unwrap_err().to_string(), held("elsewhere:7\\n"));
+        assert_eq!(open(dir.path()).await.map(drop).unwrap_err().to_string(), locked_message("elsewhere:7\\n"));
         drop(holder.stdin.take());
         holder.wait().unwrap();
         let log = open(dir.path()).await.unwrap();
@@ -377,9 +396,9 @@ mod tests {
         drop(log);
     }
 
-    /// As on a file system that does not tell names apart by case: both names lead to one file.
+    /// A symlink imitates a case-insensitive file system, on which both names lead to one file.
     #[tokio::test]
-    async fn a_client_whose_file_is_another_ones_is_refused_naming_both() {
+    async fn file_of_another_client_is_rejected_with_both_names() {
         let dir = tempfile::tempdir().unwrap();
         let id = IdSource::above([]).draw().unwrap();
         let log = open(dir.path()).await.unwrap();
@@ -396,71 +415,73 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_goes_while_it_is_open_is_told_by_the_next_begin_and_made_again_by_the_next_open() {
+    async fn deleted_file_fails_the_next_begin_and_is_recreated_by_open() {
         let dir = tempfile::tempdir().unwrap();
-        let (pending, mut ids) = (dir.path().join("pending"), IdSource::above([]));
+        let pending = dir.path().join("pending");
+        let mut ids = IdSource::above([]);
         let log = open(&pending).await.unwrap();
         let path = pending.canonicalize().unwrap().join("job.0.pending");
         fs::remove_dir_all(&pending).unwrap();
         let id = ids.draw().unwrap();
-        let told = log.begin(id).await.unwrap_err().to_string();
+        let message = log.begin(id).await.unwrap_err().to_string();
         assert_eq!(
-            told,
+            message,
             format!("{}: the pending file was removed while it was in use; restart the job", path.display())
         );
-        let again = open(&pending).await.unwrap();
-        assert_eq!(again.contents(), PendingContents::default());
-        again.begin(id).await.unwrap();
-        drop((log, again));
+        let reopened = open(&pending).await.unwrap();
+        assert_eq!(reopened.contents(), PendingContents::default());
+        reopened.begin(id).await.unwrap();
+        drop((log, reopened));
         assert_eq!(open(&pending).await.unwrap().contents().entries, BTreeMap::from([(id, None)]));
         assert!(path.exists());
     }
 
     #[tokio::test]
-    async fn a_full_disk_is_told_with_the_file_and_what_was_begun_before_is_kept() {
+    async fn full_disk_error_names_the_file_and_earlier_ids_survive() {
         let disk = ratified_servers::SmallDisk::mount(256 << 10);
         let mut ids = IdSource::above([]);
         let filler = disk.path().join("filler");
         let fill = || drop(fs::write(&filler, vec![7; 1 << 20]));
         fill();
-        let told = open(&disk.path()).await.map(drop).unwrap_err().to_string();
-        assert!(told.contains("job.0.pending: No space left on device"), "{told}");
+        let message = open(&disk.path()).await.map(drop).unwrap_err().to_string();
+        assert!(message.contains("job.0.pending: No space left on device"), "{message}");
         fs::remove_file(&filler).unwrap();
         let log = open(&disk.path()).await.unwrap();
         let kept = ids.draw().unwrap();
         log.begin(kept).await.unwrap();
         fill();
-        let mut refused = None;
-        // What the file's last page has left.
+        let mut error = None;
+        // Appends succeed until the file's last page is full.
         for _ in 0..200 {
-            refused = log.begin(ids.draw().unwrap()).await.err();
-            if refused.is_some() {
+            error = log.begin(ids.draw().unwrap()).await.err();
+            if error.is_some() {
                 break;
             }
         }
-        let told = refused.unwrap().to_string();
-        assert!(told.contains("job.0.pending: No space left on device"), "{told}");
+        let message = error.unwrap().to_string();
+        assert!(message.contains("job.0.pending: No space left on device"), "{message}");
         fs::remove_file(&filler).unwrap();
-        let again = open(&disk.path()).await.unwrap();
-        assert!(again.contents().entries.contains_key(&kept));
-        again.begin(ids.draw().unwrap()).await.unwrap();
+        let reopened = open(&disk.path()).await.unwrap();
+        assert!(reopened.contents().entries.contains_key(&kept));
+        reopened.begin(ids.draw().unwrap()).await.unwrap();
     }
 
     #[tokio::test]
-    async fn a_directory_that_cannot_be_made_is_named() {
+    async fn error_names_a_directory_that_cannot_be_created() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, gone) = (dir.path().join("file"), dir.path().join("link"));
+        let file = dir.path().join("file");
+        let dangling_link = dir.path().join("link");
         fs::write(&file, "").unwrap();
-        std::os::unix::fs::symlink(dir.path().join("gone"), &gone).unwrap();
-        for (place, why) in [
+        std::os::unix::fs::symlink(dir.path().join("gone"), &dangling_link).unwrap();
+        for (path, reason) in [
             (file.join("pending"), "Not a directory"),
-            (gone, "File exists"),
+            (dangling_link, "File exists"),
             (dir.path().join("d".repeat(256)), "File name too long"),
         ] {
-            let told = open(&place).await.map(drop).unwrap_err().to_string();
-            assert!(told.starts_with(&format!("{}: {why}", place.display())), "{told}");
+            let message = open(&path).await.map(drop).unwrap_err().to_string();
+            assert!(message.starts_with(&format!("{}: {reason}", path.display())), "{message}");
         }
-        let odd = dir.path().join("two\nlines");
-        open(&odd).await.unwrap().begin(IdSource::above([]).draw().unwrap()).await.unwrap();
+        let unusual_path = dir.path().join("two\nlines");
+        open(&unusual_path).await.unwrap().begin(IdSource::above([]).draw().unwrap()).await.unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! The pending file as bytes, for fuzzers; outside the documented API.
+//! Gives fuzzers access to the encoding of the pending file (`file_format.rs`). This is not part of the documented API.
 
 use ratified_protocol::ClientName;
 
@@ -7,30 +7,32 @@ use super::{
     file_format::{decode_file, encode_file},
 };
 
-/// What was read from a file.
+/// A decoded pending file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
-    /// What it remembers.
+    /// The state after replaying all records.
     pub contents: PendingContents,
-    /// Where the good part ends.
+    /// The length of the valid prefix. Any bytes after it are a torn tail.
     pub end: usize,
-    /// The same changes as a file written anew.
+    /// The same records, encoded again as a complete file.
     pub rewritten: Vec<u8>,
 }
 
-/// Reads a file that must be this client's.
+/// Decodes the pending file of `client`.
 ///
 /// # Errors
-/// It is damaged, of another client, or of an unknown version.
+/// The file is corrupt, belongs to another client, or has an unknown version.
 pub fn read(bytes: &[u8], client: &ClientName) -> Result<Reading, String> {
-    let read = decode_file(bytes, client).map_err(|refusal| format!("{refusal:?}"))?;
-    let rewritten = encode_file(client, read.changes.iter().cloned());
+    let decoded = decode_file(bytes, client).map_err(|error| format!("{error:?}"))?;
+    let rewritten = encode_file(client, decoded.changes.iter().cloned());
     let mut contents = PendingContents::default();
-    read.changes.into_iter().for_each(|change| contents.apply(change));
-    Ok(Reading { contents, end: read.valid_length, rewritten })
+    for change in decoded.changes {
+        contents.apply(change);
+    }
+    Ok(Reading { contents, end: decoded.valid_length, rewritten })
 }
 
-/// A file with these contents.
+/// Encodes a pending file with these contents.
 pub fn write(client: &ClientName, contents: &PendingContents) -> Vec<u8> {
     encode_file(client, contents.to_changes())
 }

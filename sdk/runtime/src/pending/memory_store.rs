@@ -1,4 +1,5 @@
-//! A pending store that lives as long as the process: for jobs whose disk does not outlive them, and for tests.
+//! [`MemoryStore`] keeps a client's unfinished transaction ids only until the process exits. It is meant for tests, and
+//! for jobs whose disk does not survive a restart.
 
 use std::{
     collections::BTreeMap,
@@ -42,7 +43,7 @@ impl MemoryLog {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: Change) -> Result<(), PendingError> {
+    fn apply(&self, change: Change) -> Result<(), PendingError> {
         let mut contents = self.lock();
         contents.check_limits(&change)?;
         contents.apply(change);
@@ -57,23 +58,23 @@ impl PendingLog for MemoryLog {
     }
 
     async fn begin(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::Begin(id))
+        self.apply(Change::Begin(id))
     }
 
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::BeginAtLeastOnce(id))
+        self.apply(Change::BeginAtLeastOnce(id))
     }
 
     async fn attach(&self, id: TxnId, handle: Vec<u8>) -> Result<(), PendingError> {
-        self.change(Change::Handle(id, handle))
+        self.apply(Change::Handle(id, handle))
     }
 
     async fn remove(&self, id: TxnId) -> Result<(), PendingError> {
-        self.change(Change::Remove(id))
+        self.apply(Change::Remove(id))
     }
 
     async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
-        self.change(Change::Store(store))
+        self.apply(Change::Store(store))
     }
 }
 
@@ -83,7 +84,7 @@ mod tests {
     use crate::ids::IdSource;
 
     #[tokio::test]
-    async fn it_takes_as_many_as_it_has_room_for() {
+    async fn begin_fails_at_the_entry_limit_until_an_id_is_removed() {
         let log = MemoryStore::new().open(&"job.0".parse().unwrap()).await.unwrap();
         let mut ids = IdSource::above([]);
         for _ in 0..10_000 {
@@ -96,13 +97,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_handle_is_taken_up_to_its_bound() {
+    async fn handle_is_accepted_up_to_the_size_limit() {
         let log = MemoryStore::new().open(&"job.0".parse().unwrap()).await.unwrap();
         let id = IdSource::above([]).draw().unwrap();
         log.begin(id).await.unwrap();
         log.attach(id, vec![7; 65_536]).await.unwrap();
-        let refused = log.attach(id, vec![7; 65_537]).await;
-        assert!(matches!(refused, Err(PendingError::HandleTooLarge { bytes: 65_537 })));
+        let result = log.attach(id, vec![7; 65_537]).await;
+        assert!(matches!(result, Err(PendingError::HandleTooLarge { bytes: 65_537 })));
     }
 
     #[tokio::test]

@@ -1,11 +1,12 @@
-//! A client's local record of the transaction ids it has generated.
+//! A client's local record of its unfinished transaction ids. After a crash, it shows which outcomes to look up.
 //!
 //! The pending store is a hint. The coordinator lists every transaction that its sink has not acknowledged, so losing
 //! the store loses only the ids that never reached the coordinator.
 //!
-//! The default [`MemoryStore`] is lost on exit. An exactly-once job survives that, because `open` returns the unacknowledged
-//! transactions and `list_staged` finds the rest. A [`FileStore`] also remembers the identity of the coordinator's store, and
-//! locks out a second process. A job with a `state_dir` uses one in the subdirectory `pending`.
+//! The default [`MemoryStore`] is lost on exit. An exactly-once job survives that, because the coordinator's `open`
+//! returns the unacknowledged transactions and the sink's `list_staged` finds the rest. A [`FileStore`] also remembers
+//! the identity of the coordinator's store, and locks out a second process. A job with a `state_dir` uses one in the
+//! subdirectory `pending`.
 
 // The life of one pending id:
 //
@@ -74,7 +75,8 @@ pub trait PendingLog: Send + Sync + 'static {
         self.begin(id).await
     }
 
-    /// Adds the sink's handle to a recorded id. The next `begin` makes this durable.
+    /// Adds the sink's handle, the bytes with which it finds its staged data, to a recorded id. The next `begin` makes
+    /// this durable.
     ///
     /// # Errors
     /// See [`PendingError`].
@@ -111,7 +113,7 @@ pub enum PendingError {
     /// An I/O error. The record may have been written. Reopen the log before writing again.
     #[error("{}: {cause}", path.display())]
     Io {
-        /// Which file or directory.
+        /// The file or directory.
         path: PathBuf,
         /// The operating system's error.
         cause: Cause,
@@ -119,17 +121,17 @@ pub enum PendingError {
     /// Synced data is corrupt. Restore the file, or delete it and lose the ids that never reached the coordinator.
     #[error("{} is damaged at byte {offset}: {what}; restore the file, or delete it and recover from the coordinator", path.display())]
     Damaged {
-        /// Which file.
+        /// The pending file.
         path: PathBuf,
-        /// Where, in bytes from the start.
+        /// The byte offset of the corruption.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the corruption.
         what: &'static str,
     },
     /// A newer release wrote the file.
     #[error("{} has the unknown format version {version}; upgrade the job, or delete the file to roll back", path.display())]
     UnknownVersion {
-        /// Which file.
+        /// The pending file.
         path: PathBuf,
         /// The version in the file's header.
         version: u8,
@@ -152,7 +154,7 @@ pub enum PendingError {
         path.display()
     )]
     OtherClient {
-        /// Which file.
+        /// The pending file.
         path: PathBuf,
         /// The owner recorded in the header.
         owner: ClientName,
@@ -171,7 +173,7 @@ pub enum PendingError {
 }
 
 impl PendingContents {
-    /// Refuses a change that goes beyond a bound.
+    /// Rejects a change that would exceed [`MAX_PENDING_ENTRIES`] or [`MAX_HANDLE_BYTES`].
     fn check_limits(&self, change: &Change) -> Result<(), PendingError> {
         match change {
             Change::Begin(_) | Change::BeginAtLeastOnce(_)
@@ -207,18 +209,19 @@ impl PendingContents {
         }
     }
 
-    /// The changes that make these contents out of nothing.
+    /// Returns the changes that rebuild these contents in an empty log. Compaction writes them to the new file.
     fn to_changes(&self) -> impl Iterator<Item = Change> {
+        let store = self.store.clone().map(Change::Store);
         let begun = self.entries.iter().flat_map(|(id, handle)| {
             let handle = handle.as_ref().map(|handle| Change::Handle(*id, handle.clone()));
             std::iter::once(Change::Begin(*id)).chain(handle)
         });
         let at_least_once = self.at_least_once.iter().copied().map(Change::BeginAtLeastOnce);
-        self.store.clone().map(Change::Store).into_iter().chain(begun).chain(at_least_once)
+        store.into_iter().chain(begun).chain(at_least_once)
     }
 }
 
-/// One step in the life of a log.
+/// One update of a pending log, which is one record in its file. Each variant belongs to a method of [`PendingLog`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Change {
     Store(StoreIdentity),

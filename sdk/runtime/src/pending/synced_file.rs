@@ -1,4 +1,4 @@
-//! Appends to a client's pending file, and syncs each new transaction id to disk.
+//! Appends to a client's pending file, the log of its unfinished transaction ids, and syncs each new id to disk.
 //!
 //! Only a begin is synced. That sync also makes all earlier changes durable, so a transaction costs one `fdatasync`.
 //! When the file has doubled in size, it is compacted: a new file with the current contents replaces it atomically.
@@ -17,61 +17,81 @@ use super::{
 };
 use crate::{disk::remedy, error::Cause};
 
-/// A file is not rewritten before it has reached twice this many bytes.
-const LEAST_BASELINE_BYTES: u64 = 4096;
+/// A file is not compacted before it has reached twice this size.
+const MIN_BASELINE_BYTES: u64 = 4096;
 
+/// An open pending file, with its contents in memory. All methods block on I/O.
 pub(super) struct SyncedFile {
     client: ClientName,
     path: PathBuf,
     pub(super) file: File,
     length: u64,
+    /// The length of the prefix that is known to be on disk. Each new record stores it (see `file_format.rs`).
     synced_length: u64,
-    baseline: u64,
+    /// The file is compacted when it reaches twice this length.
+    baseline_length: u64,
     pub(super) contents: PendingContents,
+    /// The first I/O error. Every later append returns it, until the file is loaded again.
     pub(super) failure: Option<PendingError>,
 }
 
 impl SyncedFile {
+    /// Opens or creates the file, and replays its records. Upgrades an old format, and truncates a torn tail.
     pub(super) fn load(client: &ClientName, path: &Path) -> Result<Self, PendingError> {
         let mut bytes = Vec::new();
         match File::open(path) {
-            Ok(mut file) => file.read_to_end(&mut bytes).map(|_| ()).map_err(io_error_at(path))?,
+            Ok(mut file) => {
+                file.read_to_end(&mut bytes).map_err(io_error_at(path))?;
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 bytes = encode_file(client, std::iter::empty());
-                replace(path, &bytes).map_err(io_error_at(path))?;
+                replace_atomically(path, &bytes).map_err(io_error_at(path))?;
             }
             Err(error) => return Err(io_error_at(path)(error)),
         }
-        let mut read = decode_file(&bytes, client).map_err(|refusal| refused(path, client, refusal))?;
+        let decoded = decode_file(&bytes, client).map_err(|error| into_pending_error(path, client, error))?;
         let mut contents = PendingContents::default();
-        std::mem::take(&mut read.changes).into_iter().for_each(|change| contents.apply(change));
-        if read.is_old_version {
+        for change in decoded.changes {
+            contents.apply(change);
+        }
+        let mut valid_length = decoded.valid_length;
+        if decoded.is_old_version {
             bytes = encode_file(client, contents.to_changes());
-            replace(path, &bytes).map_err(io_error_at(path))?;
-            read.valid_length = bytes.len();
+            replace_atomically(path, &bytes).map_err(io_error_at(path))?;
+            valid_length = bytes.len();
         }
         let file = OpenOptions::new().write(true).open(path).map_err(io_error_at(path))?;
-        let length = read.valid_length as u64;
-        if read.valid_length < bytes.len() {
-            tracing::warn!(path = %path.display(), from = read.valid_length, to = bytes.len(), "discarding a torn tail of the pending file");
+        let length = valid_length as u64;
+        if valid_length < bytes.len() {
+            tracing::warn!(path = %path.display(), from = valid_length, to = bytes.len(), "discarding a torn tail of the pending file");
             file.set_len(length).map_err(io_error_at(path))?;
         }
-        // What was read may be in the page cache only; it must not be acted on before it is on disk.
+        // The records may so far exist only in the page cache. They must be on disk before recovery acts on them.
         file.sync_all().map_err(io_error_at(path))?;
-        let baseline = length.max(LEAST_BASELINE_BYTES);
-        let (client, path) = (client.clone(), path.to_owned());
-        Ok(Self { client, path, file, length, synced_length: length, baseline, contents, failure: None })
+        Ok(Self {
+            client: client.clone(),
+            path: path.to_owned(),
+            file,
+            length,
+            synced_length: length,
+            baseline_length: length.max(MIN_BASELINE_BYTES),
+            contents,
+            failure: None,
+        })
     }
 
+    /// Appends one change. If it is a begin, it is on disk when this returns.
     pub(super) fn append(&mut self, change: Change) -> Result<(), PendingError> {
         if let Some(error) = &self.failure {
             return Err(error.clone());
         }
         self.contents.check_limits(&change)?;
-        let written = self.write(change).map_err(io_error_at(&self.path));
-        // After a failed write or sync nobody knows what is on disk: only reading it anew tells.
-        self.failure = written.as_ref().err().cloned();
-        written
+        let result = self.write(change).map_err(io_error_at(&self.path));
+        // After a failed write or sync, the state on disk is unknown until the file is read again.
+        if let Err(error) = &result {
+            self.failure = Some(error.clone());
+        }
+        result
     }
 
     fn write(&mut self, change: Change) -> io::Result<()> {
@@ -81,19 +101,20 @@ impl SyncedFile {
         self.length += record.len() as u64;
         let must_be_durable = matches!(change, Change::Begin(_) | Change::BeginAtLeastOnce(_));
         self.contents.apply(change);
-        if self.length >= self.baseline * 2 {
+        if self.length >= self.baseline_length * 2 {
             match Replacement::prepare(&self.path) {
+                // The new file includes this change, and is synced.
                 Ok(replacement) => return self.compact(replacement),
-                // Nothing was written: the file is as good as it was, and only longer than it would have to be.
+                // The current file is intact, so keep using it. Try again when it has doubled once more.
                 Err(error) => {
                     tracing::warn!(path = %self.path.display(), %error, "cannot compact the pending file; it grows until compaction succeeds");
-                    self.baseline = self.length;
+                    self.baseline_length = self.length;
                 }
             }
         }
         if must_be_durable {
             self.file.sync_data()?;
-            still_there(&self.file)?;
+            check_not_deleted(&self.file)?;
             self.synced_length = self.length;
         }
         Ok(())
@@ -101,17 +122,17 @@ impl SyncedFile {
 
     fn compact(&mut self, replacement: Replacement) -> io::Result<()> {
         let bytes = encode_file(&self.client, self.contents.to_changes());
-        self.file = replacement.put(&self.path, &bytes)?;
+        self.file = replacement.install(&self.path, &bytes)?;
         self.length = bytes.len() as u64;
         self.synced_length = self.length;
-        self.baseline = self.length.max(LEAST_BASELINE_BYTES);
+        self.baseline_length = self.length.max(MIN_BASELINE_BYTES);
         Ok(())
     }
 }
 
-/// What is on disk under no name is lost with the process.
+/// Fails if the file has been unlinked. Syncing such a file succeeds, but its data is lost when the process exits.
 #[cfg(unix)]
-fn still_there(file: &File) -> io::Result<()> {
+fn check_not_deleted(file: &File) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt as _;
 
     if file.metadata()?.nlink() > 0 {
@@ -121,48 +142,49 @@ fn still_there(file: &File) -> io::Result<()> {
 }
 
 #[cfg(not(unix))]
-fn still_there(_: &File) -> io::Result<()> {
+fn check_not_deleted(_: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts a whole file in place: afterwards it is there durably, or the old one still is.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    Replacement::prepare(path)?.put(path, bytes).map(drop)
+/// Replaces or creates the file durably. A crash leaves either the old file or the complete new one.
+fn replace_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    Replacement::prepare(path)?.install(path, bytes).map(drop)
 }
 
-/// All that is opened to put a file in place. It is opened first: whoever has no descriptor left is told before anything
-/// is written.
+/// The descriptors for replacing a file. They are all opened first, so that a process that has run out of descriptors
+/// fails before it has written anything.
 struct Replacement {
-    temporary: PathBuf,
+    temporary_path: PathBuf,
     file: File,
     dir: File,
 }
 
 impl Replacement {
     fn prepare(path: &Path) -> io::Result<Self> {
-        let temporary = path.with_extension("pending.new");
+        let temporary_path = path.with_extension("pending.new");
         let dir = File::open(path.parent().unwrap_or(Path::new(".")))?;
-        Ok(Self { file: File::create(&temporary)?, temporary, dir })
+        Ok(Self { file: File::create(&temporary_path)?, temporary_path, dir })
     }
 
-    /// The file, which is at `path` now.
-    fn put(mut self, path: &Path, bytes: &[u8]) -> io::Result<File> {
+    /// Writes and syncs the temporary file, renames it to `path`, and returns it.
+    fn install(mut self, path: &Path, bytes: &[u8]) -> io::Result<File> {
         self.file.write_all(bytes)?;
         self.file.sync_all()?;
-        fs::rename(&self.temporary, path)?;
+        fs::rename(&self.temporary_path, path)?;
         self.dir.sync_all()?;
         Ok(self.file)
     }
 }
 
+/// Returns a function for `map_err` that adds the path, and advice if there is any, to an I/O error.
 pub(super) fn io_error_at(path: &Path) -> impl Fn(io::Error) -> PendingError + use<> {
     let path = path.to_owned();
     move |error| PendingError::Io { path: path.clone(), cause: Cause::new(format!("{error}{}", remedy(&error))) }
 }
 
-fn refused(path: &Path, client: &ClientName, refusal: DecodeError) -> PendingError {
+fn into_pending_error(path: &Path, client: &ClientName, error: DecodeError) -> PendingError {
     let path = path.to_owned();
-    match refusal {
+    match error {
         DecodeError::OtherClient(owner) => PendingError::OtherClient { path, owner, client: client.clone() },
         DecodeError::Damaged(offset, what) => PendingError::Damaged { path, offset: offset as u64, what },
         DecodeError::Version(version) => PendingError::UnknownVersion { path, version },
