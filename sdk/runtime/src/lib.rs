@@ -6,12 +6,16 @@
 
 // The path of one commit:
 //
-// 1. A job (`job/`), a stream engine (`sink/`) or a program with a `Client` (`client/`) begins a transaction.
-// 2. Its id is synced to disk before anyone else sees it (`pending/synced_file.rs`).
-// 3. The output is staged: it is durable in the destination, but not visible (`connector/`).
-// 4. The commit is sent to the coordinator, and retried until its outcome is known (`api/retry.rs`).
-// 5. The staged output is published, the id is removed, and the outcome is acknowledged.
+// 1. Open. A job (`job/`), a stream engine (`sink/`) or a program with a `Client` (`client/`) opens its client: a
+//    stable name, like Kafka's `transactional.id`. The coordinator grants a new epoch, which fences earlier processes.
+// 2. Begin. The SDK generates a transaction id, and records it locally (`pending/`) before it sends it to the
+//    coordinator. With a pending directory, the id is synced to disk (`pending/synced_file.rs`).
+// 3. Stage. The sink makes the output durable in the destination, but not yet visible (`connector/`).
+// 4. Commit. The SDK retries the request until it has the outcome (`api/retry.rs`). If a response was lost, the
+//    coordinator responds to the retry from its preserver, its table of finished transactions.
+// 5. Finish. The sink publishes the output. The SDK removes the pending id and acknowledges the outcome.
 //
+// After a crash, the next process looks up each unfinished id, and publishes or discards the staged output.
 // Start with `client/mod.rs`, the shortest form of these steps. `commit/mod.rs` has the form for jobs and engines.
 //
 // A module imports only from the rows below its own. `tests/tests/module_order.rs` has the exact order, and checks it.

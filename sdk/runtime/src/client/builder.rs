@@ -1,4 +1,7 @@
-//! Configures and opens a [`Client`].
+//! Configures and opens a [`Client`]. Each process that opens a client name is a *copy* of that client.
+//!
+//! `open` validates the options, locks the pending file, and takes a new epoch, which fences all other copies. It then
+//! checks that the coordinator has lost no commit (`journal.rs`), and starts the background tasks.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -26,11 +29,13 @@ use crate::{
 #[must_use]
 pub struct ClientBuilder {
     name: String,
+    /// An invalid URL or credential is kept as an error, which `open` returns.
     api: Option<Result<CoordinatorApi, ApiError>>,
     pending_dir: Option<PathBuf>,
     deadline: Option<Duration>,
     transaction_timeout: Duration,
     is_standby: bool,
+    /// The standby timeout, and the heartbeat and poll intervals that follow from it.
     timing: Timing,
     accepted_loss: Option<TxnId>,
 }
@@ -49,8 +54,8 @@ impl ClientBuilder {
         }
     }
 
-    /// The coordinator's URL, or several separated by commas. As for a job, credentials come from `RATIFY_TOKEN_FILE` or
-    /// `RATIFY_TOKEN`, and TLS files from `RATIFY_CA`, `RATIFY_CERT` and `RATIFY_KEY`.
+    /// Sets the coordinator's URL, or several separated by commas. As for a job, credentials come from
+    /// `RATIFY_TOKEN_FILE` or `RATIFY_TOKEN`, and TLS files from `RATIFY_CA`, `RATIFY_CERT` and `RATIFY_KEY`.
     pub fn coordinator(mut self, urls: impl AsRef<str>) -> Self {
         self.api = Some(CoordinatorApi::from_environment(urls.as_ref()));
         self
@@ -62,40 +67,45 @@ impl ClientBuilder {
         self
     }
 
-    /// The local directory for pending ids, which is created if necessary. Clients with different names can share it.
+    /// Sets the local directory for pending ids. It is created if necessary, and clients with different names can share
+    /// it.
     ///
-    /// Losing it loses no commit. But a client without it cannot notice that the coordinator has lost its store or was restored.
+    /// Losing it loses no commit. But a client without it cannot notice that the coordinator has lost its store or was
+    /// restored.
     pub fn pending_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.pending_dir = Some(dir.into());
         self
     }
 
-    /// How long each request is retried. Default: [`ApiOptions::call_deadline`](crate::ApiOptions::call_deadline), 60 seconds.
+    /// Sets how long each request is retried. Default: [`ApiOptions::call_deadline`](crate::ApiOptions::call_deadline),
+    /// 60 seconds.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = Some(deadline);
         self
     }
 
-    /// The time without a keep-alive after which the coordinator aborts an open transaction. A separate thread sends them,
-    /// so staging may block. Default: 60 seconds.
+    /// Sets the time without a keep-alive after which the coordinator aborts an open transaction. A separate thread
+    /// sends the keep-alives, so staging may block. Default: 60 seconds.
     pub const fn transaction_timeout(mut self, timeout: Duration) -> Self {
         self.transaction_timeout = timeout;
         self
     }
 
-    /// Makes [`open`](Self::open) wait until the active copy has called [`Client::close`], or has shown no sign of life for the
-    /// [timeout](Self::standby_timeout). After [`TxnError::Fenced`], open the client again to wait again. Default: `false`.
+    /// Makes [`open`](Self::open) wait until the active copy has called [`Client::close`], or has shown no sign of life
+    /// for the [timeout](Self::standby_timeout). After [`TxnError::Fenced`], open the client again to wait again.
+    /// Default: `false`.
     ///
     /// Each replica needs its own pending directory, and access to the staged work of the others.
     ///
-    /// Heartbeats appear in the coordinator as empty aborted transactions. A standby needs the coordinator at its start, and
-    /// waits out later outages.
+    /// Heartbeats appear in the coordinator as empty aborted transactions. A standby needs the coordinator at its
+    /// start, and waits out later outages.
     pub const fn standby(mut self, is_standby: bool) -> Self {
         self.is_standby = is_standby;
         self
     }
 
-    /// See [`JobBuilder::standby_timeout`](crate::job::JobBuilder::standby_timeout). Default: 30 seconds.
+    /// Sets how long the active copy may show no sign of life before a standby takes over. Default: 30 seconds. See
+    /// [`JobBuilder::standby_timeout`](crate::job::JobBuilder::standby_timeout).
     pub fn standby_timeout(mut self, timeout: Duration) -> Self {
         self.timing = Timing::new(timeout);
         self
@@ -103,11 +113,11 @@ impl ClientBuilder {
 
     /// Opens the client although a restore has lost its commits up to this one, which [`TxnError::CommitsLost`] names.
     ///
-    /// [`Client::last_commit`] is then that of the backup, so take your position from the destination. The next commit closes
-    /// the gap for all copies. The loss of a later commit stops the client again.
+    /// [`Client::last_commit`] is then that of the backup, so take your position from the destination. After the next
+    /// commit, no copy needs this option. The loss of a later commit stops the client again.
     ///
-    /// An operator can give the id in the environment variable `RATIFY_ACCEPT_LOST_COMMITS` instead, or the ids of several
-    /// clients with commas between them.
+    /// An operator can give the id in the environment variable `RATIFY_ACCEPT_LOST_COMMITS` instead, or the ids of
+    /// several clients with commas between them.
     pub const fn accept_lost_commits(mut self, newest: TxnId) -> Self {
         self.accepted_loss = Some(newest);
         self
@@ -116,33 +126,37 @@ impl ClientBuilder {
     /// Opens the client, and fences any other copy of it. Call [`Client::recover`] next.
     ///
     /// # Errors
-    /// [`TxnError::StoreLost`] or [`TxnError::CommitsLost`] if the client has run before and the coordinator lacks that run. A
-    /// wrong option or an unusable pending directory fences nobody.
+    /// [`TxnError::StoreLost`] or [`TxnError::CommitsLost`] if the client has run before and the coordinator lacks that
+    /// run. An invalid option or an unusable pending directory fails before any other copy is fenced.
     pub async fn open(self) -> Result<Client, TxnError> {
-        let name: ClientName =
-            self.name.parse().map_err(|why| TxnError::setup(format!("invalid client name {:?}: {why}", self.name)))?;
+        let name: ClientName = self
+            .name
+            .parse()
+            .map_err(|error| TxnError::setup(format!("invalid client name {:?}: {error}", self.name)))?;
         let api = self.api.ok_or_else(|| TxnError::setup("the client has no coordinator; call .coordinator(url)"))?;
         let api = api.map_err(TxnError::Coordinator)?.with_own_store_tracker().with_call_deadline(self.deadline);
         let dir =
             self.pending_dir.ok_or_else(|| TxnError::setup("the client has no directory; call .pending_dir(path)"))?;
-        let timeout = TimeoutMs::try_from(u64::try_from(self.transaction_timeout.as_millis()).unwrap_or(u64::MAX))
-            .map_err(|why| TxnError::setup(format!("invalid transaction_timeout: {why}")))?;
+        let timeout_ms = u64::try_from(self.transaction_timeout.as_millis()).unwrap_or(u64::MAX);
+        let timeout = TimeoutMs::try_from(timeout_ms)
+            .map_err(|error| TxnError::setup(format!("invalid transaction_timeout: {error}")))?;
 
-        let mut accepted_losses = accepted_by_operator()?;
+        let mut accepted_losses = accepted_losses_from_env()?;
         accepted_losses.extend(self.accepted_loss);
         let background = background_runtime()
-            .map_err(|why| TxnError::setup(format!("cannot start the keep-alive thread: {why}")))?;
+            .map_err(|error| TxnError::setup(format!("cannot start the keep-alive thread: {error}")))?;
 
         let mut journal = Journal::open(&dir, &name).await?;
         let opened = if self.is_standby {
-            reported(open_in_turn(&api, &name, &journal, self.timing)).await?
+            reported(open_as_standby(&api, &name, &journal, self.timing)).await?
         } else {
             reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.map_api_error(error))?
         };
         let resumed = reported(journal.resume(&opened, api.known_store(), &accepted_losses)).await;
+        // Record the loss at the coordinator, so that a copy with another pending directory stops too.
         if let Err(TxnError::CommitsLost { newest, .. }) = resumed {
-            let declared = reported(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch)).await;
-            declared.map_err(|error| journal.map_api_error(error))?;
+            let released = reported(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch)).await;
+            released.map_err(|error| journal.map_api_error(error))?;
         }
         resumed?;
         let client = Arc::new(Shared::new(name, api.clone(), journal, timeout, opened));
@@ -154,7 +168,7 @@ impl ClientBuilder {
     }
 }
 
-fn accepted_by_operator() -> Result<Vec<TxnId>, TxnError> {
+fn accepted_losses_from_env() -> Result<Vec<TxnId>, TxnError> {
     let value = std::env::var("RATIFY_ACCEPT_LOST_COMMITS").unwrap_or_default();
     let ids: Result<_, _> = value.split_terminator(',').map(|id| id.trim().parse()).collect();
     ids.map_err(|_| {
@@ -162,7 +176,8 @@ fn accepted_by_operator() -> Result<Vec<TxnId>, TxnError> {
     })
 }
 
-async fn open_in_turn(
+/// Waits until the client is free and opens it. If another standby wins, waits again.
+async fn open_as_standby(
     api: &CoordinatorApi,
     name: &ClientName,
     journal: &Journal,
@@ -185,6 +200,8 @@ async fn open_in_turn(
     }
 }
 
+/// Takes a new epoch, and fetches all unfinished transactions. With `if_epoch`, the coordinator rejects the request as
+/// fenced unless the client is still at that epoch.
 async fn send_open(
     api: &CoordinatorApi,
     name: &ClientName,
@@ -193,6 +210,7 @@ async fn send_open(
 ) -> Result<OpenAnswer, ApiError> {
     let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
     request.owner = this_process().try_into().ok();
+    // Only a first run may create the client. Later, an unknown client means that the coordinator has lost its store.
     match journal.recorded_store() {
         Some(store) => api.expect_store(&store)?,
         None => request.create = true,

@@ -1,4 +1,7 @@
-//! The requests that end a transaction.
+//! The requests with which a [`Client`](super::Client) ends a transaction: commit or abort, and then the
+//! acknowledgement. `api/retry.rs` retries each of them until the client's deadline.
+//!
+//! Each function takes the transaction's `Lease`. An error drops it, which leaves the transaction to `Client::recover`.
 
 use ratified_protocol::{Code, CommitRequest, EpochRequest, Outcome, Payload};
 
@@ -10,16 +13,19 @@ pub(super) async fn commit(mut lease: Lease, payload: Payload) -> Result<Committ
     Ok(CommittedTxn::new(lease, Some(payload)).await)
 }
 
+/// Sends the commit request. If its outcome stays unknown, the lease keeps the payload so that recovery can resend it.
 pub(super) async fn send_commit(lease: &mut Lease, payload: Payload) -> Result<(), TxnError> {
+    // This is set before the request, because the future may be cancelled while the request is in flight.
     lease.in_doubt_commit = Some(payload.clone());
     let client = &lease.client;
     let request = CommitRequest { epoch: Some(client.epoch), checkpoint_id: None, payload: Some(payload) };
     let result = match reported(client.api().commit(&client.name, lease.id, &request, None)).await {
         Ok(_) => Ok(()),
-        // Only a rollback of the store makes it forget a transaction that has begun.
+        // The coordinator forgets a transaction that has begun only if its store is rolled back.
         Err(error) if error.code() == Some(Code::TxnNotFound) => Err(TxnError::Aborted { id: lease.id, reason: None }),
         Err(error) => Err(lease.map_api_error(error)),
     };
+    // An error without a more specific meaning, such as a timeout, does not prove that the commit has failed.
     if let Err(TxnError::Coordinator(cause)) = result {
         return Err(TxnError::OutcomeUnknown { id: lease.id, cause });
     }
@@ -35,10 +41,14 @@ pub(super) async fn abort(lease: Lease) -> Result<AbortedTxn, TxnError> {
     Ok(AbortedTxn::new(lease, Some(&txn)))
 }
 
-/// The id is removed first, because an acknowledged outcome can expire. Until then the coordinator lists the transaction.
+/// Removes the pending id, and acknowledges `outcome`. `None` means that the coordinator awaits no acknowledgement.
+///
+/// The id is removed first, because an acknowledged outcome can expire, and a leftover id could then not be resolved. A
+/// crash between the two steps loses nothing: the coordinator lists the transaction until it is acknowledged.
 pub(super) async fn finish(lease: Lease, outcome: Option<Outcome>) -> Result<(), TxnError> {
     let client = &lease.client;
     client.journal.remove(lease.id).await?;
+    // Only a finished transaction expires, so `OutcomeExpired` counts as success.
     if let Some(outcome) = outcome
         && let Err(error) = reported(client.api().ack(&client.name, lease.id, &(&client.name).into(), outcome)).await
         && error.code() != Some(Code::OutcomeExpired)

@@ -1,4 +1,4 @@
-//! The errors of a [`Client`](super::Client).
+//! The errors of a [`Client`](super::Client). A *copy* is one of the processes that open the same client name.
 
 use std::{fmt, path::PathBuf};
 
@@ -11,11 +11,13 @@ use crate::{
     pending::{MAX_PENDING_ENTRIES, PendingError},
 };
 
-const MAX_LISTED: usize = 10;
-const MAX_SHOWN_CHARS: usize = 200;
+/// How many pending ids a message lists.
+const MAX_LISTED_IDS: usize = 10;
+/// How much of a payload a message quotes.
+const MAX_PAYLOAD_CHARS: usize = 200;
 
-/// Why a call of a [`Client`](super::Client) failed. The transaction stays pending, and [`recover`](super::Client::recover)
-/// returns it. `Debug` prints the message too, so `main` can return it.
+/// Why a call of a [`Client`](super::Client) failed. The transaction stays pending, and
+/// [`recover`](super::Client::recover) returns it. `Debug` prints the message too, so `main` can return it.
 #[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum TxnError {
@@ -31,7 +33,7 @@ pub enum TxnError {
         cause: ApiError,
     },
     /// The transaction will never commit.
-    #[error("transaction {id} was aborted{}; call recover to discard it, and repeat its work in a new one", because(*.reason))]
+    #[error("transaction {id} was aborted{}; call recover to discard it, and repeat its work in a new one", format_reason(*.reason))]
     #[non_exhaustive]
     Aborted {
         /// The transaction.
@@ -46,7 +48,8 @@ pub enum TxnError {
         /// The transaction.
         id: TxnId,
     },
-    /// Another copy has opened the client. [`recover`](super::Client::recover) returns the work that this one must discard.
+    /// Another copy has opened the client. [`recover`](super::Client::recover) returns the work that this one must
+    /// discard.
     #[error("client {client} was opened by a newer copy, {}; stop this one", Escaped(.owner))]
     #[non_exhaustive]
     Fenced {
@@ -55,7 +58,7 @@ pub enum TxnError {
         /// The host and process id of the other copy.
         owner: String,
     },
-    /// The coordinator can no longer tell the outcome.
+    /// The outcome has expired at the coordinator, or was lost in a restore.
     #[error(
         "the outcome of transaction {id} has expired, or was lost in a restore of the coordinator. Check the destination, \
          publish or discard its work, and pass the id to Client::forget"
@@ -65,12 +68,12 @@ pub enum TxnError {
         /// The transaction.
         id: TxnId,
     },
-    /// The coordinator lacks what this client has stored there.
+    /// The coordinator has lost this client's state: its store was replaced, rolled back or restored.
     #[error(
         "client {client} has run before, but the coordinator has lost it or was restored; pending ids: {}. Check the \
          coordinator's URL. After `ratifyd restore`, run `ratify accept`. Otherwise compare the destination with the \
          coordinator, and delete {} to continue from what the coordinator has, which can repeat work. Cause: {cause}",
-        listed(.pending),
+        format_ids(.pending),
         .file.display()
     )]
     #[non_exhaustive]
@@ -81,7 +84,7 @@ pub enum TxnError {
         pending: Vec<TxnId>,
         /// The client's file in the pending directory.
         file: PathBuf,
-        /// The evidence.
+        /// How the loss was detected.
         cause: Cause,
     },
     /// The coordinator was restored from a backup that lacks this client's latest commits.
@@ -90,14 +93,15 @@ pub enum TxnError {
          from there repeats work; pending ids: {}. Find the true position in the destination, open the client with \
          accept_lost_commits({newest}), and commit that position. If the program keeps its position elsewhere, or you have \
          undone that work, start it with RATIFY_ACCEPT_LOST_COMMITS={newest}",
-        described(.restored.as_deref()),
-        listed(.pending)
+        format_commit(.restored.as_deref()),
+        format_ids(.pending)
     )]
     #[non_exhaustive]
     CommitsLost {
         /// The client's name.
         client: ClientName,
-        /// The newest commit that is known to be lost. Pass it to [`accept_lost_commits`](super::ClientBuilder::accept_lost_commits).
+        /// The newest commit that is known to be lost. Pass it to
+        /// [`accept_lost_commits`](super::ClientBuilder::accept_lost_commits).
         newest: TxnId,
         /// The last commit in the backup.
         restored: Option<Box<LastCommit>>,
@@ -139,7 +143,8 @@ pub enum TxnError {
 }
 
 impl TxnError {
-    /// Whether this client can continue after [`recover`](super::Client::recover), as after an outage or a timeout.
+    /// Returns whether this client can continue after [`recover`](super::Client::recover), as after an outage or a
+    /// timeout.
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
@@ -164,21 +169,21 @@ impl fmt::Debug for TxnError {
     }
 }
 
-fn because(reason: Option<EndReason>) -> String {
+fn format_reason(reason: Option<EndReason>) -> String {
     reason.map(|reason| format!(" ({reason})")).unwrap_or_default()
 }
 
-fn described(commit: Option<&LastCommit>) -> String {
+fn format_commit(commit: Option<&LastCommit>) -> String {
     let Some(commit) = commit else { return "none".to_owned() };
-    let payload: String = String::from_utf8_lossy(commit.payload_bytes()).chars().take(MAX_SHOWN_CHARS).collect();
+    let payload: String = String::from_utf8_lossy(commit.payload_bytes()).chars().take(MAX_PAYLOAD_CHARS).collect();
     format!("{} with the payload {}", commit.id(), Escaped(&payload))
 }
 
-fn listed(ids: &[TxnId]) -> String {
-    let first = Vec::from_iter(ids.iter().take(MAX_LISTED).map(TxnId::to_string)).join(", ");
+fn format_ids(ids: &[TxnId]) -> String {
+    let first = Vec::from_iter(ids.iter().take(MAX_LISTED_IDS).map(TxnId::to_string)).join(", ");
     match ids.len() {
         0 => "none".to_owned(),
-        1..=MAX_LISTED => first,
-        count => format!("{first} and {} more", count - MAX_LISTED),
+        1..=MAX_LISTED_IDS => first,
+        count => format!("{first} and {} more", count - MAX_LISTED_IDS),
     }
 }

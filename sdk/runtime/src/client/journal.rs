@@ -1,4 +1,10 @@
-//! What a client keeps in its pending file: its ids, the coordinator's store, and the id of its last commit.
+//! [`Journal`] is a [`Client`](super::Client)'s view of its pending file (see [`crate::pending`]).
+//!
+//! The file holds the unfinished ids, the identity of the coordinator's store, and the id of the last commit. The last
+//! two reveal a coordinator that has lost commits, for example in a restore from a backup.
+//!
+//! The file format has one optional byte string per id, its *handle*. A `Client` has no sink whose handle it could
+//! store there, so it uses handles for [`LAST_COMMIT_ENTRY`] and [`RESTORED_MARKER`].
 
 use std::{
     collections::BTreeSet,
@@ -16,20 +22,25 @@ use crate::{
     store_identity::StoreIdentity,
 };
 
-/// The handle of this entry is the id of the last commit. A snapshot of a running coordinator has the same store identity as
-/// the original, so only that id reveals its restore.
+/// A reserved id whose handle is the id of the last commit. A disk snapshot of a running coordinator has the same store
+/// identity as the original, so only the missing commit reveals that it was restored.
 const LAST_COMMIT_ENTRY: &str = "00000000-0000-7000-8000-000000000000";
-/// The handle of an id that was pending during a restore.
-const RESTORED: &[u8] = b"restored";
+/// The handle that marks an id as having been pending when the coordinator was restored.
+const RESTORED_MARKER: &[u8] = b"restored";
 
 pub(super) struct Journal {
     client: ClientName,
     file: PathBuf,
     log: Arc<dyn PendingLog>,
+    /// [`LAST_COMMIT_ENTRY`], parsed.
     last_commit_entry: TxnId,
+    /// The store identity that this process has written last. It is not written again while it stays the same.
     last_recorded_store: Mutex<Option<StoreIdentity>>,
+    /// Held by the one task that is writing the last commit's id.
     commit_recording_lock: Mutex<()>,
-    restored: BTreeSet<TxnId>,
+    /// The ids that have the [`RESTORED_MARKER`].
+    ids_before_restore: BTreeSet<TxnId>,
+    /// The error of the first call that was fenced.
     fenced: OnceLock<TxnError>,
 }
 
@@ -42,13 +53,13 @@ impl Journal {
             last_commit_entry: LAST_COMMIT_ENTRY.parse().map_err(TxnError::setup)?,
             last_recorded_store: Mutex::default(),
             commit_recording_lock: Mutex::default(),
-            restored: BTreeSet::new(),
+            ids_before_restore: BTreeSet::new(),
             fenced: OnceLock::new(),
             log,
         })
     }
 
-    /// `None` if the client has never run.
+    /// Returns the store identity in the file, or `None` if the client has never run with this directory.
     pub(super) fn recorded_store(&self) -> Option<StoreIdentity> {
         self.log.contents().store
     }
@@ -57,42 +68,48 @@ impl Journal {
         self.log.contents().entries.into_keys().filter(|id| *id != self.last_commit_entry).collect()
     }
 
-    /// Whether the restored store may lack a commit of this id.
+    /// Returns whether `id` was pending when the coordinator was restored. The backup may then lack its commit.
     pub(super) fn predates_restore(&self, id: TxnId) -> bool {
-        self.restored.contains(&id)
+        self.ids_before_restore.contains(&id)
     }
 
-    /// The id of the last commit that this directory knows.
+    /// Returns the id of the last commit that the file records.
     pub(super) fn recorded_commit(&self) -> Option<TxnId> {
         let handle = self.log.contents().entries.remove(&self.last_commit_entry)??;
         TxnId::from_bytes(handle.try_into().ok()?).ok()
     }
 
+    /// Returns whether `store` has another cluster id than the recorded one. Returns `false` if either is unknown.
     fn is_other_store(&self, store: Option<&StoreIdentity>) -> bool {
-        self.recorded_store().zip(store).is_some_and(|(earlier, now)| earlier.cluster_id() != now.cluster_id())
+        let (Some(recorded), Some(current)) = (self.recorded_store(), store) else { return false };
+        recorded.cluster_id() != current.cluster_id()
     }
 
-    /// Checks the coordinator's response to `open` against the earlier runs, and records this one.
+    /// Checks the coordinator's response to `open` against the file, and records its store and last commit.
     ///
-    /// An accepted gap stays in the file until a newer commit closes it, so a crash before that commit repeats no work.
+    /// Fails if the coordinator lacks the recorded last commit, unless that id is in `accepted_losses`. Even then the
+    /// file keeps the lost id until a newer commit replaces it. After a crash before that commit, the loss is therefore
+    /// detected again, and the program does not silently repeat work.
     pub(super) async fn resume(
         &mut self,
         opened: &OpenAnswer,
         store: Option<StoreIdentity>,
         accepted_losses: &[TxnId],
     ) -> Result<(), TxnError> {
+        // Another process may have detected a loss that this directory knows nothing about.
         if let Some(ReleaseReason::CommitsLost(id)) = ReleaseReason::from_owner(opened.previous_owner.as_deref()) {
-            self.advance_to(Some(id)).await?;
+            self.advance_last_commit(Some(id)).await?;
         }
-        let found = opened.last_committed.as_ref().map(|last| last.txn_id);
-        let lost = self.recorded_commit().filter(|noted| found < Some(*noted));
-        if let Some(newest) = lost.filter(|id| !accepted_losses.contains(id)) {
+        let coordinator_commit = opened.last_committed.as_ref().map(|last| last.txn_id);
+        // Ids increase over time, and `None` is less than any id.
+        let lost_commit = self.recorded_commit().filter(|recorded| coordinator_commit < Some(*recorded));
+        if let Some(newest) = lost_commit.filter(|id| !accepted_losses.contains(id)) {
             return Err(self.commits_lost(newest, opened));
         }
-        // The request succeeds on another store only if an operator has accepted its restore.
-        if lost.is_some() || self.is_other_store(store.as_ref()) {
+        // `open` succeeds on another store only if an operator has accepted it as a restore of the recorded one.
+        if lost_commit.is_some() || self.is_other_store(store.as_ref()) {
             for id in self.pending_ids() {
-                self.log.attach(id, RESTORED.to_vec()).await?;
+                self.log.attach(id, RESTORED_MARKER.to_vec()).await?;
             }
         } else if self.recorded_store().is_none() && !opened.accepted_from.is_empty() {
             tracing::warn!(
@@ -101,14 +118,15 @@ impl Journal {
             );
         }
         let entries = self.log.contents().entries;
-        let marked = entries.iter().filter(|(_, handle)| handle.as_deref() == Some(RESTORED));
-        self.restored = marked.map(|(id, _)| *id).collect();
+        let marked = entries.iter().filter(|(_, handle)| handle.as_deref() == Some(RESTORED_MARKER));
+        self.ids_before_restore = marked.map(|(id, _)| *id).collect();
         self.record_store(store).await?;
-        self.advance_to(found).await
+        self.advance_last_commit(coordinator_commit).await
     }
 
+    /// Returns the error for a coordinator that lacks the commit `newest`.
     fn commits_lost(&self, newest: TxnId, opened: &OpenAnswer) -> TxnError {
-        // The store has gone back without `ratifyd restore`, for example to a snapshot of its disk.
+        // The store was rolled back without `ratifyd restore`, for example to a snapshot of its disk.
         if opened.accepted_from.is_empty() {
             return self.store_lost(Cause::new(format!("it lacks the commit {newest}")));
         }
@@ -116,7 +134,8 @@ impl Journal {
         TxnError::CommitsLost { client: self.client.clone(), newest, restored, pending: self.pending_ids() }
     }
 
-    /// Records what a waiting copy has read, so that it too notices a lost or restored store when it takes over.
+    /// Records the store and the last commit that a standby has polled, so that it too notices a lost or restored store
+    /// when it takes over.
     pub(super) async fn record_observation(
         &self,
         store: Option<StoreIdentity>,
@@ -125,10 +144,11 @@ impl Journal {
         if self.recorded_store().is_none() {
             self.record_store(store).await?;
         }
-        self.advance_to(commit).await
+        self.advance_last_commit(commit).await
     }
 
-    async fn advance_to(&self, commit: Option<TxnId>) -> Result<(), TxnError> {
+    /// Records `commit` if it is newer than the recorded one. Creates the reserved entry first if it is missing.
+    async fn advance_last_commit(&self, commit: Option<TxnId>) -> Result<(), TxnError> {
         if !self.log.contents().entries.contains_key(&self.last_commit_entry) {
             self.log.begin(self.last_commit_entry).await?;
         }
@@ -139,25 +159,31 @@ impl Journal {
     }
 
     async fn record_store(&self, store: Option<StoreIdentity>) -> Result<(), TxnError> {
-        let mut noted = self.last_recorded_store.lock().await;
-        if let Some(store) = store.filter(|store| noted.as_ref() != Some(store)) {
+        let mut last_recorded = self.last_recorded_store.lock().await;
+        if let Some(store) = store
+            && last_recorded.as_ref() != Some(&store)
+        {
             self.log.note_store(store.clone()).await?;
-            *noted = Some(store);
+            *last_recorded = Some(store);
         }
         Ok(())
     }
 
+    /// Syncs a new id to disk, together with the current store identity.
     pub(super) async fn begin(&self, id: TxnId, store: Option<StoreIdentity>) -> Result<(), TxnError> {
         self.record_store(store).await?;
         Ok(self.log.begin(id).await?)
     }
 
-    /// Notes the `latest` commit, unless another task is doing so. One entry per commit would make the file compact twice as often.
+    /// Records the commit that `latest` returns, unless another task is recording one.
+    ///
+    /// That task checks `latest` again when it has finished, so concurrent commits share one record. A record for each
+    /// commit would make the file compact twice as often.
     pub(super) async fn record_latest_commit(&self, latest: impl Fn() -> TxnId) -> Result<(), TxnError> {
-        while let Ok(turn) = self.commit_recording_lock.try_lock() {
+        while let Ok(guard) = self.commit_recording_lock.try_lock() {
             let id = latest();
             self.record_commit(id).await?;
-            drop(turn);
+            drop(guard);
             if latest() == id {
                 break;
             }
@@ -173,7 +199,7 @@ impl Journal {
         Ok(self.log.remove(id).await?)
     }
 
-    /// The meaning of an error for the client as a whole.
+    /// Translates the errors that concern the whole client: a lost store, and fencing, which is also remembered.
     pub(super) fn map_api_error(&self, error: ApiError) -> TxnError {
         match (&error, error.code()) {
             (ApiError::StoreChanged { known, met }, _) => {
@@ -182,6 +208,7 @@ impl Journal {
             (_, Some(Code::ClientNotFound | Code::EpochUnknown | Code::StoreRestored)) => {
                 self.store_lost(Cause::new(error))
             }
+            // `OutcomeAborted` carries the current epoch if it was the fencing that aborted the transaction.
             (ApiError::Refused(problem), code) if code == Some(Code::Fenced) || problem.current_epoch.is_some() => {
                 let owner = problem.owner.clone().unwrap_or_else(|| "of an unknown process".to_owned());
                 self.fenced.get_or_init(|| TxnError::Fenced { client: self.client.clone(), owner }).clone()
@@ -192,7 +219,10 @@ impl Journal {
 
     /// Fails once any call has been fenced.
     pub(super) fn check_not_fenced(&self) -> Result<(), TxnError> {
-        self.fenced.get().cloned().map_or(Ok(()), Err)
+        match self.fenced.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     fn store_lost(&self, cause: Cause) -> TxnError {

@@ -1,4 +1,5 @@
-//! Keeps open transactions alive from a thread of its own, because a program may block its runtime while it stages.
+//! Sends keep-alives for a [`Client`](super::Client)'s open transactions, so that the coordinator does not time them
+//! out. A dedicated thread sends them, because a program may block its own runtime while it stages its work.
 
 use std::{
     future::pending,
@@ -20,7 +21,7 @@ use crate::api::CoordinatorApi;
 
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 
-/// The runtime of that thread. All clients of a process share it.
+/// Returns the runtime of the keep-alive thread, which is started on first use. All clients of a process share it.
 pub(super) fn background_runtime() -> io::Result<Handle> {
     static STARTED: Mutex<Option<Handle>> = Mutex::new(None);
     let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,23 +53,30 @@ impl Drop for KeepAliveGuard {
     }
 }
 
-/// Holds the client only between requests, so that dropping it unlocks the pending file at once.
+/// Sends a keep-alive for each open transaction three times per `timeout`, until the client is dropped.
+///
+/// No strong reference to the client is held during a request or a sleep. Dropping the client therefore unlocks its
+/// pending file at once.
 pub(super) async fn send_keep_alives(client: Weak<Shared>, api: CoordinatorApi, timeout: Duration) {
+    // This runtime needs its own connections, but only once a transaction is open at the start of a round.
     let api = LazyLock::new(move || api.with_own_connections());
-    let mut next = Instant::now() + timeout / 3;
+    let mut next_round_at = Instant::now() + timeout / 3;
     loop {
-        sleep_until(next).await;
-        next = Instant::now() + timeout / 3;
+        sleep_until(next_round_at).await;
+        next_round_at = Instant::now() + timeout / 3;
         let Some(ids) = client.upgrade().map(|client| client.open_ids().clone()) else { return };
         stream::iter(ids)
-            .for_each_concurrent(MAX_CONCURRENT_REQUESTS, |id| renew(&client, api.with_deadline(next), id))
+            .for_each_concurrent(MAX_CONCURRENT_REQUESTS, |id| {
+                send_keep_alive(&client, api.with_deadline(next_round_at), id)
+            })
             .await;
     }
 }
 
-async fn renew(client: &Weak<Shared>, api: CoordinatorApi, id: TxnId) {
+async fn send_keep_alive(client: &Weak<Shared>, api: CoordinatorApi, id: TxnId) {
     let Some((name, epoch)) = client.upgrade().map(|client| (client.name.clone(), client.epoch)) else { return };
-    // The next call of the transaction reports why it has ended.
+    // An outage is retried in the next round. Any more specific error means that the transaction has ended or that the
+    // client is unusable, so the keep-alives stop. The program's next call reports the reason.
     if let Err(error) = api.keep_alive(&name, id, epoch).await
         && let Some(client) = client.upgrade()
         && !matches!(client.map_api_error(id, error), TxnError::Coordinator(_))

@@ -1,7 +1,10 @@
 //! [`Client`]: transactions for a program that stages and publishes its work itself.
 //!
-//! 1. `open` loads the pending file, and takes a new epoch at the coordinator, which fences every other process with
-//!    this client name (`builder.rs`). A standby first waits until the name is free (`standby.rs`, `release.rs`).
+//! A client is a stable name, like Kafka's `transactional.id`. Each process that opens the name is a *copy* of it.
+//!
+//! 1. `open` loads the pending file, the local log of unfinished ids. It then takes a new epoch at the coordinator,
+//!    which fences every other copy (`builder.rs`). A standby first waits until the name is free (`standby.rs`,
+//!    `release.rs`).
 //! 2. `begin` syncs a new id to the pending file (`journal.rs`). It then begins the transaction at the coordinator,
 //!    with the client as its participant: the party that must acknowledge the outcome (`txn.rs`).
 //! 3. While the program stages its work, a thread keeps the transaction from timing out (`keep_alive.rs`).
@@ -69,9 +72,10 @@ use crate::warnings::reported;
 ///
 /// `publish` and `discard` run again after a crash before `finish`, so they must be idempotent.
 ///
-/// To commit across two PostgreSQL databases, `stage` ends with `PREPARE TRANSACTION` in each, under a name that contains the id and the
-/// database. `publish` runs `COMMIT PREPARED`, and `discard` runs `ROLLBACK PREPARED`. A repeated call fails with SQLSTATE 42704, which
-/// both ignore. This does not need [`OpenTxn::prepare`]. See `docs/guides/client.md`.
+/// To commit across two PostgreSQL databases, `stage` ends with `PREPARE TRANSACTION` in each, under a name that
+/// contains the id and the database. `publish` runs `COMMIT PREPARED`, and `discard` runs `ROLLBACK PREPARED`. A
+/// repeated call fails with SQLSTATE 42704, which both ignore. This does not need [`OpenTxn::prepare`]. See
+/// `docs/guides/client.md`.
 #[derive(Clone)]
 pub struct Client(Arc<Shared>);
 
@@ -97,18 +101,19 @@ impl Client {
         ClientBuilder::new(name.to_string())
     }
 
-    /// The client's name.
+    /// Returns the client's name.
     pub fn name(&self) -> &ClientName {
         &self.0.name
     }
 
-    /// Returns the unfinished transactions that the program does not hold, oldest first. Call it after `open`, and after an
-    /// error or a cancellation has dropped a transaction.
+    /// Returns the unfinished transactions that the program does not hold, oldest first. Call it after `open`, and
+    /// after an error or a cancellation has dropped a transaction.
     ///
     /// It repeats a commit that this process has started, and aborts a transaction that was dropped while it was open.
     /// It drops an id that another copy has finished and that has since expired.
     ///
-    /// A fenced copy gets only its aborted transactions, because it may have staged their work after its successor looked.
+    /// A fenced copy gets only its aborted transactions. It must discard their work itself, because it may have staged
+    /// that work after its successor had recovered.
     ///
     /// # Errors
     /// [`TxnError::OutcomeLost`] after a restore, [`TxnError::Fenced`] if a fenced copy has nothing to discard, or the
@@ -117,8 +122,9 @@ impl Client {
         reported(recovery::recover(&self.0)).await
     }
 
-    /// Of the ids whose work you find staged, returns those that are aborted. A fenced copy leaves such work if it dies before
-    /// it has called [`recover`](Self::recover). Any copy may call this at any time, and it changes nothing.
+    /// Takes the ids of the staged work that you find, and returns those that are aborted. A fenced copy leaves such
+    /// work if it dies before it has called [`recover`](Self::recover). Any copy may call this at any time, and it
+    /// changes nothing.
     ///
     /// It never returns the id of another client. Nor does it return an expired one, which may have been committed.
     ///
@@ -129,8 +135,8 @@ impl Client {
         Box::pin(reported(recovery::discardable(self, Vec::from_iter(staged))))
     }
 
-    /// Lets a [standby](ClientBuilder::standby) take over at once. This fences the client's clones, and aborts their open
-    /// transactions. A client that is only dropped is replaced after the standby timeout.
+    /// Lets a [standby](ClientBuilder::standby) take over at once. This fences the client's clones, and aborts their
+    /// open transactions. A client that is only dropped is replaced after the standby timeout.
     ///
     /// # Errors
     /// The coordinator is unavailable.
@@ -147,10 +153,11 @@ impl Client {
         reported(OpenTxn::begin(self.0.lease_new()?)).await
     }
 
-    /// Repeats a commit that was cancelled or has ended in [`TxnError::OutcomeUnknown`], in this process or a later one.
+    /// Repeats a commit that was cancelled or ended in [`TxnError::OutcomeUnknown`], in this process or a later one.
     ///
     /// # Errors
-    /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the coordinator.
+    /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the
+    /// coordinator.
     pub async fn retry_commit(&self, id: TxnId) -> Result<CommittedTxn, TxnError> {
         match reported(recovery::resolve(self.0.lease_dropped(id)?)).await? {
             Some(Recovered::Committed(txn)) => Ok(txn),
@@ -160,13 +167,14 @@ impl Client {
         }
     }
 
-    /// Of the commits that this client knows, the one that began last. It never expires, so its payload can hold a source
-    /// position. Read it after [`recover`](Self::recover).
+    /// Returns the committed transaction that began last, as far as this client knows. It never expires, so its payload
+    /// can hold a source position. Read it after [`recover`](Self::recover).
     pub fn last_commit(&self) -> Option<LastCommit> {
         self.0.last_commit()
     }
 
-    /// Looks up any id of this client in the coordinator's preserver. This changes nothing.
+    /// Looks up any id of this client at the coordinator, which retains the outcomes of finished transactions for a
+    /// limited time. This changes nothing.
     ///
     /// # Errors
     /// The coordinator is unavailable, or has lost the client.
@@ -183,14 +191,15 @@ impl Client {
         }
     }
 
-    /// Drops an id that [`TxnError::OutcomeLost`] has named, once you have published or discarded its work yourself. It does
-    /// nothing for any other id.
+    /// Drops an id that [`TxnError::OutcomeLost`] has named, once you have published or discarded its work yourself. It
+    /// does nothing for any other id.
     ///
     /// # Errors
     /// The coordinator is unavailable, or the pending directory cannot be written.
     pub async fn forget(&self, id: TxnId) -> Result<(), TxnError> {
         match self.0.lease_dropped(id) {
             Ok(lease) => reported(recovery::forget_if_lost(lease)).await,
+            // The id is finished, unknown or held by another task.
             Err(_) => Ok(()),
         }
     }

@@ -1,4 +1,5 @@
-//! Payloads as JSON or bytes.
+//! Encodes and decodes a transaction's payload: the bytes that the coordinator stores with a prepare or a commit, and
+//! returns during recovery.
 
 use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
 use serde::{Serialize, de::DeserializeOwned};
@@ -6,10 +7,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::TxnError;
 use crate::{connector::author::json_line, error::Cause, value::from_own_json};
 
-/// Rejects NaN and infinities, which JSON would change.
+/// Encodes `value` as JSON. Rejects NaN and infinities, which JSON cannot represent.
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnError> {
     let mut line = Vec::new();
     json_line(value, &mut line).map_err(TxnError::Payload)?;
+    // Remove the trailing newline.
     line.pop();
     Ok(line)
 }

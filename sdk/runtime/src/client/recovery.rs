@@ -1,4 +1,12 @@
-//! Finds the state of a transaction that the program has dropped, or that an earlier process has left.
+//! Finds the state of each transaction that the program has dropped, or that an earlier process has left unfinished.
+//!
+//! `resolve` handles one transaction:
+//!
+//! 1. If this process has sent a commit without learning its outcome, it sends that commit again.
+//! 2. It looks up the transaction at the coordinator.
+//! 3. It aborts an open transaction, and returns any other to the program to publish, discard or decide.
+//!
+//! A `Lease` is the exclusive right to act on one transaction. A *copy* is any process that opens the same client name.
 
 use std::sync::Arc;
 
@@ -10,6 +18,7 @@ use super::{
     shared::{Lease, Shared},
 };
 
+/// Implements [`Client::recover`].
 pub(super) async fn recover(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
     match resolve_all(client).await {
         Err(fenced @ TxnError::Fenced { .. }) => {
@@ -20,6 +29,7 @@ pub(super) async fn recover(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnE
     }
 }
 
+/// Resolves every dropped transaction. An error drops all leases again, so the next call finds the same transactions.
 async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
     client.journal.check_not_fenced()?;
     let mut recovered = Vec::new();
@@ -28,17 +38,21 @@ async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
             // Only a finished transaction expires, so another copy has published or discarded its work.
             Err(TxnError::OutcomeLost { id }) if !client.journal.predates_restore(id) => {
                 tracing::info!(client = %client.name, txn_id = %id, "dropping a pending id that another copy has finished");
+                // The error has dropped the lease, so it must be taken again.
                 if let Ok(lease) = client.lease_dropped(id) {
                     remove(lease).await?;
                 }
             }
-            result => recovered.extend(result?),
+            Ok(Some(txn)) => recovered.push(txn),
+            Ok(None) => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(recovered)
 }
 
-/// A fenced copy may have staged work after its successor had finished the transaction. All other states are the successor's.
+/// Returns the aborted transactions of a fenced copy, which must discard their work itself: it may have staged that
+/// work after its successor had finished the transaction. The successor handles transactions in all other states.
 async fn find_aborted(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
     let mut aborted = Vec::new();
     for lease in client.lease_all_dropped() {
@@ -52,11 +66,13 @@ async fn find_aborted(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> 
     Ok(aborted)
 }
 
+/// Implements [`Client::discardable`].
 pub(super) async fn discardable(client: &Client, staged: Vec<TxnId>) -> Result<Vec<TxnId>, TxnError> {
     let mut aborted = Vec::new();
     let mut expired = Vec::new();
     for id in staged {
         match client.outcome(id).await? {
+            // A restored coordinator may report an abort for a transaction that was committed after the backup.
             TxnOutcome::Aborted if !client.0.journal.predates_restore(id) => aborted.push(id),
             TxnOutcome::Expired => expired.push(id),
             TxnOutcome::Aborted | TxnOutcome::Committed | TxnOutcome::Undecided | TxnOutcome::NotBegun => {}
@@ -71,12 +87,13 @@ pub(super) async fn discardable(client: &Client, staged: Vec<TxnId>) -> Result<V
     Ok(aborted)
 }
 
+/// Returns the transaction's state, or an error if only a newer SDK knows that state.
 pub(super) fn known_state(txn: &Txn) -> Result<TxnState, TxnError> {
     let unknown = || format!("transaction {} has the unknown state {}; upgrade the SDK", txn.txn_id, txn.state);
     txn.state.known().ok_or_else(|| TxnError::setup(unknown()))
 }
 
-/// `None` if the transaction was never begun.
+/// Fetches the transaction from the coordinator. Returns `None` if it was never begun.
 async fn look_up(lease: &Lease) -> Result<Option<Txn>, TxnError> {
     let client = &lease.client;
     let found = match client.api().get(&client.name, lease.id, None).await {
@@ -84,14 +101,18 @@ async fn look_up(lease: &Lease) -> Result<Option<Txn>, TxnError> {
         Err(error) if error.code() == Some(Code::TxnNotFound) => None,
         Err(error) => return Err(lease.map_api_error(error)),
     };
-    let outcome = found.as_ref().map(known_state).transpose()?.and_then(TxnState::outcome);
+    let outcome = match &found {
+        Some(txn) => known_state(txn)?.outcome(),
+        None => None,
+    };
+    // After a restore, only a commit can be trusted. Any other state may hide a commit that the backup lacks.
     if client.journal.predates_restore(lease.id) && outcome != Some(Outcome::Committed) {
         return Err(TxnError::OutcomeLost { id: lease.id });
     }
     Ok(found)
 }
 
-/// `None` if it is committed and already finished, for example by another copy.
+/// Resolves one transaction. Returns `None` if it is committed and already finished, for example by another copy.
 pub(super) async fn resolve(mut lease: Lease) -> Result<Option<Recovered>, TxnError> {
     if let Some(payload) = lease.in_doubt_commit.clone() {
         match send_commit(&mut lease, payload).await {
@@ -100,15 +121,21 @@ pub(super) async fn resolve(mut lease: Lease) -> Result<Option<Recovered>, TxnEr
         }
     }
     let Some(txn) = look_up(&lease).await? else { return Ok(Some(Recovered::Aborted(AbortedTxn::new(lease, None)))) };
-    Ok(Some(match known_state(&txn)? {
+    let recovered = match known_state(&txn)? {
         TxnState::Open => Recovered::Aborted(abort(lease).await?),
         TxnState::Prepared => Recovered::Prepared(PreparedTxn::new(lease, txn.payload)),
         TxnState::Committing => Recovered::Committed(CommittedTxn::new(lease, txn.payload).await),
         TxnState::Aborting | TxnState::Aborted => Recovered::Aborted(AbortedTxn::new(lease, Some(&txn))),
-        TxnState::Committed => return remove(lease).await.map(|()| None),
-    }))
+        // The commit has been acknowledged, so its work is already published.
+        TxnState::Committed => {
+            remove(lease).await?;
+            return Ok(None);
+        }
+    };
+    Ok(Some(recovered))
 }
 
+/// Implements [`Client::forget`]: drops the id, but only if its outcome is lost.
 pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
     match look_up(&lease).await {
         Err(TxnError::OutcomeLost { .. }) => {}
@@ -116,13 +143,14 @@ pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
     }
     let client = &lease.client;
     match client.api().get(&client.name, lease.id, None).await {
-        // A restored store has it as unfinished, and would list it at every start.
+        // The restored coordinator has the transaction as unfinished, and would list it at every `open`.
         Ok(_) => abort(lease).await?.finish().await,
         Err(error) if matches!(error.code(), Some(Code::OutcomeExpired | Code::TxnNotFound)) => remove(lease).await,
         Err(error) => Err(lease.map_api_error(error)),
     }
 }
 
+/// Removes the id from the pending file, without a request to the coordinator.
 async fn remove(lease: Lease) -> Result<(), TxnError> {
     lease.client.journal.remove(lease.id).await?;
     lease.mark_finished();

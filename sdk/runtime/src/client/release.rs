@@ -1,30 +1,36 @@
-//! What a copy leaves in the coordinator's field `owner` when it gives a client up.
+//! Releases a client, so that a standby process can take over without waiting for its timeout.
+//!
+//! The coordinator has no call for this. The process instead opens the client once more, and writes a marker to the
+//! `owner` field, which normally holds a host and process id.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, TxnId};
 use uuid::Uuid;
 
 use crate::{api::CoordinatorApi, error::ApiError};
 
-const CLOSED: &str = "(closed)";
-const COMMITS_LOST: &str = "(stopped) lost commit ";
+const CLOSED_MARKER: &str = "(closed)";
+const COMMITS_LOST_PREFIX: &str = "(stopped) lost commit ";
 
 /// Why a client has no owner.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ReleaseReason {
+    /// The program has called `Client::close`.
     Closed,
-    /// A restore has lost the commits up to this one. This also stops a copy with a new pending directory.
+    /// A restore of the coordinator has lost the commits up to this one. The marker also stops a process whose own
+    /// pending directory has no record of them.
     CommitsLost(TxnId),
 }
 
 impl ReleaseReason {
+    /// Parses the `owner` field. Returns `None` if it is not a release marker.
     pub(super) fn from_owner(owner: Option<&str>) -> Option<Self> {
         match owner? {
-            CLOSED => Some(Self::Closed),
-            other => other.strip_prefix(COMMITS_LOST)?.parse().ok().map(Self::CommitsLost),
+            CLOSED_MARKER => Some(Self::Closed),
+            other => other.strip_prefix(COMMITS_LOST_PREFIX)?.parse().ok().map(Self::CommitsLost),
         }
     }
 
-    /// Takes the next epoch for nobody, unless another copy has taken it.
+    /// Writes the marker, which advances the epoch. Does nothing if the client is no longer at `epoch`.
     pub(super) async fn release_client(
         self,
         api: &CoordinatorApi,
@@ -32,8 +38,8 @@ impl ReleaseReason {
         epoch: Epoch,
     ) -> Result<(), ApiError> {
         let owner = match self {
-            Self::Closed => CLOSED.to_owned(),
-            Self::CommitsLost(id) => format!("{COMMITS_LOST}{id}"),
+            Self::Closed => CLOSED_MARKER.to_owned(),
+            Self::CommitsLost(id) => format!("{COMMITS_LOST_PREFIX}{id}"),
         };
         let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(Some(epoch)));
         request.owner = owner.try_into().ok();

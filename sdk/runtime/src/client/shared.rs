@@ -1,4 +1,7 @@
-//! The state that a client shares with its transactions.
+//! The state that a [`Client`](super::Client) shares with its clones, its transactions and its background tasks.
+//!
+//! Each unfinished transaction is either held through one [`Lease`], or is in the `dropped` map. Dropping a lease moves
+//! its transaction to the map, and recovery takes it out again. So two tasks never act on the same transaction.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,23 +22,27 @@ use crate::{
 
 pub(super) struct Shared {
     pub(super) name: ClientName,
+    /// The epoch that `open` has granted. The coordinator rejects it once another process opens the client.
     pub(super) epoch: Epoch,
+    /// The timeout of each new transaction.
     pub(super) timeout: TimeoutMs,
     pub(super) journal: Journal,
     api: CoordinatorApi,
     state: Mutex<State>,
     open_ids: Mutex<BTreeSet<TxnId>>,
+    /// The keep-alive and heartbeat tasks, which are cancelled on drop.
     tasks: Mutex<Vec<OwnedTask>>,
 }
 
 struct State {
     ids: IdSource,
-    /// The unfinished transactions without a [`Lease`], each with its `started_commit`.
+    /// The unfinished transactions without a [`Lease`], each with the `in_doubt_commit` of its last lease.
     dropped: BTreeMap<TxnId, Option<Payload>>,
     last_commit: Option<LastCommit>,
 }
 
-/// The sole right to act on a transaction. Dropping it leaves the transaction to `recover`.
+/// The exclusive right to act on a transaction, within this process and without a timeout. Dropping it before
+/// `mark_finished` leaves the transaction to `recover`.
 pub(super) struct Lease {
     pub(super) client: Arc<Shared>,
     pub(super) id: TxnId,
@@ -52,8 +59,10 @@ impl Shared {
         timeout: TimeoutMs,
         opened: OpenAnswer,
     ) -> Self {
+        // Every transaction that an earlier process has left starts as dropped, so that `recover` returns it.
         let unfinished = journal.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
         let dropped: BTreeMap<_, _> = unfinished.map(|id| (id, None)).collect();
+        // New ids must exceed every earlier one, even if the clock has gone back or the coordinator has lost commits.
         let ids = IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(journal.recorded_commit()));
         let last_commit = opened.last_committed.map(|last| LastCommit::new(last.txn_id, last.payload));
         Self {
@@ -74,7 +83,7 @@ impl Shared {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).push(OwnedTask::spawn(work));
     }
 
-    /// The transactions that need keep-alives.
+    /// Locks the set of open transactions, which need keep-alives.
     pub(super) fn open_ids(&self) -> MutexGuard<'_, BTreeSet<TxnId>> {
         self.open_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -83,15 +92,17 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For one request, whose deadline starts now.
+    /// Returns the API for one call, whose deadline starts now. The deadline also bounds a commit, an abort or an
+    /// acknowledgement, which `CoordinatorApi` would otherwise retry indefinitely.
     pub(super) fn api(&self) -> CoordinatorApi {
         self.api.with_retry_limit(self.api.call_limit())
     }
 
-    fn lease_of(self: &Arc<Self>, id: TxnId, started_commit: Option<Payload>) -> Lease {
-        Lease { client: self.clone(), id, in_doubt_commit: started_commit, is_finished: false }
+    fn lease_of(self: &Arc<Self>, id: TxnId, in_doubt_commit: Option<Payload>) -> Lease {
+        Lease { client: self.clone(), id, in_doubt_commit, is_finished: false }
     }
 
+    /// Generates an id, and returns its lease.
     pub(super) fn lease_new(self: &Arc<Self>) -> Result<Lease, TxnError> {
         Ok(self.lease_of(self.new_id()?, None))
     }
@@ -100,20 +111,23 @@ impl Shared {
         self.state().ids.draw().map_err(TxnError::setup)
     }
 
+    /// Takes the lease of a dropped transaction. Fails if the id is finished, unknown or leased.
     pub(super) fn lease_dropped(self: &Arc<Self>, id: TxnId) -> Result<Lease, TxnError> {
-        let started_commit = self.state().dropped.remove(&id).ok_or(TxnError::NotPending { id })?;
-        Ok(self.lease_of(id, started_commit))
+        let in_doubt_commit = self.state().dropped.remove(&id).ok_or(TxnError::NotPending { id })?;
+        Ok(self.lease_of(id, in_doubt_commit))
     }
 
+    /// Takes the leases of all dropped transactions, oldest first.
     pub(super) fn lease_all_dropped(self: &Arc<Self>) -> Vec<Lease> {
         let dropped = std::mem::take(&mut self.state().dropped);
-        dropped.into_iter().map(|(id, started_commit)| self.lease_of(id, started_commit)).collect()
+        dropped.into_iter().map(|(id, in_doubt_commit)| self.lease_of(id, in_doubt_commit)).collect()
     }
 
     pub(super) fn last_commit(&self) -> Option<LastCommit> {
         self.state().last_commit.clone()
     }
 
+    /// Records `commit` as the last one, in memory and in the pending file, unless a newer one is known.
     pub(super) async fn record_commit(&self, commit: LastCommit) {
         let id = commit.id();
         {
@@ -123,12 +137,12 @@ impl Shared {
             }
             *last = Some(commit);
         }
+        let latest_id = || self.state().last_commit.as_ref().map_or(id, LastCommit::id);
         // The commit has happened, so it must not be reported as failed. The next write returns the same error.
-        let _ =
-            self.journal.record_latest_commit(|| self.state().last_commit.as_ref().map_or(id, LastCommit::id)).await;
+        let _ = self.journal.record_latest_commit(latest_id).await;
     }
 
-    /// The meaning of an error for one transaction.
+    /// Translates the error of a call on transaction `id`. Errors of the whole client, such as fencing, come first.
     pub(super) fn map_api_error(&self, id: TxnId, error: ApiError) -> TxnError {
         let error = self.journal.map_api_error(error);
         let TxnError::Coordinator(ApiError::Refused(problem)) = &error else { return error };
@@ -148,6 +162,7 @@ impl Lease {
         self.client.map_api_error(self.id, error)
     }
 
+    /// Ends the lease without leaving the transaction to `recover`.
     pub(super) fn mark_finished(mut self) {
         self.is_finished = true;
     }

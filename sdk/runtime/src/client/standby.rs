@@ -1,8 +1,10 @@
-//! Tells the replicas of a client when to open it, by the timing and the rules of a job's standby.
+//! Failover between several processes (*copies*) of one [`Client`](super::Client). It uses the timing and the rules of
+//! a job's standby (`commit/standby/`). A client has no destination, so all signs of life are at the coordinator.
 //!
-//! A client has no destination, so the signs of life are at the coordinator: its epoch, its last commit and its open
-//! transactions. The owner's heartbeat is an empty transaction, which needs no further permission and no recovery. A takeover
-//! is conditional on the epoch that was read, so only one candidate succeeds.
+//! 1. The active copy sends heartbeats. Each is an empty transaction, which needs no further permission or recovery.
+//! 2. Each standby polls the client's epoch, last commit and open transactions.
+//! 3. If nothing new appears for the standby timeout, or the active copy has released the client, a standby opens it.
+//!    That request is conditional on the epoch that was polled, so only one standby succeeds.
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
@@ -17,50 +19,49 @@ use crate::{
     error::ApiError,
 };
 
-/// `ratify stuck` lists a transaction after a minute.
-const MAX_HEARTBEAT_AGE: Duration = Duration::from_secs(30);
+/// The longest interval between heartbeats. `ratify stuck` would list a heartbeat that stayed open for a minute.
+const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const PAGE_SIZE: u32 = 1000;
 
-/// A copy that waits for its turn.
+/// A standby that waits to take over.
 pub(super) struct Candidate<'a> {
     api: &'a CoordinatorApi,
     name: &'a ClientName,
     timing: Timing,
-    /// Once the address has worked, this copy waits out any outage.
-    has_read: bool,
-    /// The situation that was logged last.
-    logged: Option<String>,
+    /// Whether a poll has succeeded. Before that, a failure may mean a wrong URL, and is returned. After that, this
+    /// copy waits out any outage.
+    has_polled: bool,
+    /// The last log message, so that it is not repeated at every poll.
+    last_logged: Option<String>,
 }
 
 impl<'a> Candidate<'a> {
     pub(super) const fn new(api: &'a CoordinatorApi, name: &'a ClientName, timing: Timing) -> Self {
-        Self { api, name, timing, has_read: false, logged: None }
+        Self { api, name, timing, has_polled: false, last_logged: None }
     }
 
-    /// Waits until the client is free, and returns its epoch. That of an unknown client is 0.
+    /// Waits until the client is free, and returns its epoch. An unknown client has epoch 0.
     pub(super) async fn wait_until_free(&mut self, journal: &Journal) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
-            // Only `open` can tell an accepted restore from a wrong store, so a reading expects no store.
+            // Only `open` can distinguish an accepted restore from a wrong store, so a poll accepts any store.
             let api = self.api.with_own_store_tracker();
-            let api = if self.has_read { api.with_deadline(Instant::now() + self.timing.period()) } else { api };
-            match read(&api, self.name).await {
+            let api = if self.has_polled { api.with_deadline(Instant::now() + self.timing.period()) } else { api };
+            match poll_client(&api, self.name).await {
                 Ok(None) => return Ok(Epoch::new(0)),
                 Ok(Some((item, reading))) => {
-                    self.has_read = true;
+                    self.has_polled = true;
                     signs.observe(Instant::now(), reading);
-                    // Nobody can own a restored client before `ratify accept`, and `open` says so.
-                    if item.unaccepted
-                        || ReleaseReason::from_owner(item.owner.as_deref()).is_some()
-                        || signs.is_free(Instant::now())
-                    {
+                    let is_released = ReleaseReason::from_owner(item.owner.as_deref()).is_some();
+                    // After a restore, no copy can be active until `ratify accept`. `open` then reports that error.
+                    if item.unaccepted || is_released || signs.is_free(Instant::now()) {
                         return Ok(item.epoch);
                     }
                     journal.record_observation(api.known_store(), item.last_committed.map(|last| last.txn_id)).await?;
                     let owner = item.owner.as_deref().unwrap_or("another copy");
                     self.log(format!("this copy waits as a standby for {}", Escaped(owner)));
                 }
-                Err(ApiError::Unanswered { .. }) if self.has_read => {
+                Err(ApiError::Unanswered { .. }) if self.has_polled => {
                     signs.read_failed();
                     self.log("this standby cannot reach the coordinator; retrying".to_owned());
                 }
@@ -70,22 +71,26 @@ impl<'a> Candidate<'a> {
         }
     }
 
+    /// Logs the takeover, unless this copy never had to wait.
     pub(super) fn log_takeover(&mut self) {
-        if self.logged.is_some() {
+        if self.last_logged.is_some() {
             self.log("this copy takes the client over".to_owned());
         }
     }
 
-    fn log(&mut self, situation: String) {
-        if self.logged.as_ref() != Some(&situation) {
-            tracing::warn!(client = %self.name, "{situation}");
+    fn log(&mut self, message: String) {
+        if self.last_logged.as_ref() != Some(&message) {
+            tracing::warn!(client = %self.name, "{message}");
         }
-        self.logged = Some(situation);
+        self.last_logged = Some(message);
     }
 }
 
-/// Each open transaction has a key of its own, so one that times out is no sign of life.
-async fn read(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientItem, Reading)>, ApiError> {
+/// Reads the client's record and its signs of life. Returns `None` if the client is unknown or forgotten.
+///
+/// `Signs` counts a new key as a sign of life, but not a key that disappears. Each open transaction therefore gets its
+/// own key, so that its timeout is not mistaken for activity.
+async fn poll_client(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientItem, Reading)>, ApiError> {
     let Some(item) = client_item(api, name).await?.filter(|item| !item.forgotten) else { return Ok(None) };
     let mut keys = vec![format!("{} {:?}", item.epoch, item.last_committed.as_ref().map(|last| last.txn_id))];
     let mut query = TxnQuery {
@@ -105,21 +110,23 @@ async fn read(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientI
     }
 }
 
-/// Beats until the client is dropped or fenced.
+/// Sends heartbeats until the client is dropped or fenced. Each begins an empty transaction and aborts the previous
+/// one, so that a standby always finds a recent open transaction.
 pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, timing: Timing) {
     let Some((name, epoch)) = client.upgrade().map(|client| (client.name.clone(), Some(client.epoch))) else { return };
     let api = api.with_own_connections();
     let labels = BTreeMap::from([("ratified".to_owned(), "standby heartbeat".to_owned())]);
     let request = BeginRequest { epoch, labels: labels.try_into().unwrap_or_default(), ..BeginRequest::default() };
-    let period = timing.period().min(MAX_HEARTBEAT_AGE);
-    let mut next = Instant::now() + period;
-    let mut previous = None;
+    let period = timing.period().min(MAX_HEARTBEAT_INTERVAL);
+    let mut next_heartbeat_at = Instant::now() + period;
+    let mut open_heartbeat = None;
     let mut has_failed = false;
     loop {
-        sleep_until(next).await;
-        next = Instant::now() + period;
+        sleep_until(next_heartbeat_at).await;
+        next_heartbeat_at = Instant::now() + period;
         let Some(id) = client.upgrade().and_then(|client| client.new_id().ok()) else { return };
-        let begun = api.with_deadline(next).begin(&name, id, &request).await;
+        let begun = api.with_deadline(next_heartbeat_at).begin(&name, id, &request).await;
+        // The error is `None` if the client has been dropped.
         match begun.map_err(|error| client.upgrade().map(|client| client.journal.map_api_error(error))) {
             Ok(_) => has_failed = false,
             Err(Some(TxnError::Coordinator(error))) => {
@@ -132,9 +139,9 @@ pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, t
             // The program's next call reports the fencing or the lost store.
             Err(_) => return,
         }
-        if let Some(old) = previous.replace(id) {
-            // It times out if this fails.
-            let _ = api.with_deadline(next).abort(&name, old, &EpochRequest { epoch }, None).await;
+        if let Some(previous) = open_heartbeat.replace(id) {
+            // If the abort fails, the transaction times out instead.
+            let _ = api.with_deadline(next_heartbeat_at).abort(&name, previous, &EpochRequest { epoch }, None).await;
         }
     }
 }

@@ -1,4 +1,8 @@
-//! A type for each state of a transaction. Each step consumes one and returns the next.
+//! The transactions of a [`Client`](super::Client), with one type for each state. Each step consumes one and returns
+//! the next: [`OpenTxn`], optionally [`PreparedTxn`], and then [`CommittedTxn`] or [`AbortedTxn`].
+//!
+//! Each value holds a `Lease`, the exclusive right to act on its transaction. If the value is dropped before `finish`,
+//! `Client::recover` returns the transaction again.
 
 use std::fmt;
 
@@ -31,7 +35,7 @@ pub enum Recovered {
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct OpenTxn {
     lease: Lease,
-    _kept_alive: KeepAliveGuard,
+    _keep_alive: KeepAliveGuard,
 }
 
 /// A transaction that waits for a decision. It has no timeout, and survives a restart.
@@ -56,10 +60,11 @@ pub struct CommittedTxn {
 pub struct AbortedTxn {
     lease: Lease,
     reason: Option<EndReason>,
+    /// Whether the coordinator still waits for this client to acknowledge the abort.
     needs_ack: bool,
 }
 
-/// See [`Client::last_commit`](super::Client::last_commit).
+/// The id and payload of a client's latest commit. See [`Client::last_commit`](super::Client::last_commit).
 #[derive(Debug, Clone)]
 pub struct LastCommit {
     id: TxnId,
@@ -67,7 +72,7 @@ pub struct LastCommit {
 }
 
 impl Recovered {
-    /// The transaction's id.
+    /// Returns the transaction's id.
     pub const fn id(&self) -> TxnId {
         match self {
             Self::Committed(txn) => txn.id(),
@@ -92,6 +97,7 @@ impl Recovered {
 }
 
 impl OpenTxn {
+    /// Syncs the id to the pending file, and only then begins the transaction at the coordinator.
     pub(super) async fn begin(lease: Lease) -> Result<Self, TxnError> {
         let client = lease.client.clone();
         if let Err(error) = client.journal.begin(lease.id, client.api().known_store()).await {
@@ -101,23 +107,26 @@ impl OpenTxn {
         let request = BeginRequest {
             epoch: Some(client.epoch),
             timeout_ms: client.timeout,
+            // The coordinator lists the transaction as unfinished until its participant has acknowledged the outcome.
             participants: ParticipantName::from(&client.name).into(),
             ..BeginRequest::default()
         };
         if let Err(error) = client.api().begin(&client.name, lease.id, &request).await {
-            // Nothing was staged. An id that the coordinator has never seen would later count as expired.
+            // Nothing was staged, so the id is removed. If the coordinator has never seen it, a later lookup could
+            // report it as expired.
             client.journal.remove(lease.id).await?;
             let error = lease.map_api_error(error);
-            // The request may have taken effect, so `recover` must look. After a restart, the coordinator lists it.
+            // Without a response, the request may have taken effect, so the id is left to `recover`. After a restart,
+            // the coordinator lists the transaction if it exists.
             if !matches!(error, TxnError::Coordinator(ApiError::Unanswered { .. })) {
                 lease.mark_finished();
             }
             return Err(error);
         }
-        Ok(Self { _kept_alive: KeepAliveGuard::new(client, lease.id), lease })
+        Ok(Self { _keep_alive: KeepAliveGuard::new(client, lease.id), lease })
     }
 
-    /// The transaction's id. Name its staged work after this, so that a restart can find it.
+    /// Returns the transaction's id. Name its staged work after this, so that a restart can find it.
     pub const fn id(&self) -> TxnId {
         self.lease.id
     }
@@ -180,12 +189,12 @@ impl PreparedTxn {
         Self { lease, payload: or_empty(payload) }
     }
 
-    /// The transaction's id.
+    /// Returns the transaction's id.
     pub const fn id(&self) -> TxnId {
         self.lease.id
     }
 
-    /// The payload as a serde value.
+    /// Decodes the payload from JSON.
     ///
     /// # Errors
     /// [`TxnError::Payload`] if it is not JSON of this type.
@@ -193,7 +202,7 @@ impl PreparedTxn {
         decode(self.payload_bytes())
     }
 
-    /// The payload's bytes.
+    /// Returns the payload's bytes.
     pub fn payload_bytes(&self) -> &[u8] {
         self.payload.as_bytes()
     }
@@ -216,18 +225,19 @@ impl PreparedTxn {
 }
 
 impl CommittedTxn {
+    /// Wraps a committed transaction, and records it as the client's last commit unless a newer one is known.
     pub(super) async fn new(lease: Lease, payload: Option<Payload>) -> Self {
         let commit = LastCommit::new(lease.id, payload);
         lease.client.record_commit(commit.clone()).await;
         Self { lease, commit }
     }
 
-    /// The transaction's id.
+    /// Returns the transaction's id.
     pub const fn id(&self) -> TxnId {
         self.lease.id
     }
 
-    /// The payload as a serde value.
+    /// Decodes the payload from JSON.
     ///
     /// # Errors
     /// [`TxnError::Payload`] if it is not JSON of this type.
@@ -235,7 +245,7 @@ impl CommittedTxn {
         decode(self.payload_bytes())
     }
 
-    /// The payload's bytes.
+    /// Returns the payload's bytes.
     pub fn payload_bytes(&self) -> &[u8] {
         self.commit.payload.as_bytes()
     }
@@ -250,17 +260,19 @@ impl CommittedTxn {
 }
 
 impl AbortedTxn {
-    pub(super) fn new(lease: Lease, found: Option<&Txn>) -> Self {
-        let reason = found.and_then(|txn| txn.end_reason.as_ref()?.known());
-        Self { lease, reason, needs_ack: found.is_some_and(|txn| txn.state == TxnState::Aborting) }
+    /// Wraps an aborted transaction. `txn` is the coordinator's record, or `None` if it has none.
+    pub(super) fn new(lease: Lease, txn: Option<&Txn>) -> Self {
+        let reason = txn.and_then(|txn| txn.end_reason.as_ref()?.known());
+        let needs_ack = txn.is_some_and(|txn| txn.state == TxnState::Aborting);
+        Self { lease, reason, needs_ack }
     }
 
-    /// The transaction's id.
+    /// Returns the transaction's id.
     pub const fn id(&self) -> TxnId {
         self.lease.id
     }
 
-    /// Why it was aborted. `None` if it never reached the coordinator.
+    /// Returns why the transaction was aborted, or `None` if it never reached the coordinator.
     pub const fn reason(&self) -> Option<EndReason> {
         self.reason
     }
@@ -279,12 +291,12 @@ impl LastCommit {
         Self { id, payload: or_empty(payload) }
     }
 
-    /// The transaction's id.
+    /// Returns the transaction's id.
     pub const fn id(&self) -> TxnId {
         self.id
     }
 
-    /// The payload as a serde value.
+    /// Decodes the payload from JSON.
     ///
     /// # Errors
     /// [`TxnError::Payload`] if it is not JSON of this type.
@@ -292,7 +304,7 @@ impl LastCommit {
         decode(self.payload_bytes())
     }
 
-    /// The payload's bytes.
+    /// Returns the payload's bytes.
     pub fn payload_bytes(&self) -> &[u8] {
         self.payload.as_bytes()
     }
