@@ -1,4 +1,4 @@
-//! Writing a store that is new.
+//! Fills a new store with all of its records, in large batches. Restores, migrations and legacy imports use this.
 
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -8,49 +8,56 @@ use crate::store::{
     codec::{self, Meta},
 };
 
-/// Bytes that are written and synced at once.
+/// A batch is written and synced once its keys and values reach this size.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Writes all of it to a store that was loaded and is empty; `wrote` is told how many records are durable by now.
+/// Writes `contents` to an empty store, which the caller has already loaded.
+///
+/// After each batch, `on_progress` receives the number of records that are durable so far.
 pub(crate) fn write_contents(
     store: &mut EmbeddedStore,
     contents: StoreContents,
-    wrote: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
-    // Nobody else can have the store.
+    // A claim fences other writers. The directory lock already excludes them, so a placeholder is enough.
     let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
-    write_contents_after(store, claim, 0, contents, wrote)
+    write_contents_after(store, claim, 0, contents, on_progress)
 }
 
-/// Like [`write_contents`], for a claimed store whose batch numbers continue after `last_batch`.
+/// Works like [`write_contents`], but writes under `claim`, and continues the batch numbers after `last_batch`.
 pub(crate) fn write_contents_after(
     store: &mut dyn Store,
     claim: Claim,
     last_batch: u64,
     contents: StoreContents,
-    wrote: &mut dyn FnMut(u64),
+    on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
     let uptime = contents.part.uptime;
-    let (mut number, mut records, mut bytes, mut changes) = (last_batch, 0, 0, Vec::new());
-    let mut write = |changes: &mut Vec<Change>| {
+    let mut number = last_batch;
+    let mut records_written = 0;
+    let mut write_batch = |mut changes: Vec<Change>| {
         number += 1;
-        records += changes.len() as u64;
+        records_written += changes.len() as u64;
+        // Every batch records its own number and the store's clock.
         for meta in [Meta::Batch(number), Meta::Uptime(uptime)] {
             changes.push(codec::encode_meta(&meta)?);
         }
-        store.write(claim, Batch { number, changes: std::mem::take(changes), rewritten_since: None })?;
+        store.write(claim, Batch { number, changes, rewritten_since: None })?;
         store.sync()?;
-        wrote(records);
+        on_progress(records_written);
         Ok::<_, StoreError>(())
     };
+
+    let mut pending = Vec::new();
+    let mut pending_bytes = 0;
     for change in contents.into_changes() {
         let change = change?;
-        bytes += change.bytes();
-        changes.push(change);
-        if bytes >= BATCH_BYTES {
-            bytes = 0;
-            write(&mut changes)?;
+        pending_bytes += change.bytes();
+        pending.push(change);
+        if pending_bytes >= BATCH_BYTES {
+            pending_bytes = 0;
+            write_batch(std::mem::take(&mut pending))?;
         }
     }
-    write(&mut changes)
+    write_batch(pending)
 }

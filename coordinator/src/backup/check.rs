@@ -1,4 +1,10 @@
-//! Whether a coordinator would start on a store, and whether everything in it agrees.
+//! Checks a backup or a data directory without changing it. This implements `ratifyd check-store`.
+//!
+//! 1. Read all records, which verifies their checksums.
+//! 2. Decode each record.
+//! 3. Load the records as a starting coordinator would, and check the state machine's invariants.
+//!
+//! Restores and migrations run the same check on the store that they create.
 
 use std::path::Path;
 
@@ -12,18 +18,20 @@ use crate::{
     writer::{self, BatchCapacity, LoadError, RandomIds},
 };
 
-/// Most findings that are told: one cause can have many.
+/// The maximum number of findings in a report. One cause can damage many records.
 const MAX_FINDINGS: usize = 100;
-const RESTORE: &str = "restore a backup";
-const REPORT: &str = "a coordinator wrote inconsistent records; restore a backup and report the bug";
+/// The remedy for damaged data.
+const RESTORE_BACKUP: &str = "restore a backup";
+/// The remedy for records that are intact but contradict each other.
+const REPORT_BUG: &str = "a coordinator wrote inconsistent records; restore a backup and report the bug";
 
 /// A problem found by [`check`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// What is wrong, and where.
+    /// A description of the problem and its location.
     pub problem: String,
-    /// What to do.
+    /// The action that the operator should take.
     pub remedy: &'static str,
 }
 
@@ -33,61 +41,67 @@ pub struct Finding {
 pub struct CheckReport {
     /// The store's id, if it could be read.
     pub store: Option<StoreId>,
-    /// How many records it has.
+    /// The number of records in the store.
     pub records: u64,
-    /// Empty if a coordinator can start on the store.
+    /// The problems found. If there are none, a coordinator can start on the store.
     pub findings: Vec<Finding>,
 }
 
-/// Validates the checksums, mark, records and invariants of a backup or a data directory, without modifying it.
+/// Validates the checksums, records and invariants of a backup or a data directory, without modifying it.
+///
+/// A directory's log must also reach the synced batch that its `MARK` file records.
 ///
 /// # Errors
-/// The path cannot be read, is in use, needs migration, or is not a store.
+/// Fails if the path cannot be read, is in use, needs migration, or is not a store. Damage is reported as a finding.
 pub fn check(path: &Path) -> Result<CheckReport, StoreError> {
     match read_records(path) {
-        Ok(map) => Ok(check_records(map)),
+        Ok(records) => Ok(check_records(records)),
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) => {
-            let finding = Finding { problem: error.to_string(), remedy: RESTORE };
+            let finding = Finding { problem: error.to_string(), remedy: RESTORE_BACKUP };
             Ok(CheckReport { store: None, records: 0, findings: vec![finding] })
         }
         Err(error) => Err(error),
     }
 }
 
-/// Checks what a store holds.
-pub(crate) fn check_records(map: RecordMap) -> CheckReport {
+/// Checks that all of a store's records can be decoded, and that they are consistent.
+pub(crate) fn check_records(records: RecordMap) -> CheckReport {
     let mut decoder = Decoder::default();
-    let unreadable = map.iter().filter_map(|(key, value)| decoder.decode(key, value).err());
-    let findings: Vec<_> =
-        unreadable.take(MAX_FINDINGS).map(|e| Finding { problem: e.to_string(), remedy: RESTORE }).collect();
-    let mut checked = CheckReport { store: None, records: map.len() as u64, findings };
-    if checked.findings.is_empty() {
-        match load(map) {
-            Ok(store) => checked.store = Some(store),
-            Err(finding) => checked.findings.push(finding),
+    let decode_errors = records.iter().filter_map(|(key, value)| decoder.decode(key, value).err());
+    let findings: Vec<_> = decode_errors
+        .take(MAX_FINDINGS)
+        .map(|error| Finding { problem: error.to_string(), remedy: RESTORE_BACKUP })
+        .collect();
+    let mut report = CheckReport { store: None, records: records.len() as u64, findings };
+    if report.findings.is_empty() {
+        match trial_load(records) {
+            Ok(store) => report.store = Some(store),
+            Err(finding) => report.findings.push(finding),
         }
     }
-    checked
+    report
 }
 
-/// Loads it as a coordinator would, but for what that writes.
-fn load(map: RecordMap) -> Result<StoreId, Finding> {
-    let (clock, room) = (SystemClock::new(), BatchCapacity { requests: 1, bytes: 1 });
-    let loaded = writer::load(&mut Unwritten(map), Limits::default(), room, &clock, RandomIds::generate());
+/// Loads the records as a starting coordinator would, but writes nothing. Returns the store's id.
+fn trial_load(records: RecordMap) -> Result<StoreId, Finding> {
+    let clock = SystemClock::new();
+    // No request is served, so the batch capacity does not matter.
+    let capacity = BatchCapacity { requests: 1, bytes: 1 };
+    let loaded = writer::load(&mut DryRunStore(records), Limits::default(), capacity, &clock, RandomIds::generate());
     let loaded = loaded.map_err(|error| match error {
-        LoadError::Store(error) => Finding { problem: error.to_string(), remedy: RESTORE },
-        LoadError::Recovery(error) => Finding { problem: error.to_string(), remedy: REPORT },
+        LoadError::Store(error) => Finding { problem: error.to_string(), remedy: RESTORE_BACKUP },
+        LoadError::Recovery(error) => Finding { problem: error.to_string(), remedy: REPORT_BUG },
     })?;
-    check_invariants(loaded.pipeline.machine()).map_err(|problem| Finding { problem, remedy: REPORT })?;
-    // The load that was just tried is none.
-    let tried = loaded.history.store_id();
-    Ok(StoreId::new(tried.cluster_id(), tried.max_load_count().saturating_sub(1)))
+    check_invariants(loaded.pipeline.machine()).map_err(|problem| Finding { problem, remedy: REPORT_BUG })?;
+    // A store id includes the number of loads. The trial load was not stored, so it must not count.
+    let id_after_load = loaded.history.store_id();
+    Ok(StoreId::new(id_after_load.cluster_id(), id_after_load.max_load_count().saturating_sub(1)))
 }
 
-/// What was read, and nothing that is written.
-struct Unwritten(RecordMap);
+/// A store that loads the given records once, and discards all writes.
+struct DryRunStore(RecordMap);
 
-impl Store for Unwritten {
+impl Store for DryRunStore {
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         std::mem::take(&mut self.0).iter().try_for_each(|(key, value)| visit(key, value))
     }

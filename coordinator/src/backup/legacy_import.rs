@@ -1,4 +1,5 @@
-//! Writes the records of an 8c024a7 store as a current store. Unlike a restore, this keeps the store's identity.
+//! Converts a store from the legacy format, that of commit 8c024a7. `ratifyd-migrate` reads the old store's records,
+//! and this file writes them as a current store. Unlike a restore, this keeps the store's identity.
 
 use std::path::Path;
 
@@ -15,31 +16,41 @@ use crate::store::{
     codec::{self, Meta},
 };
 
-/// Creates a store in the empty directory `dir`, reads it back and compares every record. `wrote` receives the number of
-/// records written so far. Used by `ratifyd-migrate`; not part of the documented API.
+/// Creates a store in the empty directory `dir`, reads it back and compares every record. Returns the store's id.
+///
+/// `on_progress` receives the number of records written so far. This function is for `ratifyd-migrate`, and is not part
+/// of the documented API.
 ///
 /// # Errors
-/// The records are damaged or inconsistent, or the disk failed.
-pub fn import_legacy(mut records: RecordMap, dir: &Path, wrote: &mut dyn FnMut(u64)) -> Result<StoreId, StoreError> {
+/// Fails if the records are damaged or inconsistent, or on a disk error.
+pub fn import_legacy(
+    mut records: RecordMap,
+    dir: &Path,
+    on_progress: &mut dyn FnMut(u64),
+) -> Result<StoreId, StoreError> {
+    // The current format has a load history: the number and a random nonce of each recent start of the store. The
+    // legacy format has none, so an empty one is added for the decoder.
     let history = codec::encode_meta(&Meta::History(Vec::new()))?;
     records.insert(history.key.clone(), history.value.unwrap_or_default());
     let mut contents = StoreContents::decode(&records)?;
     let id = contents.store.clone();
-    // The old release drew no nonces, so no client can hold one that contradicts this.
+    // The legacy release generated no nonces, so no client can know one that contradicts the new nonce.
     contents.history = vec![(id.max_load_count(), LoadNonce::new(Uuid::new_v4()))];
 
     let options = EmbeddedOptions { cluster_id: Some(id.cluster_id()), ..EmbeddedOptions::new(dir) };
     let mut store = EmbeddedStore::open(options)?;
     store.load(&mut |_, _| Ok(()))?;
-    write_contents(&mut store, contents, wrote)?;
+    write_contents(&mut store, contents, on_progress)?;
     drop(store);
 
     let written = read_records(dir)?;
-    let rewritten = [history.key, codec::encode_meta(&Meta::Batch(0))?.key];
-    let differs = |key: &&Vec<u8>| !rewritten.contains(key) && records.get(*key) != written.get(*key);
+    // Only the load history and the batch number may differ from the original.
+    let exempt_keys = [history.key, codec::encode_meta(&Meta::Batch(0))?.key];
+    let differs = |key: &&Vec<u8>| !exempt_keys.contains(key) && records.get(*key) != written.get(*key);
     if let Some(key) = records.keys().chain(written.keys()).find(differs) {
         return Err(StoreError::damaged(codec::describe_key(key), "the converted record differs from the original"));
     }
+    // Free the original records before the check builds the whole state in memory.
     drop(records);
     match check_records(written).findings.into_iter().next() {
         Some(finding) => Err(StoreError::damaged(format!("store {id}"), finding.problem)),

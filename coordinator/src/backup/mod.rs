@@ -1,16 +1,20 @@
 //! Online backups, integrity checks and restores.
 //!
-//! A backup streams the state at the last synced batch. It holds the segments open and reads them twice. The first pass finds
-//! each key's latest position, so a backup needs only a few bytes of memory per key.
+//! A backup streams the store as of its last synced batch, while the coordinator keeps serving. It holds the log's
+//! segment files open and reads them twice. The first pass finds the latest position of each key, so a backup needs
+//! only a few bytes of memory per key.
 //!
-//! `ratifyd restore` validates the whole backup and builds a store in `unfinished-restore/`. It checks that store and moves it
-//! into place, `STORE` last. The original may have made decisions after the backup, so the restored store:
+//! `ratifyd restore` validates the whole backup and builds a store in `unfinished-restore/`. It checks that store and
+//! moves it into place. The `STORE` file, which identifies a store, is moved last.
 //!
-//! - has a new cluster id and key, and records the stores that it came from;
-//! - advances epochs and the load count by 2^32;
-//! - advances eviction watermarks to seven days after the clock and the newest id;
+//! The original store may have decided transactions after the backup was taken. The restored store therefore:
+//!
+//! - has a new cluster id and key, and records the stores that it came from (its *lineage*);
+//! - advances the clients' epochs, which are fencing tokens, and its load count (the number of starts) by 2^32;
+//! - advances the eviction watermarks to seven days after the clock and the newest id, so that an older transaction id
+//!   without a record is treated as expired rather than new;
 //! - drops `OPEN` transactions and removes the timeouts of `PREPARED` ones;
-//! - blocks each client until an operator accepts it.
+//! - blocks each client (a named writer of transactions) until an operator accepts it.
 //!
 //! `ratified_core::Restoration` makes these changes to the records.
 

@@ -1,4 +1,4 @@
-//! What a store held, read from a backup or from a copy of its directory.
+//! Reads all records of a backup file, or of a copy of a data directory, into memory. Restores and checks start here.
 
 use std::{
     collections::BTreeMap,
@@ -11,49 +11,57 @@ use ratified_protocol::{BackupReader, BackupSummary};
 
 use crate::store::{EmbeddedStore, StoreError};
 
-/// Bytes that are read at once.
-const READ_BYTES: usize = 1 << 20;
+/// The size of the buffer for reading a backup file.
+const READ_BUFFER_BYTES: usize = 1 << 20;
 
-/// What a store held, by key.
+/// A store's encoded records: each key with its value.
 pub(crate) type RecordMap = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Reads all of it: nothing is given out before it was found whole.
+/// Reads the backup file or data directory at `path`. Returns records only if the whole source is intact.
 ///
 /// # Errors
-/// It cannot be read, or is not what was written.
-pub(super) fn read_records(from: &Path) -> Result<RecordMap, StoreError> {
-    let file = |source| StoreError::File { action: "open", path: from.to_owned(), source };
-    let found = std::fs::metadata(from).map_err(file)?;
-    if found.is_dir() {
-        let mut map = RecordMap::new();
-        EmbeddedStore::read_copy(from, &mut |key, value| {
-            map.insert(key.to_vec(), value.to_vec());
+/// Fails if the source cannot be read or is damaged.
+pub(super) fn read_records(path: &Path) -> Result<RecordMap, StoreError> {
+    let open_error = |source| StoreError::File { action: "open", path: path.to_owned(), source };
+    let metadata = std::fs::metadata(path).map_err(open_error)?;
+    if metadata.is_dir() {
+        let mut records = RecordMap::new();
+        EmbeddedStore::read_copy(path, &mut |key, value| {
+            records.insert(key.to_vec(), value.to_vec());
             Ok(())
         })?;
-        return Ok(map);
+        return Ok(records);
     }
-    if !found.is_file() {
-        return Err(file(io::Error::other("it is neither a file nor a directory")));
+    if !metadata.is_file() {
+        return Err(open_error(io::Error::other("it is neither a file nor a directory")));
     }
-    read_backup(from, File::open(from).map_err(file)?).map(|(map, _)| map)
+    let file = File::open(path).map_err(open_error)?;
+    let (records, _summary) = read_backup_file(path, file)?;
+    Ok(records)
 }
 
-fn read_backup(path: &Path, mut file: File) -> Result<(RecordMap, BackupSummary), StoreError> {
+/// Parses and verifies a backup file. `path` is used only in errors.
+fn read_backup_file(path: &Path, mut file: File) -> Result<(RecordMap, BackupSummary), StoreError> {
     let damaged =
         |problem: &dyn std::fmt::Display| StoreError::damaged(path.display().to_string(), problem.to_string());
-    let (mut map, mut reader, mut buffer) = (RecordMap::new(), BackupReader::new(), vec![0; READ_BYTES]);
+    let read_error = |source| StoreError::File { action: "read", path: path.to_owned(), source };
+    let mut records = RecordMap::new();
+    let mut reader = BackupReader::new();
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     loop {
-        let read = file.read(&mut buffer);
-        let read = read.map_err(|source| StoreError::File { action: "read", path: path.to_owned(), source })?;
-        if read == 0 {
+        let len = file.read(&mut buffer).map_err(read_error)?;
+        if len == 0 {
             break;
         }
-        let add = &mut |key: &[u8], value: &[u8]| drop(map.insert(key.to_vec(), value.to_vec()));
-        reader.feed(buffer.get(..read).unwrap_or_default(), add).map_err(|e| damaged(&e))?;
+        let mut add_record = |key: &[u8], value: &[u8]| {
+            records.insert(key.to_vec(), value.to_vec());
+        };
+        reader.feed(buffer.get(..len).unwrap_or_default(), &mut add_record).map_err(|e| damaged(&e))?;
     }
     let summary = reader.finish().map_err(|e| damaged(&e))?;
-    if map.len() as u64 != summary.records {
+    // A repeated key replaces its earlier entry, which leaves the map with fewer records than the file.
+    if records.len() as u64 != summary.records {
         return Err(damaged(&"the backup contains a duplicate key"));
     }
-    Ok((map, summary))
+    Ok((records, summary))
 }

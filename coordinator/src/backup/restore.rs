@@ -1,4 +1,9 @@
-//! From a backup, or a copy of a data directory, to a store of its own that a coordinator can serve.
+//! Creates a new store from a backup or a copy of a data directory. This implements `ratifyd restore`.
+//!
+//! 1. Check that the target directory is empty, and read the whole backup.
+//! 2. Write the records to a staging directory, with the changes that the [parent module](super) lists.
+//! 3. Read the new store back and check it.
+//! 4. Move its files into the target directory.
 
 use std::{
     fs, io,
@@ -20,12 +25,12 @@ use crate::{
     store::{EmbeddedOptions, EmbeddedStore, Store as _, StoreContents, StoreError, log},
 };
 
-/// Where the store is made; its name says to whoever finds it that it was not finished.
-const UNFINISHED: &str = "unfinished-restore";
-/// Who is told to have each client until a job opens it.
-const OWNER: &str = "restore";
+/// The subdirectory in which the store is built. After a crash, its name shows that the restore did not finish.
+const STAGING_DIR: &str = "unfinished-restore";
+/// The name that is reported as the owner of every restored client, until a job opens that client.
+const PLACEHOLDER_OWNER: &str = "restore";
 
-/// Why nothing was restored. The directory has no store then.
+/// Why a restore failed. A failed restore creates no store in the target directory.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
@@ -36,9 +41,9 @@ pub enum RestoreError {
         found.display()
     )]
     Used {
-        /// The directory that was named.
+        /// The target directory.
         path: PathBuf,
-        /// Something in it.
+        /// One of the directory's entries.
         found: PathBuf,
     },
     /// The backup is unreadable or damaged, or the disk failed.
@@ -47,29 +52,29 @@ pub enum RestoreError {
     /// The chain of successive restores is too long.
     #[error(transparent)]
     Lineage(#[from] LineageFull),
-    /// The records do not agree with each other.
+    /// The backup was rejected because its records are inconsistent.
     #[error("the backup cannot be used: {}; {}", .0.problem, .0.remedy)]
     Refused(Finding),
 }
 
 impl RestoreError {
-    /// Whether this is an I/O error, as opposed to invalid data.
+    /// Returns whether this is an I/O error, as opposed to invalid data.
     pub fn is_io_error(&self) -> bool {
         matches!(self, Self::Store(error) if error.is_io_error())
     }
 }
 
-/// What was restored.
+/// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The store that the backup is of.
+    /// The store that was backed up.
     pub from: StoreId,
-    /// The new store.
+    /// The cluster id of the new store.
     pub store: Uuid,
-    /// Clients that wait for an operator to accept them.
+    /// The number of clients that are blocked until an operator accepts them.
     pub clients: u64,
-    /// Transactions that were OPEN, and are no longer known.
+    /// The number of OPEN transactions that were dropped.
     pub dropped: u64,
 }
 
@@ -78,52 +83,58 @@ pub struct Restored {
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(from: &Path, data_dir: &Path) -> Result<Restored, RestoreError> {
-    refuse_used(data_dir)?;
-    let read = StoreContents::decode(read_records(from)?)?;
-    let restoration = new_restoration(&read)?;
-    let unfinished = data_dir.join(UNFINISHED);
-    let made = make(read, &restoration, &unfinished);
-    if made.is_err() {
-        // What is left of it helps nobody, and its room may be what was missing.
-        let _ = fs::remove_dir_all(&unfinished);
+    require_empty_dir(data_dir)?;
+    let backup = StoreContents::decode(read_records(from)?)?;
+    let restoration = new_restoration(&backup)?;
+    let staging_dir = data_dir.join(STAGING_DIR);
+    let result = build_store(backup, &restoration, &staging_dir);
+    if result.is_err() {
+        // A partial store is useless, and the cause of the failure may be a full disk.
+        let _ = fs::remove_dir_all(&staging_dir);
     }
-    let restored = made?;
-    EmbeddedStore::move_to_parent(&unfinished, data_dir)?;
+    let restored = result?;
+    EmbeddedStore::move_to_parent(&staging_dir, data_dir)?;
     Ok(restored)
 }
 
-/// A restore of what was read, now.
+/// Prepares the changes that restoring `backup` at the current time makes to its records.
 ///
 /// # Errors
 /// See [`LineageFull`].
-pub(crate) fn new_restoration(of: &StoreContents) -> Result<Restoration, LineageFull> {
-    let (now, incarnation) = (SystemClock::new().now().wall, Incarnation::new(Uuid::new_v4()));
-    let owner = ShortText::try_from(OWNER.to_owned()).unwrap_or_default();
-    Restoration::new(of.store.clone(), of.lineage.clone(), now, incarnation, owner)
+pub(crate) fn new_restoration(backup: &StoreContents) -> Result<Restoration, LineageFull> {
+    let now = SystemClock::new().now().wall;
+    // An incarnation identifies the `open` call of a client's owner. A new one fences all previous owners.
+    let incarnation = Incarnation::new(Uuid::new_v4());
+    let owner = ShortText::try_from(PLACEHOLDER_OWNER.to_owned()).unwrap_or_default();
+    Restoration::new(backup.store.clone(), backup.lineage.clone(), now, incarnation, owner)
 }
 
-/// Makes the store, and reads it back.
-fn make(read: StoreContents, restoration: &Restoration, dir: &Path) -> Result<Restored, RestoreError> {
+/// Writes the restored records to a new store in `dir`, then reads that store back and checks it.
+fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> Result<Restored, RestoreError> {
     let mut store = EmbeddedStore::open(EmbeddedOptions::new(dir))?;
     store.load(&mut |_, _| Ok(()))?;
     let cluster_id =
         store.cluster_id().ok_or_else(|| StoreError::rejected("the restore", "the new store has no cluster id"))?;
-    let from = read.store.clone();
-    let made = StoreId::new(cluster_id, Restoration::loads(from.max_load_count()));
-    let (contents, held) = read.into_restored(restoration, made, LoadNonce::new(Uuid::new_v4()));
+    let from = backup.store.clone();
+    let new_id = StoreId::new(cluster_id, Restoration::loads(from.max_load_count()));
+    let (contents, counts) = backup.into_restored(restoration, new_id, LoadNonce::new(Uuid::new_v4()));
     write_contents(&mut store, contents, &mut |_| {})?;
     drop(store);
     match check(dir)?.findings.into_iter().next() {
         Some(finding) => Err(RestoreError::Refused(finding)),
-        None => Ok(Restored { from, store: cluster_id, clients: held.clients, dropped: held.dropped }),
+        None => Ok(Restored { from, store: cluster_id, clients: counts.clients, dropped: counts.dropped }),
     }
 }
 
-fn refuse_used(dir: &Path) -> Result<(), RestoreError> {
+/// Fails unless `dir` is empty or does not exist.
+fn require_empty_dir(dir: &Path) -> Result<(), RestoreError> {
     log::legacy::ensure_migrated(dir)?;
     let entries = match log::list_data_dir(dir) {
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
-    entries.into_iter().next().map_or(Ok(()), |found| Err(RestoreError::Used { path: dir.to_owned(), found }))
+    match entries.into_iter().next() {
+        Some(found) => Err(RestoreError::Used { path: dir.to_owned(), found }),
+        None => Ok(()),
+    }
 }

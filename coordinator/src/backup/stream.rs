@@ -1,4 +1,6 @@
-//! A frozen store as a stream of pieces, not faster than allowed.
+//! Encodes a snapshot of the store as a backup, and sends it in chunks to the HTTP response.
+//!
+//! `http/handlers/backup.rs` runs this on a blocking thread. Reading is rate limited, to protect commit latency.
 
 use std::{
     io, thread,
@@ -11,65 +13,70 @@ use tokio::sync::mpsc;
 
 use crate::store::{Snapshot, StoreError};
 
-/// Bytes that are handed over at once.
-const PIECE_BYTES: usize = 256 * 1024;
+/// A chunk is sent once it reaches this size.
+const CHUNK_BYTES: usize = 256 * 1024;
 
-/// How a backup gets on.
+/// The rate limit and the cancellation check of one backup.
 pub(crate) struct StreamControl<'a> {
-    /// At most so many bytes of the store are read in a second.
+    /// The maximum rate at which the store is read.
     pub(crate) bytes_per_second: u64,
-    /// Whether there is a reason to end it.
+    /// Returns `true` once the coordinator is shutting down.
     pub(crate) is_cancelled: &'a dyn Fn() -> bool,
 }
 
-/// Sends a backup of what was frozen to whoever takes the pieces; gives the number of its bytes.
+/// Sends a backup of `snapshot` to `chunks`, and returns its size in bytes. Blocks the calling thread.
 ///
 /// # Errors
-/// It is not whole: nobody takes the pieces any more, the coordinator stops, or the store cannot be read.
+/// Fails if the receiver is gone, the coordinator is shutting down, or the store cannot be read. The backup is then
+/// incomplete.
 pub(crate) fn stream_snapshot(
-    mut frozen: Box<dyn Snapshot>,
+    mut snapshot: Box<dyn Snapshot>,
     header: &BackupHeader,
-    progress: &StreamControl<'_>,
-    pieces: &mpsc::Sender<io::Result<Bytes>>,
+    control: &StreamControl<'_>,
+    chunks: &mpsc::Sender<io::Result<Bytes>>,
 ) -> Result<u64, StoreError> {
     let mut writer = BackupWriter::new(header);
-    let mut sent = 0;
-    let mut hand_over = |piece: Vec<u8>| {
-        sent += piece.len() as u64;
-        let gone = |_| StoreError::rejected("a backup", "the client disconnected");
-        pieces.blocking_send(Ok(piece.into())).map_err(gone)
+    let mut bytes_sent = 0;
+    let mut send_chunk = |chunk: Vec<u8>| {
+        bytes_sent += chunk.len() as u64;
+        let disconnected = |_| StoreError::rejected("a backup", "the client disconnected");
+        chunks.blocking_send(Ok(chunk.into())).map_err(disconnected)
     };
-    let mut rate = Rate { bytes_per_second: progress.bytes_per_second.max(1), next: Instant::now() };
-    let mut pace = |bytes| {
-        if (progress.is_cancelled)() {
+    let mut limiter = RateLimiter { bytes_per_second: control.bytes_per_second.max(1), next_read_at: Instant::now() };
+    let mut throttle = |bytes_read| {
+        if (control.is_cancelled)() {
             return Err(StoreError::rejected("a backup", "the coordinator is shutting down"));
         }
-        if pieces.is_closed() {
+        // The snapshot may read for a long time without producing a chunk, so a failed send would come too late.
+        if chunks.is_closed() {
             return Err(StoreError::rejected("a backup", "the client disconnected"));
         }
-        thread::sleep(rate.wait(bytes, Instant::now()));
+        thread::sleep(limiter.delay_after(bytes_read, Instant::now()));
         Ok(())
     };
-    frozen.visit(&mut pace, &mut |key, value| {
+    snapshot.visit(&mut throttle, &mut |key, value| {
         writer.record(key, value);
-        if writer.ready_bytes() >= PIECE_BYTES { hand_over(writer.take()) } else { Ok(()) }
+        if writer.ready_bytes() >= CHUNK_BYTES {
+            send_chunk(writer.take())?;
+        }
+        Ok(())
     })?;
-    hand_over(writer.finish())?;
-    Ok(sent)
+    send_chunk(writer.finish())?;
+    Ok(bytes_sent)
 }
 
-/// Spreads what is read over time. Time in which nothing was read is not made up for.
-struct Rate {
+/// Limits the rate of reads. Idle time earns no credit, so a pause is never followed by a burst.
+struct RateLimiter {
     bytes_per_second: u64,
-    next: Instant,
+    next_read_at: Instant,
 }
 
-impl Rate {
-    /// How long to wait after so many bytes were read.
-    fn wait(&mut self, bytes: usize, now: Instant) -> Duration {
+impl RateLimiter {
+    /// Accounts for a read of `bytes`, and returns how long to sleep before the next read.
+    fn delay_after(&mut self, bytes: usize, now: Instant) -> Duration {
         let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
-        self.next = self.next.max(now) + Duration::from_nanos(nanos);
-        self.next.saturating_duration_since(now)
+        self.next_read_at = self.next_read_at.max(now) + Duration::from_nanos(nanos);
+        self.next_read_at.saturating_duration_since(now)
     }
 }
 
@@ -85,7 +92,8 @@ mod tests {
         BackupHeader { store, batch: 1, time: WallTime::default() }
     }
 
-    fn frozen() -> Box<dyn Snapshot> {
+    /// Returns a snapshot of nine records, which fill several chunks.
+    fn snapshot() -> Box<dyn Snapshot> {
         let mut store = MemoryStore::new();
         let change = |key: u8| Change { key: vec![key], value: Some(vec![key; 100_000]) };
         let claim = Claim { loads: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };
@@ -94,38 +102,39 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_spread_over_time_and_never_made_up_for() {
-        let began = Instant::now();
-        let mut rate = Rate { bytes_per_second: 1000, next: began };
-        assert_eq!(rate.wait(500, began), Duration::from_millis(500));
-        assert_eq!(rate.wait(500, began), Duration::from_secs(1));
-        let later = began + Duration::from_secs(60);
-        assert_eq!(rate.wait(100, later), Duration::from_millis(100));
+    fn rate_limiter_spaces_reads_and_gives_no_credit_for_idle_time() {
+        let start = Instant::now();
+        let mut limiter = RateLimiter { bytes_per_second: 1000, next_read_at: start };
+        assert_eq!(limiter.delay_after(500, start), Duration::from_millis(500));
+        assert_eq!(limiter.delay_after(500, start), Duration::from_secs(1));
+        let later = start + Duration::from_secs(60);
+        assert_eq!(limiter.delay_after(100, later), Duration::from_millis(100));
     }
 
     #[test]
-    fn a_backup_that_nobody_takes_or_that_is_over_ends() {
-        let run = |is_over: bool| {
-            let (pieces, mut taken) = mpsc::channel(64);
-            if !is_over {
-                taken.close();
+    fn backup_stops_on_shutdown_or_when_the_client_disconnects() {
+        let error_of_backup = |is_shutting_down: bool| {
+            let (sender, mut receiver) = mpsc::channel(64);
+            if !is_shutting_down {
+                receiver.close();
             }
-            let progress = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| is_over };
-            stream_snapshot(frozen(), &header(), &progress, &pieces).unwrap_err().to_string()
+            let control = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| is_shutting_down };
+            stream_snapshot(snapshot(), &header(), &control, &sender).unwrap_err().to_string()
         };
-        assert_eq!(run(true), "a backup was rejected: the coordinator is shutting down");
-        assert_eq!(run(false), "a backup was rejected: the client disconnected");
+        assert_eq!(error_of_backup(true), "a backup was rejected: the coordinator is shutting down");
+        assert_eq!(error_of_backup(false), "a backup was rejected: the client disconnected");
     }
 
     #[test]
-    fn a_backup_is_sent_as_it_is_read_back() {
-        let (pieces, mut taken) = mpsc::channel(64);
-        let progress = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| false };
-        let sent = stream_snapshot(frozen(), &header(), &progress, &pieces).unwrap();
-        drop(pieces);
-        let (mut reader, mut keys) = (BackupReader::new(), Vec::new());
-        while let Some(piece) = taken.blocking_recv() {
-            reader.feed(&piece.unwrap(), &mut |key, _| keys.push(key.to_vec())).unwrap();
+    fn streamed_backup_reads_back_with_its_header_and_all_keys() {
+        let (sender, mut receiver) = mpsc::channel(64);
+        let control = StreamControl { bytes_per_second: u64::MAX, is_cancelled: &|| false };
+        let sent = stream_snapshot(snapshot(), &header(), &control, &sender).unwrap();
+        drop(sender);
+        let mut reader = BackupReader::new();
+        let mut keys = Vec::new();
+        while let Some(chunk) = receiver.blocking_recv() {
+            reader.feed(&chunk.unwrap(), &mut |key, _| keys.push(key.to_vec())).unwrap();
         }
         let summary = reader.finish().unwrap();
         assert_eq!((summary.bytes, summary.records, summary.header), (sent, 9, header()));
