@@ -1,4 +1,7 @@
-//! Builds, writes and verifies an unpartitioned copy of a store. Migrations from etcd and PostgreSQL share these steps.
+//! Builds, writes and verifies an unpartitioned copy of a store.
+//!
+//! The migrations from etcd and from PostgreSQL to a data directory share these steps. The migration to PostgreSQL uses
+//! only [`verify`].
 
 use std::collections::BTreeMap;
 
@@ -13,10 +16,10 @@ use crate::{
     store::{EmbeddedOptions, EmbeddedStore, StoreContents, StoreError, TargetState, codec},
 };
 
-/// What every batch has, beside what is asked for: its number, and the clock.
-const STAMPS: usize = 2;
+/// The number of records that every batch writes in addition to the contents: the batch number and the store's clock.
+const BATCH_META_RECORDS: usize = 2;
 
-/// Locks the directory that the store moves to.
+/// Locks the destination directory for the store `cluster_id`. Also returns what the directory currently holds.
 pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, TargetState), StoreError> {
     let mut options = EmbeddedOptions::new(&config.data_dir);
     options.segment_bytes = config.log_segment_bytes;
@@ -24,11 +27,13 @@ pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(Embedded
     EmbeddedStore::open_for_import(options)
 }
 
-pub(super) fn check_vacant(config: &Config, occupant: &TargetState, cluster_id: Uuid) -> Result<(), MoveError> {
-    match occupant {
+/// Fails unless the destination directory is empty, or holds only an unfinished import that may be overwritten.
+pub(super) fn check_vacant(config: &Config, target_state: &TargetState, cluster_id: Uuid) -> Result<(), MoveError> {
+    match target_state {
         TargetState::Empty => Ok(()),
-        // It may be all that there is of another store.
-        TargetState::UnfinishedImport(_, of) if of.is_none_or(|of| of == cluster_id) => Ok(()),
+        // The unfinished import of another store must be kept, because it may be the only usable copy of that store.
+        // `None` means that the import was interrupted before it wrote a store id.
+        TargetState::UnfinishedImport(_, imported_id) if imported_id.is_none_or(|id| id == cluster_id) => Ok(()),
         TargetState::UnfinishedImport(..) | TargetState::Store(_) => {
             let dir = config.data_dir.display();
             Err(MoveError::Refused(format!("data_dir: {dir} already contains a store; choose an empty directory")))
@@ -36,7 +41,9 @@ pub(super) fn check_vacant(config: &Config, occupant: &TargetState, cluster_id: 
     }
 }
 
-/// What the store will hold.
+/// Merges the contents of all partitions into those of one store, with the id `store`.
+///
+/// The migration counts as a load (a start) of the store, so it is added to the load history with its `nonce`.
 pub(super) fn merge_partitions(parts: Vec<StoreContents>, store: StoreId, nonce: LoadNonce) -> StoreContents {
     let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
     let mut history = LoadHistory::join(&histories);
@@ -46,41 +53,42 @@ pub(super) fn merge_partitions(parts: Vec<StoreContents>, store: StoreId, nonce:
     StoreContents { store, batch: 0, history, lineage, part }
 }
 
-/// Writes it, reads it back, and compares.
+/// Writes `contents` to an empty store, then reads the store back and verifies it. `total` is the number of records.
 pub(super) fn write_and_verify(
     store: &mut EmbeddedStore,
     contents: StoreContents,
-    all: u64,
-    tell: &mut ProgressCallback<'_>,
+    total: u64,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
-    tell(Step::Write.started(all));
+    on_progress(Step::Write.started(total));
+    // `done` includes the store's metadata records, which `total` does not.
     write_contents(store, contents.clone(), &mut |done| {
-        tell(Progress { step: Step::Write, done: done.min(all), all })
+        on_progress(Progress { step: Step::Write, done: done.min(total), all: total })
     })?;
-    tell(Step::Compare.started(all));
-    let mut map = BTreeMap::new();
+    on_progress(Step::Compare.started(total));
+    let mut copy = BTreeMap::new();
     store.read(&mut |key, value| {
-        map.insert(key.to_vec(), value.to_vec());
+        copy.insert(key.to_vec(), value.to_vec());
         Ok(())
     })?;
-    verify(contents, map)
+    verify(contents, copy)
 }
 
-/// Checks that a copy holds exactly these contents, and that a coordinator can load it.
-pub(super) fn verify(expected: StoreContents, map: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
-    let differs = |key: &[u8]| {
+/// Checks that `copy` holds exactly the expected records, and that a coordinator can load it.
+pub(super) fn verify(expected: StoreContents, copy: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
+    let mismatch = |key: &[u8]| {
         StoreError::damaged(codec::describe_key(key), "verification failed: the copy differs from the source")
     };
-    let mut count = 0;
+    let mut expected_count = 0;
     for change in expected.into_changes() {
         let change = change?;
-        if map.get(&change.key) != change.value.as_ref() {
-            return Err(differs(&change.key).into());
+        if copy.get(&change.key) != change.value.as_ref() {
+            return Err(mismatch(&change.key).into());
         }
-        count += 1;
+        expected_count += 1;
     }
-    if map.len() != count + STAMPS {
+    if copy.len() != expected_count + BATCH_META_RECORDS {
         return Err(StoreError::damaged("the new store", "it has records that were never written").into());
     }
-    MoveError::check_loadable(map.into_iter())
+    MoveError::check_loadable(copy.into_iter())
 }

@@ -1,4 +1,4 @@
-//! Why a store was not moved.
+//! The errors of migrating a store, and of accepting a restore of etcd or PostgreSQL.
 
 use ratified_cluster::{
     machine::MachineError,
@@ -15,8 +15,8 @@ use crate::{
     store::{StoreError, etcd::GatewayError},
 };
 
-/// A move or [`accept_restore`](super::accept_restore()) failed. It is safe to repeat, and the source remains usable
-/// unless the message says otherwise.
+/// A migration or [`accept_restore`](super::accept_restore()) failed. It is safe to repeat, and the source remains
+/// usable unless the message states otherwise.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum MoveError {
@@ -32,7 +32,7 @@ pub enum MoveError {
     /// The data directory or PostgreSQL cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The store's state does not allow a move. The message gives the remedy.
+    /// The store's state does not allow the operation. The message gives the remedy.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The destination prefix is in use.
@@ -52,22 +52,23 @@ pub enum MoveError {
     /// The records are inconsistent, so no coordinator could load them.
     #[error("the store cannot be used: {}; {}", .0.problem, .0.remedy)]
     Unsound(Finding),
-    /// A coordinator or another move conflicts with this one. The message gives the remedy.
+    /// The operation was rejected, for example because a coordinator or another migration is using the store. The
+    /// message gives the remedy.
     #[error("{0}")]
     Refused(String),
 }
 
 impl MoveError {
-    /// Whether the cause is an I/O failure of the disk or etcd, which a retry may fix.
+    /// Returns whether the cause is an I/O failure of the disk or etcd, which a retry may fix.
     pub fn is_io_error(&self) -> bool {
         match self {
             Self::Store(error) => error.is_io_error(),
-            Self::Etcd(stop) => matches!(stop, MachineError::TimedOut { .. }),
+            Self::Etcd(error) => matches!(error, MachineError::TimedOut { .. }),
             _ => false,
         }
     }
 
-    /// Refuses what no coordinator would start on.
+    /// Fails with [`Self::Unsound`] if a coordinator could not start on a store with these keys and values.
     pub(super) fn check_loadable(records: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<(), Self> {
         match check_records(records.collect()).findings.into_iter().next() {
             Some(finding) => Err(Self::Unsound(finding)),

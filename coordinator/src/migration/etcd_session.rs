@@ -1,4 +1,10 @@
-//! The etcd that a store is moved to, or from.
+//! The etcd operations that migrations and `accept-restore` share.
+//!
+//! In etcd, a store is divided into partitions. Each has a *claim*, a record of its owner, and every write to the
+//! partition requires that claim to be unchanged. A session claims all partitions first. If a coordinator or another
+//! migration then takes one over, the session's next write fails.
+//!
+//! `ratified_cluster` describes each operation as a [`Machine`], a state machine that produces etcd transactions.
 
 use std::{
     collections::BTreeMap,
@@ -9,9 +15,10 @@ use std::{
 use bytes::Bytes;
 use ratified_cluster::{
     Keys, NodeId, View,
+    compaction::{CompactLog, FinishedCompaction},
     etcd::{Txn, TxnResponse},
     log::{LoadPartition, Loaded},
-    machine::{Machine, MachineError, Progress as Goes},
+    machine::{Machine, MachineError, Progress as MachineProgress},
     membership::{ProbeCompares, ReadView},
     migration::{FinishMigration, import_records},
     ownership::{ClaimPartition, ClaimResult, FencingToken},
@@ -29,176 +36,210 @@ use crate::{
     },
 };
 
-/// What a partition holds, by key.
+/// The encoded records of one partition: each key with its value.
 pub(super) type Records = BTreeMap<Bytes, Bytes>;
 
-/// How many lifes of a lease coordinators are waited for that were killed.
-const LEASES: u32 = 3;
-/// How often it is looked whether they have ended.
-const LOOK: Duration = Duration::from_millis(200);
-/// How often it is told that etcd has not answered yet.
-const REACH: Duration = Duration::from_secs(5);
-/// Somebody was faster. Nothing was given up.
-const NOT_ALONE: &str = "a coordinator or another move is using the store; the source is still authoritative. \
-                         Stop the other process and repeat the command";
+/// How long to wait for the leases of killed coordinators to expire, as a multiple of the lease's TTL.
+const MAX_WAIT_IN_LEASE_TTLS: u32 = 3;
+/// The interval between reads of the member list during that wait.
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between progress reports while etcd has not responded.
+const CONNECT_REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The error if another process changes a claim or the cluster's metadata first. The source is not retired then.
+const STORE_IN_USE: &str = "a coordinator or another move is using the store; the source is still authoritative. \
+                            Stop the other process and repeat the command";
 
-/// See the module. Everything is claimed with what was drawn for it.
+/// The connection to etcd of one migration or `accept-restore` command.
 pub(super) struct EtcdSession {
     gateway: Gateway,
+    /// The etcd keys under `etcd_prefix`.
     pub(super) keys: Keys,
+    /// A random value that identifies this session. All of its claims carry it.
     pub(super) nonce: LoadNonce,
+    /// A random node id for the claims. The session does not join the cluster.
     node: NodeId,
-    patience: Duration,
+    /// How long an operation is retried while etcd is unavailable.
+    timeout: Duration,
     lease_ttl: Duration,
 }
 
 impl EtcdSession {
-    /// Finds an etcd that can be used. Until it has answered, how long it is still waited for is told at once and then now and
-    /// then.
-    pub(super) async fn connect(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Self, MoveError> {
+    /// Connects to etcd and checks that it is usable. Reports progress at once, then periodically until etcd responds.
+    pub(super) async fn connect(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Self, MoveError> {
         config.check_etcd()?;
-        let remote = Self {
+        let session = Self {
             gateway: Gateway::new(GatewayOptions::from_config(&config.etcd))?,
             keys: config.etcd.prefix.clone(),
             nonce: LoadNonce::new(Uuid::new_v4()),
             node: NodeId::new(Uuid::new_v4()),
-            patience: Duration::from_millis(config.storage_timeout_ms),
+            timeout: Duration::from_millis(config.storage_timeout_ms),
             lease_ttl: Duration::from_secs(config.etcd.lease_ttl_seconds),
         };
-        // The last attempt, a login and a read, may begin just before the timeout.
-        let one = Duration::from_millis(config.etcd.request_timeout_ms);
-        let longest = remote.patience.saturating_add(one.saturating_mul(2));
-        let probed = async {
-            remote.gateway.discover::<MoveError>(&remote.keys, remote.patience).await?;
-            remote.drive(ProbeCompares(remote.keys.clone())).await.map_err(MoveError::from)
+        // The last attempt takes two requests, a login and a read, and may begin just before the timeout.
+        let request_timeout = Duration::from_millis(config.etcd.request_timeout_ms);
+        let max_wait = session.timeout.saturating_add(request_timeout.saturating_mul(2));
+        let probe = async {
+            session.gateway.discover::<MoveError>(&session.keys, session.timeout).await?;
+            // Fencing depends on etcd's compares, so check that they are enforced.
+            session.drive(ProbeCompares(session.keys.clone())).await.map_err(MoveError::from)
         };
-        telling(probed, longest, tell).await?;
-        Ok(remote)
+        report_while_connecting(probe, max_wait, on_progress).await?;
+        Ok(session)
     }
 
+    /// Runs `machine` against etcd until it finishes, fails or times out.
     pub(super) async fn drive<M: Machine>(&self, machine: M) -> Result<M::Done, MachineError> {
-        self.gateway.drive(machine, self.patience).await
+        self.gateway.drive(machine, self.timeout).await
     }
 
-    /// The cluster as it is.
+    /// Reads the cluster's metadata, members and claims.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no store exists under the prefix, or if etcd cannot be read.
     pub(super) async fn read_view(&self) -> Result<View, MoveError> {
-        let nothing = || {
-            MoveError::rejected(format!(
+        match self.drive(ReadView::new(self.keys.clone())).await {
+            Ok(view) => Ok(view),
+            // The metadata is missing. For a running node that means lost writes, but here the likely cause is a wrong
+            // prefix or endpoint.
+            Err(MachineError::Restored(_)) => Err(MoveError::rejected(format!(
                 "etcd_prefix: no store exists under {}; check etcd_prefix and etcd_endpoints",
                 self.keys.prefix()
-            ))
-        };
-        let looked = self.drive(ReadView::new(self.keys.clone())).await;
-        looked.map_err(|stop| if matches!(stop, MachineError::Restored(_)) { nothing() } else { stop.into() })
+            ))),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    /// The same, once no coordinator of it lives. One that was killed counts as alive as long as its lease does.
-    pub(super) async fn wait_until_no_members(&self, tell: &mut ProgressCallback<'_>) -> Result<View, MoveError> {
-        let end = Instant::now() + self.lease_ttl * LEASES;
-        let mut is_told = false;
+    /// Polls the cluster until no coordinator is a member, and returns that view.
+    ///
+    /// A killed coordinator remains a member until its lease expires. One that outlasts the wait must still be running,
+    /// which is an error.
+    pub(super) async fn wait_until_no_members(
+        &self,
+        on_progress: &mut ProgressCallback<'_>,
+    ) -> Result<View, MoveError> {
+        let deadline = Instant::now() + self.lease_ttl * MAX_WAIT_IN_LEASE_TTLS;
+        let mut has_reported = false;
         loop {
             let view = self.read_view().await?;
             let urls: Vec<_> = view.members.values().map(|member| member.url.as_str()).collect();
             if urls.is_empty() {
                 return Ok(view);
             }
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 let problem = format!("coordinators are still running at {}; stop them first", urls.join(", "));
                 return Err(MoveError::Refused(problem));
             }
-            if !std::mem::replace(&mut is_told, true) {
-                tell(Step::Wait.started(0));
+            if !has_reported {
+                has_reported = true;
+                on_progress(Step::Wait.started(0));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
         }
     }
 
-    /// Takes every partition, whoever has it, with at least so many loads; `place` is what is told of the owner.
-    pub(super) async fn claim_all(&self, view: &View, loads: u64, place: &str) -> Result<Vec<FencingToken>, MoveError> {
-        let mut holds = Vec::new();
+    /// Claims every partition, whether or not it has an owner. Returns the fencing tokens in partition order.
+    ///
+    /// Each claim gets a load number (which grows with each takeover) of at least `min_loads`. It stores `owner_label`
+    /// where a coordinator would store its URL.
+    pub(super) async fn claim_all(
+        &self,
+        view: &View,
+        min_loads: u64,
+        owner_label: &str,
+    ) -> Result<Vec<FencingToken>, MoveError> {
+        let mut tokens = Vec::new();
         for partition in view.meta.record.partitions.all() {
-            let (node, nonce, url) = (self.node, self.nonce, place.to_owned());
-            let claim = Claim { loads, node, url, tenure: ClaimState::Free, nonce };
+            let claim = Claim {
+                loads: min_loads,
+                node: self.node,
+                url: owner_label.to_owned(),
+                // Any coordinator may take the partition as soon as the cluster is ready.
+                tenure: ClaimState::Free,
+                nonce: self.nonce,
+            };
             match self.drive(ClaimPartition::for_maintenance(self.keys.clone(), view, partition, claim)).await? {
-                ClaimResult::Ours(hold) => holds.push(*hold),
-                ClaimResult::Missed => return Err(MoveError::rejected(NOT_ALONE)),
+                ClaimResult::Ours(token) => tokens.push(*token),
+                ClaimResult::Missed => return Err(MoveError::rejected(STORE_IN_USE)),
             }
         }
-        Ok(holds)
+        Ok(tokens)
     }
 
-    /// Reads a partition back.
-    pub(super) async fn load(&self, hold: &FencingToken, of: &Meta) -> Result<Loaded, MachineError> {
-        self.drive(LoadPartition::new(hold.clone(), of.partitions, codec::LAYOUT)).await
+    /// Reads all records of a claimed partition.
+    pub(super) async fn load(&self, token: &FencingToken, meta: &Meta) -> Result<Loaded, MachineError> {
+        self.drive(LoadPartition::new(token.clone(), meta.partitions, codec::LAYOUT)).await
     }
 
-    /// Fills a partition that has nothing. `done` records, of all, were written before.
+    /// Writes `records` to an empty partition.
+    ///
+    /// Progress is reported for the whole store: it has `total` records, and earlier partitions took `written_before`.
     pub(super) async fn write_partition(
         &self,
-        hold: &FencingToken,
+        token: &FencingToken,
         records: &Records,
-        (done, all): (u64, u64),
-        tell: &mut ProgressCallback<'_>,
+        written_before: u64,
+        total: u64,
+        on_progress: &mut ProgressCallback<'_>,
     ) -> Result<(), MoveError> {
-        let folding = import_records(hold.clone(), codec::LAYOUT, records)?;
-        let keys = folding.remaining_keys().max(1) as u64;
-        let told = Told {
-            machine: folding,
-            tell: |left: usize| {
-                let written = (records.len() as u64).saturating_mul(keys.saturating_sub(left as u64)) / keys;
-                tell(Progress { step: Step::Write, done: done + written, all });
-            },
+        let import = import_records(token.clone(), codec::LAYOUT, records)?;
+        let total_keys = import.remaining_keys().max(1) as u64;
+        let on_response = |remaining_keys: usize| {
+            // One etcd key can hold several records, so estimate the records from the share of keys written.
+            let written_keys = total_keys.saturating_sub(remaining_keys as u64);
+            let written = (records.len() as u64).saturating_mul(written_keys) / total_keys;
+            on_progress(Progress { step: Step::Write, done: written_before + written, all: total });
         };
-        self.drive(told).await?;
+        self.drive(ImportWithProgress { import, on_response }).await?;
         Ok(())
     }
 
-    /// Makes something else of the cluster if all partitions are still ours.
+    /// Replaces the cluster's metadata, provided that it still equals `expected` and no claim in `tokens` has changed.
     pub(super) async fn set_meta(
         &self,
-        seen: &Stored<Meta>,
+        expected: &Stored<Meta>,
         wanted: Meta,
-        holds: Vec<FencingToken>,
+        tokens: Vec<FencingToken>,
     ) -> Result<(), MoveError> {
-        match self.drive(FinishMigration::new(self.keys.clone(), seen.clone(), wanted, holds)).await? {
-            true => Ok(()),
-            false => Err(MoveError::rejected(NOT_ALONE)),
-        }
+        let is_replaced = self.drive(FinishMigration::new(self.keys.clone(), expected.clone(), wanted, tokens)).await?;
+        if is_replaced { Ok(()) } else { Err(MoveError::rejected(STORE_IN_USE)) }
     }
 }
 
-/// Waits for an answer of etcd, and tells how long it has.
-async fn telling<T>(answer: impl Future<Output = T>, longest: Duration, tell: &mut ProgressCallback<'_>) -> T {
-    let (mut answer, mut waited) = (pin!(answer), Duration::ZERO);
+/// Awaits `connecting`, and periodically reports the time waited so far. `max_wait` is only reported, not enforced.
+async fn report_while_connecting<T>(
+    connecting: impl Future<Output = T>,
+    max_wait: Duration,
+    on_progress: &mut ProgressCallback<'_>,
+) -> T {
+    let mut connecting = pin!(connecting);
+    let mut waited = Duration::ZERO;
     loop {
-        tell(Progress { step: Step::Reach, done: waited.as_secs(), all: longest.as_secs() });
-        if let Ok(answer) = tokio::time::timeout(REACH, &mut answer).await {
-            return answer;
+        on_progress(Progress { step: Step::Reach, done: waited.as_secs(), all: max_wait.as_secs() });
+        if let Ok(result) = tokio::time::timeout(CONNECT_REPORT_INTERVAL, &mut connecting).await {
+            return result;
         }
-        waited += REACH;
+        waited += CONNECT_REPORT_INTERVAL;
     }
 }
 
-/// A fold that tells how much is left.
-struct Told<F> {
-    machine: ratified_cluster::compaction::CompactLog,
-    tell: F,
+/// Wraps the import of a partition, and passes the number of unwritten keys to `on_response` after each etcd response.
+struct ImportWithProgress<F> {
+    /// An import writes records in their compacted form, so it uses the machine for log compaction.
+    import: CompactLog,
+    on_response: F,
 }
 
-impl<F: FnMut(usize)> Machine for Told<F> {
-    type Done = ratified_cluster::compaction::FinishedCompaction;
+impl<F: FnMut(usize)> Machine for ImportWithProgress<F> {
+    type Done = FinishedCompaction;
 
     fn command(&self) -> Txn {
-        self.machine.command()
+        self.import.command()
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Goes<Self::Done>, MachineError> {
-        let goes = self.machine.answer(answer)?;
-        (self.tell)(self.machine.remaining_keys());
-        Ok(goes)
+    fn answer(&mut self, response: TxnResponse) -> Result<MachineProgress<Self::Done>, MachineError> {
+        let progress = self.import.answer(response)?;
+        (self.on_response)(self.import.remaining_keys());
+        Ok(progress)
     }
 }
 
@@ -206,18 +247,18 @@ impl<F: FnMut(usize)> Machine for Told<F> {
 mod tests {
     use super::*;
 
-    /// Nobody listens there.
-    const NOWHERE: &str = "http://127.0.0.1:1";
+    /// An address at which nothing listens.
+    const UNREACHABLE_URL: &str = "http://127.0.0.1:1";
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_for_an_etcd_that_does_not_answer_is_told_so_at_once_and_how_long_it_will_take() {
+    async fn connecting_to_an_unreachable_etcd_reports_progress_and_the_time_limit_at_once() {
         let mut config = Config::local("unused");
-        config.etcd.endpoints = vec![NOWHERE.parse().unwrap()];
-        let mut told = Vec::new();
-        let reached = EtcdSession::connect(&config, &mut |progress| told.push(progress.to_string())).await;
-        assert!(reached.is_err_and(|error| error.is_io_error()), "it may be tried again");
-        assert_eq!(told[0], "connecting to etcd: 0 s of at most 64 s");
-        assert_eq!(told[1], "connecting to etcd: 5 s of at most 64 s");
-        assert_eq!(told[12], "connecting to etcd: 60 s of at most 64 s");
+        config.etcd.endpoints = vec![UNREACHABLE_URL.parse().unwrap()];
+        let mut reports = Vec::new();
+        let result = EtcdSession::connect(&config, &mut |progress| reports.push(progress.to_string())).await;
+        assert!(result.is_err_and(|error| error.is_io_error()), "expected a retryable I/O error");
+        assert_eq!(reports[0], "connecting to etcd: 0 s of at most 64 s");
+        assert_eq!(reports[1], "connecting to etcd: 5 s of at most 64 s");
+        assert_eq!(reports[12], "connecting to etcd: 60 s of at most 64 s");
     }
 }

@@ -1,17 +1,19 @@
-//! Moves a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
+//! Migrates a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
 //!
-//! An interrupted operation is safe to repeat. At most one copy is live: the destination is enabled only after the
-//! source is retired, and both carry the move's nonce.
+//! A *store* is all of a coordinator's durable data. A migration (`ratifyd move`) rebuilds the store from its records.
+//! It keeps the cluster id, the ages of the records and the *load history*, which lists the store's recent starts. Jobs
+//! therefore recognize the migrated store as the one that they used before.
 //!
-//! A move rebuilds the store from its records. It keeps the cluster id, load history and record ages, so jobs recognize the
-//! store. On etcd, the mover claims every partition with one nonce.
+//! At most one copy can be served at any time, because the destination is enabled only after the source is retired. A
+//! retired directory contains a `MOVED` file, and a retired store in a database is marked there. Both copies carry the
+//! migration's random nonce. On etcd, it is in the claim (the ownership record) of every partition.
 //!
-//! The source can be served until the copy is verified and the source is retired. A retired directory contains a `MOVED` file,
-//! and a retired store in a database is marked there. After an interruption in the last step, neither copy can be served until
-//! the move is repeated. Repeating a finished move exits with 0.
+//! An interrupted operation is safe to repeat. The source can be served until the copy is verified and the source is
+//! retired. After an interruption in the last step, neither copy can be served until the migration is repeated.
+//! Repeating a finished migration succeeds, and the command exits with 0.
 //!
-//! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one batch per
-//! partition.
+//! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one
+//! batch per partition.
 
 // Each direction (`to_etcd.rs`, `to_dir.rs`, `postgres/`) takes the same steps, which `Step` reports:
 //
@@ -21,7 +23,7 @@
 // 4. Retire. Mark the source as moved. From here on, it cannot be served.
 // 5. Enable. Mark the destination as ready.
 //
-// `etcd_session.rs` and `copy.rs` have what the directions share. `accept_restore.rs` resumes a restored etcd.
+// `etcd_session.rs` and `copy.rs` contain the shared code. `accept_restore.rs` resumes a restored etcd.
 
 mod accept_restore;
 mod copy;
@@ -43,11 +45,11 @@ pub use self::{
     to_etcd::to_etcd,
 };
 
-/// The result of a move.
+/// The result of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Moved {
-    /// The store's ID after the move.
+    /// The store's id after the migration.
     pub store: StoreId,
     /// The number of records copied; `None` if an earlier attempt copied them.
     pub records: Option<u64>,
@@ -58,9 +60,9 @@ pub struct Moved {
 pub struct Progress {
     /// The current step.
     pub step: Step,
-    /// Completed units: records, unless the step says otherwise.
+    /// The number of completed units. The unit is a record, unless the [`Step`] documents another one.
     pub done: u64,
-    /// Total units.
+    /// The total number of units.
     pub all: u64,
 }
 
@@ -80,7 +82,7 @@ pub enum Step {
     Compare,
     /// Recording the restore. The units are partitions.
     Accept,
-    /// Retiring the source.
+    /// Retiring the source, so that it can no longer be served.
     GiveUp,
     /// Enabling the destination.
     Enable,
@@ -90,8 +92,9 @@ pub enum Step {
 pub type ProgressCallback<'a> = dyn FnMut(Progress) + 'a;
 
 impl Step {
-    fn started(self, all: u64) -> Progress {
-        Progress { step: self, done: 0, all }
+    /// Returns the progress report for the start of this step, which has `total` units.
+    fn started(self, total: u64) -> Progress {
+        Progress { step: self, done: 0, all: total }
     }
 }
 

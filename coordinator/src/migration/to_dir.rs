@@ -1,4 +1,10 @@
-//! From an etcd to a data directory.
+//! Migrates a store from etcd to a data directory. This implements `ratifyd move --to-dir`.
+//!
+//! 1. Wait until no coordinator is running. Claim every partition to fence other writers, and read its records.
+//! 2. Merge the partitions, mark the directory as importing, and write the records.
+//! 3. Read the directory back and compare it.
+//! 4. Retire the cluster by marking it as moved.
+//! 5. Remove the directory's importing mark.
 
 use ratified_cluster::{
     View,
@@ -18,64 +24,70 @@ use crate::{
     store::{EmbeddedStore, Store as _, StoreContents, TargetState},
 };
 
-/// Moves the store from etcd to `data_dir`, which must be empty or absent. Stop all coordinators first. Jobs need no
+/// Migrates the store from etcd to `data_dir`, which must be empty or absent. Stop all coordinators first. Jobs need no
 /// changes.
 ///
 /// # Errors
 /// See [`MoveError`]. The copy in etcd stays authoritative until [`Step::GiveUp`].
-pub async fn to_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
-    let remote = EtcdSession::connect(config, tell).await?;
-    let view = remote.read_view().await?;
+pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+    let etcd = EtcdSession::connect(config, on_progress).await?;
+    let view = etcd.read_view().await?;
     let Meta { cluster_id, state, .. } = view.meta.record;
-    let (mut store, occupant) = open_target(config, cluster_id)?;
+    let (mut target, target_state) = open_target(config, cluster_id)?;
     if state == ClusterState::Moved {
-        return go_on(&remote, &view, &store, &occupant, tell);
+        return resume(&etcd, &view, &target, &target_state, on_progress);
     }
     check_cluster_state(state)?;
-    check_vacant(config, &occupant, cluster_id)?;
-    let view = remote.wait_until_no_members(tell).await?;
-    tell(Step::Read.started(0));
-    let holds = remote.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
+    check_vacant(config, &target_state, cluster_id)?;
+    let view = etcd.wait_until_no_members(on_progress).await?;
+    on_progress(Step::Read.started(0));
+    // Like a coordinator, the migration uses etcd's revision as its load number, which must grow with each takeover.
+    let tokens = etcd.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
     let mut parts = Vec::new();
-    for hold in &holds {
-        let records = remote.load(hold, &view.meta.record).await?.records;
-        // One that was never served has nothing, not even a clock.
+    for token in &tokens {
+        let records = etcd.load(token, &view.meta.record).await?.records;
+        // A partition that was never served has no records, not even the metadata that decoding requires.
         if !records.is_empty() {
             parts.push(StoreContents::decode(records)?);
         }
     }
-    let loads = holds.iter().map(|hold| hold.claim().loads).max().unwrap_or(1);
-    let contents = merge_partitions(parts, StoreId::new(cluster_id, loads), remote.nonce);
-    let (moved, all) = (contents.store.clone(), contents.part.records.len() as u64);
+    let max_loads = tokens.iter().map(|token| token.claim().loads).max().unwrap_or(1);
+    let contents = merge_partitions(parts, StoreId::new(cluster_id, max_loads), etcd.nonce);
+    let new_id = contents.store.clone();
+    let total = contents.part.records.len() as u64;
 
-    store.begin_import(remote.nonce)?;
-    store.load(&mut |_, _| Ok(()))?;
-    write_and_verify(&mut store, contents, all, tell)?;
-    tell(Step::GiveUp.started(all));
-    remote.set_meta(&view.meta, Meta { state: ClusterState::Moved, ..view.meta.record }, holds).await?;
-    tell(Step::Enable.started(all));
-    store.finish_import()?;
-    Ok(Moved { store: moved, records: Some(all) })
+    target.begin_import(etcd.nonce)?;
+    // A store must be loaded before it is written, even if it is empty.
+    target.load(&mut |_, _| Ok(()))?;
+    write_and_verify(&mut target, contents, total, on_progress)?;
+    on_progress(Step::GiveUp.started(total));
+    etcd.set_meta(&view.meta, Meta { state: ClusterState::Moved, ..view.meta.record }, tokens).await?;
+    on_progress(Step::Enable.started(total));
+    target.finish_import()?;
+    Ok(Moved { store: new_id, records: Some(total) })
 }
 
-/// Ends a move whose cluster was given up: what took its place is whole.
-fn go_on(
-    remote: &EtcdSession,
+/// Finishes a migration that has already retired the cluster. Its copy in the directory was verified before that step.
+fn resume(
+    etcd: &EtcdSession,
     view: &View,
-    store: &EmbeddedStore,
-    occupant: &TargetState,
-    tell: &mut ProgressCallback<'_>,
+    target: &EmbeddedStore,
+    target_state: &TargetState,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
-    let newest = view.claims.values().max_by_key(|claim| claim.record.loads);
-    let (loads, place) = newest.map_or((0, "?"), |claim| (claim.record.loads, claim.record.url.as_str()));
+    // The migration stored the path of its destination as the URL of its claims.
+    let newest_claim = view.claims.values().max_by_key(|claim| claim.record.loads);
+    let (loads, destination) = newest_claim.map_or((0, "?"), |claim| (claim.record.loads, claim.record.url.as_str()));
     let cluster_id = view.meta.record.cluster_id;
-    match occupant {
-        TargetState::UnfinishedImport(nonce, _) if tokens_for_nonce(&remote.keys, view, *nonce).is_some() => {
-            tell(Step::Enable.started(0));
-            store.finish_import()?;
+    match target_state {
+        // The claims carry the nonce of this directory's import, so only the last step is missing.
+        TargetState::UnfinishedImport(nonce, _) if tokens_for_nonce(&etcd.keys, view, *nonce).is_some() => {
+            on_progress(Step::Enable.started(0));
+            target.finish_import()?;
         }
-        TargetState::Store(found) if *found == cluster_id => {}
-        _ => return Err(MoveError::rejected(format!("the store was already moved to {place}"))),
+        // The migration has finished.
+        TargetState::Store(id) if *id == cluster_id => {}
+        _ => return Err(MoveError::rejected(format!("the store was already moved to {destination}"))),
     }
     Ok(Moved { store: StoreId::new(cluster_id, loads), records: None })
 }

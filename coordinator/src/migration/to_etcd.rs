@@ -1,4 +1,10 @@
-//! From a data directory to an etcd.
+//! Migrates a store from a data directory to etcd. This implements `ratifyd move --to-etcd`.
+//!
+//! 1. Lock the directory, read its records, and split them into partitions.
+//! 2. Mark the etcd prefix as importing, claim every partition to fence other writers, and write the records.
+//! 3. Read the partitions back and compare them.
+//! 4. Retire the directory with a `MOVED` file.
+//! 5. Mark the cluster as ready.
 
 use ratified_cluster::{
     Partitions,
@@ -19,125 +25,138 @@ use crate::{
     store::{EmbeddedStore, MigrationNotice, StoreContents, StoreError, TargetState},
 };
 
-/// Moves the store in `data_dir` to etcd, divided into `partitions`. Stop the coordinator first. Jobs need no changes.
+/// Migrates the store in `data_dir` to etcd, divided into `partitions`. Stop the coordinator first. Jobs need no
+/// changes.
 ///
 /// # Errors
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
-pub async fn to_etcd(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
-    let (store, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
-    let remote = EtcdSession::connect(config, tell).await?;
-    if let Some(notice) = notice {
-        return go_on(&remote, &store, &notice, tell).await;
+pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+    let (source, moved_notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
+    let etcd = EtcdSession::connect(config, on_progress).await?;
+    if let Some(notice) = moved_notice {
+        return resume(&etcd, &source, &notice, on_progress).await;
     }
-    tell(Step::Read.started(0));
-    let mut map = Records::new();
-    store.read(&mut |key, value| {
-        map.insert(key.to_vec().into(), value.to_vec().into());
+    on_progress(Step::Read.started(0));
+    let mut records = Records::new();
+    source.read(&mut |key, value| {
+        records.insert(key.to_vec().into(), value.to_vec().into());
         Ok(())
     })?;
-    let read = StoreContents::decode(map)?;
-    let (from, partitions) = (read.store.clone(), config.etcd.partitions);
-    let moved = StoreId::new(from.cluster_id(), from.max_load_count().saturating_add(1));
-    let parts = cut(read, &moved, partitions, remote.nonce)?;
-    let all: u64 = parts.iter().map(|part| part.len() as u64).sum();
+    let contents = StoreContents::decode(records)?;
+    let source_id = contents.store.clone();
+    let partitions = config.etcd.partitions;
+    // A store id includes the number of loads (starts) of the store. The migration counts as one.
+    let new_id = StoreId::new(source_id.cluster_id(), source_id.max_load_count().saturating_add(1));
+    let parts = split_into_partitions(contents, &new_id, partitions, etcd.nonce)?;
+    let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
 
-    let importing = Meta { cluster_id: from.cluster_id(), partitions, state: ClusterState::Importing };
-    remote.drive(BootstrapCluster::new(remote.keys.clone(), importing)).await?;
-    let view = remote.read_view().await?;
-    check_vacant(&view, from.cluster_id(), from.max_load_count())?;
-    if !remote.drive(ResetCluster::new(remote.keys.clone(), &view, importing)).await? {
+    // The prefix may be new, or hold data from an earlier migration of this store, which the reset deletes.
+    let importing = Meta { cluster_id: source_id.cluster_id(), partitions, state: ClusterState::Importing };
+    etcd.drive(BootstrapCluster::new(etcd.keys.clone(), importing)).await?;
+    let view = etcd.read_view().await?;
+    check_vacant(&view, source_id.cluster_id(), source_id.max_load_count())?;
+    let is_reset = etcd.drive(ResetCluster::new(etcd.keys.clone(), &view, importing)).await?;
+    if !is_reset {
         return Err(MoveError::rejected("another move to this etcd_prefix is running; the source is unchanged"));
     }
-    let view = remote.read_view().await?;
-    let holds = remote.claim_all(&view, moved.max_load_count(), &config.data_dir.display().to_string()).await?;
-    write(&remote, &holds, &parts, all, tell).await?;
-    compare(&remote, &holds, &parts, &importing, all, tell).await?;
+    let view = etcd.read_view().await?;
+    let tokens = etcd.claim_all(&view, new_id.max_load_count(), &config.data_dir.display().to_string()).await?;
+    write_partitions(&etcd, &tokens, &parts, total, on_progress).await?;
+    verify_partitions(&etcd, &tokens, &parts, &importing, total, on_progress).await?;
 
-    tell(Step::GiveUp.started(all));
+    on_progress(Step::GiveUp.started(total));
     let endpoints: Vec<_> = config.etcd.endpoints.iter().map(ToString::to_string).collect();
     let text = format!(
         "its state was moved to the etcd at {}, etcd_prefix {}; serve it there, with store = \"etcd\"",
         endpoints.join(","),
-        remote.keys.prefix()
+        etcd.keys.prefix()
     );
-    store.mark_moved(&MigrationNotice { text, nonce: remote.nonce })?;
-    tell(Step::Enable.started(all));
+    source.mark_moved(&MigrationNotice { text, nonce: etcd.nonce })?;
+    on_progress(Step::Enable.started(total));
     let ready = Meta { state: ClusterState::Ready, ..importing };
-    remote.set_meta(&view.meta, ready, holds).await?;
-    Ok(Moved { store: moved, records: Some(all) })
+    etcd.set_meta(&view.meta, ready, tokens).await?;
+    Ok(Moved { store: new_id, records: Some(total) })
 }
 
-/// Ends a move whose store was given up: what took its place is whole.
-async fn go_on(
-    remote: &EtcdSession,
-    store: &EmbeddedStore,
+/// Finishes a migration that has already retired the directory. Its copy in etcd was verified before that step.
+async fn resume(
+    etcd: &EtcdSession,
+    source: &EmbeddedStore,
     notice: &MigrationNotice,
-    tell: &mut ProgressCallback<'_>,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
-    let elsewhere = || MoveError::rejected(format!("the store was already moved: {}", notice.text));
-    let view = remote.read_view().await.map_err(|_| elsewhere())?;
+    let moved_elsewhere = || MoveError::rejected(format!("the store was already moved: {}", notice.text));
+    let view = etcd.read_view().await.map_err(|_| moved_elsewhere())?;
     let Meta { cluster_id, state, .. } = view.meta.record;
-    match (state, tokens_for_nonce(&remote.keys, &view, notice.nonce)) {
-        (ClusterState::Importing, Some(holds)) => {
-            tell(Step::Enable.started(0));
-            remote.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..view.meta.record }, holds).await?;
+    match (state, tokens_for_nonce(&etcd.keys, &view, notice.nonce)) {
+        // The migration that retired the directory still holds every claim, so only its last step is missing.
+        (ClusterState::Importing, Some(tokens)) => {
+            on_progress(Step::Enable.started(0));
+            etcd.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..view.meta.record }, tokens).await?;
         }
-        (ClusterState::Ready, _) if store.target_state()? == TargetState::Store(cluster_id) => {}
-        _ => return Err(elsewhere()),
+        // The migration has finished: the ready cluster is the store that the directory held.
+        (ClusterState::Ready, _) if source.target_state()? == TargetState::Store(cluster_id) => {}
+        _ => return Err(moved_elsewhere()),
     }
-    let newest = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
-    Ok(Moved { store: StoreId::new(cluster_id, newest), records: None })
+    let max_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
+    Ok(Moved { store: StoreId::new(cluster_id, max_loads), records: None })
 }
 
-/// What each partition will hold. Each is what a coordinator would start on.
-fn cut(
-    read: StoreContents,
-    moved: &StoreId,
+/// Returns the encoded records of each partition, after checking that a coordinator could load them.
+///
+/// Every partition gets the store's load history and its lineage, which lists the stores that it was restored from.
+fn split_into_partitions(
+    contents: StoreContents,
+    new_id: &StoreId,
     partitions: Partitions,
     nonce: LoadNonce,
 ) -> Result<Vec<Records>, MoveError> {
-    let StoreContents { history, lineage, part, .. } = read;
+    let StoreContents { history, lineage, part: whole_store, .. } = contents;
+    // Joining a single history trims it, so that the migration's own load fits.
     let mut history = LoadHistory::join(&[history]);
-    history.push((moved.max_load_count(), nonce));
-    let parts = part.split(partitions.count().into(), |client| partitions.of(client).number().into());
+    history.push((new_id.max_load_count(), nonce));
+    let parts = whole_store.split(partitions.count().into(), |client| partitions.of(client).number().into());
     let encode = |part| -> Result<Records, MoveError> {
-        let (store, history, lineage) = (moved.clone(), history.clone(), lineage.clone());
-        let records = StoreContents { store, batch: 0, history, lineage, part }.into_records()?;
+        let contents =
+            StoreContents { store: new_id.clone(), batch: 0, history: history.clone(), lineage: lineage.clone(), part };
+        let records = contents.into_records()?;
         MoveError::check_loadable(records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
         Ok(records)
     };
     parts.into_iter().map(encode).collect()
 }
 
-async fn write(
-    remote: &EtcdSession,
-    holds: &[FencingToken],
+/// Writes each partition's records. `tokens` and `parts` are in partition order, and `total` counts all records.
+async fn write_partitions(
+    etcd: &EtcdSession,
+    tokens: &[FencingToken],
     parts: &[Records],
-    all: u64,
-    tell: &mut ProgressCallback<'_>,
+    total: u64,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
-    tell(Step::Write.started(all));
+    on_progress(Step::Write.started(total));
     let mut done = 0;
-    for (hold, part) in holds.iter().zip(parts) {
-        remote.write_partition(hold, part, (done, all), tell).await?;
+    for (token, part) in tokens.iter().zip(parts) {
+        etcd.write_partition(token, part, done, total, on_progress).await?;
         done += part.len() as u64;
     }
     Ok(())
 }
 
-async fn compare(
-    remote: &EtcdSession,
-    holds: &[FencingToken],
+/// Reads each partition back from etcd, and checks that it holds exactly the records in `parts`.
+async fn verify_partitions(
+    etcd: &EtcdSession,
+    tokens: &[FencingToken],
     parts: &[Records],
-    of: &Meta,
-    all: u64,
-    tell: &mut ProgressCallback<'_>,
+    meta: &Meta,
+    total: u64,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
     let mut done = 0;
-    for (hold, part) in holds.iter().zip(parts) {
-        tell(Progress { step: Step::Compare, done, all });
-        if remote.load(hold, of).await?.records != *part {
-            let problem = format!("verification failed: partition {} differs from the source", hold.partition());
+    for (token, part) in tokens.iter().zip(parts) {
+        on_progress(Progress { step: Step::Compare, done, all: total });
+        if etcd.load(token, meta).await?.records != *part {
+            let problem = format!("verification failed: partition {} differs from the source", token.partition());
             return Err(StoreError::damaged("etcd", problem).into());
         }
         done += part.len() as u64;

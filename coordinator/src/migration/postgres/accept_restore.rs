@@ -1,10 +1,15 @@
-//! Resumes a store that has lost writes, as if it was restored from a backup.
+//! Resumes a store after PostgreSQL has lost writes in a restore or failover. This implements `ratifyd accept-restore`.
+//!
+//! 1. Replace the owner row, which names the only process that may write. The new row has a new store id, and the state
+//!    `Accepting`, which blocks serving.
+//! 2. Change the records as [restoring a backup](crate::backup) does.
+//! 3. Mark the store as ready.
 
 use ratified_core::Restoration;
 use ratified_protocol::{LoadNonce, StoreId};
 use uuid::Uuid;
 
-use super::{new_nonce, open, require_owner};
+use super::{new_nonce, open_postgres, require_owner};
 use crate::{
     backup::new_restoration,
     config::Config,
@@ -15,32 +20,33 @@ use crate::{
     },
 };
 
-/// Accepts the loss of the writes that PostgreSQL no longer has. Raises epochs and watermarks, and blocks each client until
-/// an operator accepts it. It fences a running coordinator.
+/// Accepts the loss of the writes that PostgreSQL no longer has. Raises epochs and watermarks, and blocks each client
+/// until an operator accepts it. A running coordinator is fenced.
 ///
 /// # Errors
 /// See [`MoveError`]. Once started, it must be repeated until it succeeds before the store can be served.
-pub fn accept_restore(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Accepted, MoveError> {
-    let mut store = open(config)?;
-    let place = store.location();
-    require_owner(store.read_owner()?, &place)?;
+pub fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Accepted, MoveError> {
+    let mut store = open_postgres(config)?;
+    let location = store.location();
+    require_owner(store.read_owner()?, &location)?;
     let nonce = new_nonce();
-    let owner = store.take_ownership(|previous| accepting(require_owner(previous, &place)?, nonce))?;
-    tell(Step::Read.started(0));
+    let owner = store.take_ownership(|previous| next_owner(require_owner(previous, &location)?, nonce))?;
+    on_progress(Step::Read.started(0));
     let records: Records = store.read_records()?.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
     let mut accepted = Accepted { store: owner.store_id, clients: 0, dropped: 0 };
     if !records.is_empty() {
-        (accepted.clients, accepted.dropped) = restore(&mut store, &owner, &records)?;
+        accepted = restore_records(&mut store, &owner, &records)?;
     }
-    tell(Step::Enable.started(0));
+    on_progress(Step::Enable.started(0));
     store.set_state(StoreState::Ready)?;
     Ok(accepted)
 }
 
-/// The first attempt gives the store its new identity.
-fn accepting(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
+/// Returns the owner row that replaces `previous`. The first attempt assigns a new store id, and later ones keep it.
+fn next_owner(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
     match previous.state {
         StoreState::Accepting => return Ok(Owner::successor_of(Some(previous), nonce)),
+        // A store is halted if a coordinator has noticed the lost writes, and still ready if none has.
         StoreState::Halted => {}
         state => state.check_servable()?,
     }
@@ -52,21 +58,24 @@ fn accepting(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
     })
 }
 
-/// Changes the records in one batch, unless an earlier attempt did. Counts blocked clients and dropped transactions.
-fn restore(store: &mut PostgresStore, owner: &Owner, records: &Records) -> Result<(u64, u64), MoveError> {
-    let found = StoreContents::decode(records)?;
-    if found.store.cluster_id() == owner.store_id {
-        return Ok((found.blocked_clients(), 0));
+/// Restores the records, unless an earlier attempt did. All changes form one batch, so they apply exactly once.
+fn restore_records(store: &mut PostgresStore, owner: &Owner, records: &Records) -> Result<Accepted, MoveError> {
+    let contents = StoreContents::decode(records)?;
+    let is_already_restored = contents.store.cluster_id() == owner.store_id;
+    if is_already_restored {
+        return Ok(Accepted { store: owner.store_id, clients: contents.blocked_clients(), dropped: 0 });
     }
-    let restoration = new_restoration(&found)?;
-    let (mut restored, held) =
-        found.into_restored(&restoration, StoreId::new(owner.store_id, owner.loads), owner.nonce);
+    let restoration = new_restoration(&contents)?;
+    let new_id = StoreId::new(owner.store_id, owner.loads);
+    let (mut restored, counts) = contents.into_restored(&restoration, new_id, owner.nonce);
     restored.batch += 1;
     let number = restored.batch;
-    let wanted = restored.into_records()?;
-    MoveError::check_loadable(wanted.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
-    let changes = diff_records(records, wanted).into_iter();
-    let changes = changes.map(|change| Change { key: change.key.into(), value: change.value.map(Into::into) });
-    store.write(owner.claim(), Batch { number, changes: changes.collect(), rewritten_since: None })?;
-    Ok((held.clients, held.dropped))
+    let new_records = restored.into_records()?;
+    MoveError::check_loadable(new_records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
+    let changes = diff_records(records, new_records)
+        .into_iter()
+        .map(|change| Change { key: change.key.into(), value: change.value.map(Into::into) })
+        .collect();
+    store.write(owner.claim(), Batch { number, changes, rewritten_since: None })?;
+    Ok(Accepted { store: owner.store_id, clients: counts.clients, dropped: counts.dropped })
 }

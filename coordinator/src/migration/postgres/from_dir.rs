@@ -1,11 +1,17 @@
-//! From a data directory to PostgreSQL.
+//! Migrates a store from a data directory to PostgreSQL. This implements `ratifyd move --to-postgres`.
+//!
+//! 1. Lock the directory and read its records.
+//! 2. Write the schema's owner row, which fences other writers, with the state `Importing`. Then write the records.
+//! 3. Read the records back and compare them.
+//! 4. Retire the directory with a `MOVED` file.
+//! 5. Mark the schema as ready.
 
 use std::collections::BTreeMap;
 
 use ratified_core::LoadHistory;
 use ratified_protocol::StoreId;
 
-use super::{new_nonce, open};
+use super::{new_nonce, open_postgres};
 use crate::{
     backup::write_contents_after,
     config::Config,
@@ -16,50 +22,56 @@ use crate::{
     },
 };
 
-/// Moves the store in `data_dir` to `postgres_schema`. Stop the coordinator first. Jobs need no changes.
+/// Migrates the store in `data_dir` to `postgres_schema`. Stop the coordinator first. Jobs need no changes.
 ///
 /// # Errors
 /// See [`MoveError`]. The directory stays authoritative until [`Step::GiveUp`].
-pub fn from_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
-    let mut target = open(config)?;
-    let (source, notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
-    if let Some(notice) = notice {
-        return resume(&mut target, &source, &notice, tell);
+pub fn from_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+    let mut target = open_postgres(config)?;
+    let (source, moved_notice) = EmbeddedStore::open_for_export(&config.data_dir)?;
+    if let Some(notice) = moved_notice {
+        return resume(&mut target, &source, &notice, on_progress);
     }
-    tell(Step::Read.started(0));
-    let mut contents = read(&source)?;
-    let from = contents.store.clone();
-    let place = target.location();
+    on_progress(Step::Read.started(0));
+    let mut contents = read_contents(&source)?;
+    let source_id = contents.store.clone();
+    let location = target.location();
     let nonce = new_nonce();
     let owner = target.take_ownership(|previous| {
-        if previous.is_some_and(|previous| !is_replaceable(&previous, &from)) {
-            return Err(MoveError::Refused(format!("{place} already contains a store; set another postgres_schema")));
+        if previous.is_some_and(|previous| !is_replaceable(&previous, &source_id)) {
+            return Err(MoveError::Refused(format!(
+                "{location} already contains a store; set another postgres_schema"
+            )));
         }
-        let loads = from.max_load_count().max(previous.map_or(0, |previous| previous.loads)).saturating_add(1);
-        Ok(Owner { store_id: from.cluster_id(), state: StoreState::Importing, loads, nonce })
+        // The migration counts as a load (a start) of the store. Its number must exceed those of both copies.
+        let previous_loads = previous.map_or(0, |previous| previous.loads);
+        let loads = source_id.max_load_count().max(previous_loads).saturating_add(1);
+        Ok(Owner { store_id: source_id.cluster_id(), state: StoreState::Importing, loads, nonce })
     })?;
-    let moved = StoreId::new(owner.store_id, owner.loads);
-    contents.store = moved.clone();
+    let new_id = StoreId::new(owner.store_id, owner.loads);
+    contents.store = new_id.clone();
+    // Joining a single load history trims it, so that the migration's own load fits.
     contents.history = LoadHistory::join(&[contents.history]);
     contents.history.push((owner.loads, nonce));
 
-    let all = contents.part.records.len() as u64;
-    tell(Step::Write.started(all));
+    let total = contents.part.records.len() as u64;
+    on_progress(Step::Write.started(total));
     let last_batch = target.discard_log()?;
-    let wrote = &mut |done: u64| tell(Progress { step: Step::Write, done: done.min(all), all });
-    write_contents_after(&mut target, owner.claim(), last_batch, contents.clone(), wrote)?;
-    tell(Step::Compare.started(all));
+    // `done` includes the store's metadata records, which `total` does not.
+    let mut on_written = |done: u64| on_progress(Progress { step: Step::Write, done: done.min(total), all: total });
+    write_contents_after(&mut target, owner.claim(), last_batch, contents.clone(), &mut on_written)?;
+    on_progress(Step::Compare.started(total));
     verify(contents, target.read_records()?)?;
 
-    tell(Step::GiveUp.started(all));
-    let text = format!("its state was moved to {place}; serve it there, with store = \"postgres\"");
+    on_progress(Step::GiveUp.started(total));
+    let text = format!("its state was moved to {location}; serve it there, with store = \"postgres\"");
     source.mark_moved(&MigrationNotice { text, nonce })?;
-    tell(Step::Enable.started(all));
+    on_progress(Step::Enable.started(total));
     target.set_state(StoreState::Ready)?;
-    Ok(Moved { store: moved, records: Some(all) })
+    Ok(Moved { store: new_id, records: Some(total) })
 }
 
-fn read(source: &EmbeddedStore) -> Result<StoreContents, MoveError> {
+fn read_contents(source: &EmbeddedStore) -> Result<StoreContents, MoveError> {
     let mut records = BTreeMap::new();
     source.read(&mut |key, value| {
         records.insert(key.to_vec(), value.to_vec());
@@ -68,33 +80,39 @@ fn read(source: &EmbeddedStore) -> Result<StoreContents, MoveError> {
     Ok(StoreContents::decode(records)?)
 }
 
-/// Only an unfinished move of this store, or what it left here before its current load, may be overwritten.
-fn is_replaceable(previous: &Owner, from: &StoreId) -> bool {
+/// Returns whether the migration of `source_id` may overwrite the schema whose owner row is `previous`.
+///
+/// The schema must hold the same store, either as an unfinished import or as a retired copy. A retired copy with more
+/// loads than the source is kept, because the source may then be an outdated copy.
+fn is_replaceable(previous: &Owner, source_id: &StoreId) -> bool {
     let is_obsolete = match previous.state {
         StoreState::Importing => true,
-        StoreState::Moved => previous.loads <= from.max_load_count(),
+        StoreState::Moved => previous.loads <= source_id.max_load_count(),
         StoreState::Ready | StoreState::Halted | StoreState::Accepting => false,
     };
-    is_obsolete && previous.store_id == from.cluster_id()
+    is_obsolete && previous.store_id == source_id.cluster_id()
 }
 
-/// Finishes a move that has already retired the directory.
+/// Finishes a migration that has already retired the directory. Its copy in PostgreSQL was verified before that step.
 fn resume(
     target: &mut PostgresStore,
     source: &EmbeddedStore,
     notice: &MigrationNotice,
-    tell: &mut ProgressCallback<'_>,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
-    let elsewhere = || MoveError::Refused(format!("the store was already moved: {}", notice.text));
-    let owner = target.read_owner()?.ok_or_else(elsewhere)?;
+    let moved_elsewhere = || MoveError::Refused(format!("the store was already moved: {}", notice.text));
+    let owner = target.read_owner()?.ok_or_else(moved_elsewhere)?;
     match owner.state {
+        // The migration that retired the directory still owns the schema, so only its last step is missing.
         StoreState::Importing if owner.nonce == notice.nonce => {
-            tell(Step::Enable.started(0));
+            on_progress(Step::Enable.started(0));
             let ready = Owner { state: StoreState::Ready, ..owner };
-            target.take_ownership(|previous| if previous == Some(owner) { Ok(ready) } else { Err(elsewhere()) })?;
+            target
+                .take_ownership(|previous| if previous == Some(owner) { Ok(ready) } else { Err(moved_elsewhere()) })?;
         }
+        // The migration has finished: the ready schema is the store that the directory held.
         StoreState::Ready if source.target_state()? == TargetState::Store(owner.store_id) => {}
-        _ => return Err(elsewhere()),
+        _ => return Err(moved_elsewhere()),
     }
     Ok(Moved { store: StoreId::new(owner.store_id, owner.loads), records: None })
 }

@@ -1,6 +1,10 @@
-//! Moves a store between a data directory and PostgreSQL, and resumes it after PostgreSQL has lost writes.
+//! Migrates a store between a data directory and PostgreSQL, and resumes it after PostgreSQL has lost writes.
 //!
 //! These functions block, so do not call them in an async task.
+
+// A store in PostgreSQL is a schema with a log table and an *owner row*. That row holds the store's id and state, and
+// identifies the only process that may write. Each command here replaces the row first, which fences a running
+// coordinator.
 
 mod accept_restore;
 mod from_dir;
@@ -16,7 +20,7 @@ use crate::{
     store::postgres::{Owner, PostgresOptions, PostgresStore},
 };
 
-fn open(config: &Config) -> Result<PostgresStore, MoveError> {
+fn open_postgres(config: &Config) -> Result<PostgresStore, MoveError> {
     Ok(PostgresStore::new(PostgresOptions::new(config)?)?)
 }
 
@@ -24,9 +28,9 @@ fn new_nonce() -> LoadNonce {
     LoadNonce::new(Uuid::new_v4())
 }
 
-/// The owner of a store that must exist.
-fn require_owner(owner: Option<Owner>, place: &str) -> Result<Owner, MoveError> {
+/// Returns the owner row, or an error if there is none, which means that no store exists at `location`.
+fn require_owner(owner: Option<Owner>, location: &str) -> Result<Owner, MoveError> {
     owner.ok_or_else(|| {
-        MoveError::Refused(format!("no store exists in {place}; check postgres_url and postgres_schema"))
+        MoveError::Refused(format!("no store exists in {location}; check postgres_url and postgres_schema"))
     })
 }

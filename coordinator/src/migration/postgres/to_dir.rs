@@ -1,8 +1,14 @@
-//! From PostgreSQL to a data directory.
+//! Migrates a store from PostgreSQL to a data directory. This implements `ratifyd move --to-dir`.
+//!
+//! 1. Replace the schema's owner row, which fences other writers, and read the records.
+//! 2. Mark the directory as importing, and write the records.
+//! 3. Read the directory back and compare it.
+//! 4. Retire the schema by marking it as moved.
+//! 5. Remove the directory's importing mark.
 
 use ratified_protocol::StoreId;
 
-use super::{new_nonce, open, require_owner};
+use super::{new_nonce, open_postgres, require_owner};
 use crate::{
     config::Config,
     migration::{
@@ -15,59 +21,62 @@ use crate::{
     },
 };
 
-/// Moves the store in `postgres_schema` to `data_dir`, which must be empty or absent. It fences a running coordinator. Jobs
-/// need no changes.
+/// Migrates the store in `postgres_schema` to `data_dir`, which must be empty or absent. A running coordinator is
+/// fenced. Jobs need no changes.
 ///
 /// # Errors
 /// See [`MoveError`]. The copy in PostgreSQL stays authoritative until [`Step::GiveUp`].
-pub fn to_dir(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
-    let mut source = open(config)?;
-    let place = source.location();
-    let found = require_owner(source.read_owner()?, &place)?;
-    let (mut target, occupant) = open_target(config, found.store_id)?;
-    if found.state == StoreState::Moved {
-        return resume(&found, &target, &occupant, tell);
+pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+    let mut source = open_postgres(config)?;
+    let location = source.location();
+    let initial_owner = require_owner(source.read_owner()?, &location)?;
+    let (mut target, target_state) = open_target(config, initial_owner.store_id)?;
+    if initial_owner.state == StoreState::Moved {
+        return resume(&initial_owner, &target, &target_state, on_progress);
     }
-    found.state.check_servable()?;
-    check_vacant(config, &occupant, found.store_id)?;
-    tell(Step::Read.started(0));
+    initial_owner.state.check_servable()?;
+    check_vacant(config, &target_state, initial_owner.store_id)?;
+    on_progress(Step::Read.started(0));
     let nonce = new_nonce();
     let owner = source.take_ownership(|previous| match previous {
-        Some(Owner { state: StoreState::Ready, store_id, .. }) if store_id == found.store_id => {
+        Some(Owner { state: StoreState::Ready, store_id, .. }) if store_id == initial_owner.store_id => {
             Ok(Owner::successor_of(previous, nonce))
         }
-        _ => Err(MoveError::Refused(format!("another command has changed {place}; repeat this one"))),
+        _ => Err(MoveError::Refused(format!("another command has changed {location}; repeat this one"))),
     })?;
     let records = source.read_records()?;
     // A store whose first start was interrupted has no records.
     let parts = if records.is_empty() { Vec::new() } else { vec![StoreContents::decode(records)?] };
-    let moved = StoreId::new(owner.store_id, owner.loads);
-    let contents = merge_partitions(parts, moved.clone(), nonce);
-    let all = contents.part.records.len() as u64;
+    let new_id = StoreId::new(owner.store_id, owner.loads);
+    let contents = merge_partitions(parts, new_id.clone(), nonce);
+    let total = contents.part.records.len() as u64;
 
     target.begin_import(nonce)?;
+    // A store must be loaded before it is written, even if it is empty.
     target.load(&mut |_, _| Ok(()))?;
-    write_and_verify(&mut target, contents, all, tell)?;
-    tell(Step::GiveUp.started(all));
+    write_and_verify(&mut target, contents, total, on_progress)?;
+    on_progress(Step::GiveUp.started(total));
     source.set_state(StoreState::Moved)?;
-    tell(Step::Enable.started(all));
+    on_progress(Step::Enable.started(total));
     target.finish_import()?;
-    Ok(Moved { store: moved, records: Some(all) })
+    Ok(Moved { store: new_id, records: Some(total) })
 }
 
-/// Finishes a move that has already retired the schema.
+/// Finishes a migration that has already retired the schema. Its copy in the directory was verified before that step.
 fn resume(
     owner: &Owner,
     target: &EmbeddedStore,
-    occupant: &TargetState,
-    tell: &mut ProgressCallback<'_>,
+    target_state: &TargetState,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Moved, MoveError> {
-    match occupant {
+    match target_state {
+        // The owner row carries the nonce of this directory's import, so only the last step is missing.
         TargetState::UnfinishedImport(nonce, _) if *nonce == owner.nonce => {
-            tell(Step::Enable.started(0));
+            on_progress(Step::Enable.started(0));
             target.finish_import()?;
         }
-        TargetState::Store(found) if *found == owner.store_id => {}
+        // The migration has finished.
+        TargetState::Store(id) if *id == owner.store_id => {}
         _ => return Err(MoveError::rejected("the store was already moved to another directory; serve it there")),
     }
     Ok(Moved { store: StoreId::new(owner.store_id, owner.loads), records: None })
