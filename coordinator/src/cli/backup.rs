@@ -1,21 +1,21 @@
-//! Commands about stores that no coordinator serves: restore and check.
+//! `ratifyd restore` and `ratifyd check-store`. Both work on files, without a running coordinator.
 
 use std::{path::Path, process::ExitCode};
 
 use ratified_coordinator::backup;
 
-use super::{EXIT_START, EXIT_STORAGE, exit_with_error};
+use super::{exit_code_for, exit_with_error};
 
-/// `check-store`: something is not as a coordinator leaves it.
+/// The exit code of `check-store` if it finds damaged or inconsistent records.
 const EXIT_FINDINGS: u8 = 1;
-/// `check-store`: it cannot be read.
+/// The exit code of `check-store` if it cannot read the store.
 const EXIT_UNREADABLE: u8 = 3;
 
-/// Makes a new store of a backup.
+/// Creates a store from a backup, and prints a summary and the operator's next steps.
 pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
     let restored = match backup::restore(from, data_dir) {
         Ok(restored) => restored,
-        Err(e) => return exit_with_error(if e.is_io_error() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => return exit_with_error(exit_code_for(e.is_io_error()), &e.to_string()),
     };
     println!("restored {} as a new store, {}, in {}", restored.from, restored.store, data_dir.display());
     match restored.clients {
@@ -33,18 +33,18 @@ pub(super) fn restore(from: &Path, data_dir: &Path) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Tells what is wrong with a store.
+/// Checks a backup or a data directory, and prints each problem with its remedy.
 pub(super) fn check(path: &Path) -> ExitCode {
-    let checked = match backup::check(path) {
-        Ok(checked) => checked,
+    let report = match backup::check(path) {
+        Ok(report) => report,
         Err(e) => return exit_with_error(EXIT_UNREADABLE, &e.to_string()),
     };
-    for finding in &checked.findings {
+    for finding in &report.findings {
         println!("{}\n  {}", finding.problem, finding.remedy);
     }
-    match &checked.store {
-        Some(store) if checked.findings.is_empty() => {
-            println!("{store}: {} records, no problems found", checked.records);
+    match &report.store {
+        Some(store) if report.findings.is_empty() => {
+            println!("{store}: {} records, no problems found", report.records);
             ExitCode::SUCCESS
         }
         _ => ExitCode::from(EXIT_FINDINGS),

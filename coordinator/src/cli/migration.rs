@@ -1,4 +1,5 @@
-//! Commands about the place of the state: `move`, and `accept-restore`.
+//! `ratifyd move`, which migrates a store, and `ratifyd accept-restore`, which resumes a store after etcd or PostgreSQL
+//! has lost writes. The library's `migration` module does the work. This file prints the progress and the result.
 
 use std::{
     process::ExitCode,
@@ -13,13 +14,13 @@ use ratified_coordinator::{
 };
 use tokio::runtime::Runtime;
 
-use super::{EXIT_START, EXIT_STORAGE, Settings, exit_with_error, print_warnings, remote_store};
+use super::{EXIT_START, Settings, exit_code_for, exit_with_error, print_warnings, remote_store};
 
-/// How often it is told how far a step is.
-const TELL: Duration = Duration::from_secs(1);
+/// The minimum interval between two progress lines of the same step.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What accepting a restore means, told before anything is done.
-const MEANING: &str = "\
+/// The explanation that `accept-restore` prints when it is run without `--yes`.
+const ACCEPT_RESTORE_EXPLANATION: &str = "\
 use this command after etcd was restored from an older snapshot, or PostgreSQL was restored or failed over to a lagging
 standby, which loses all later changes. If a newer snapshot or a server with intact data exists, use that instead. With --yes
 the store continues without the lost changes:
@@ -42,31 +43,31 @@ pub(super) struct Direction {
     to_dir: bool,
 }
 
-/// Moves the state.
+/// Runs `ratifyd move`.
 pub(super) fn migrate(direction: &Direction, settings: &Settings) -> ExitCode {
-    carry_out(settings, |config, runtime, tell| {
-        let (store_key, moved) = match direction {
-            Direction { to_etcd: true, .. } => ("etcd", runtime.block_on(migration::to_etcd(config, tell))),
-            Direction { to_postgres: true, .. } => ("postgres", remote_store::to_postgres(config, tell)),
-            _ => ("embedded", remote_store::to_dir(config, runtime, tell)),
+    run_with_progress(settings, |config, runtime, on_progress| {
+        let (store_kind, moved) = match direction {
+            Direction { to_etcd: true, .. } => ("etcd", runtime.block_on(migration::to_etcd(config, on_progress))),
+            Direction { to_postgres: true, .. } => ("postgres", remote_store::to_postgres(config, on_progress)),
+            _ => ("embedded", remote_store::to_dir(config, runtime, on_progress)),
         };
         let Moved { store, records, .. } = moved?;
         match records {
             Some(records) => println!("moved {store}: {records} records, verified"),
             None => println!("moved {store}"),
         }
-        println!("next: start ratifyd with store = \"{store_key}\" at the URL the jobs use; the jobs need no changes");
+        println!("next: start ratifyd with store = \"{store_kind}\" at the URL the jobs use; the jobs need no changes");
         Ok(())
     })
 }
 
-/// Resumes a store that has lost writes.
-pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
-    if !is_sure {
-        return exit_with_error(EXIT_START, MEANING);
+/// Runs `ratifyd accept-restore`. Without `--yes`, which sets `is_confirmed`, it only explains the consequences.
+pub(super) fn accept_restore(is_confirmed: bool, settings: &Settings) -> ExitCode {
+    if !is_confirmed {
+        return exit_with_error(EXIT_START, ACCEPT_RESTORE_EXPLANATION);
     }
-    carry_out(settings, |config, runtime, tell| {
-        let accepted = remote_store::accept_restore(config, runtime, tell)?;
+    run_with_progress(settings, |config, runtime, on_progress| {
+        let accepted = remote_store::accept_restore(config, runtime, on_progress)?;
         let subject = if remote_store::is_postgres(config) { "coordinator" } else { "cluster" };
         println!("the {subject} continues as a new store, {}", accepted.store);
         println!("{} clients are blocked until they are accepted", accepted.clients);
@@ -79,9 +80,10 @@ pub(super) fn accept_restore(is_sure: bool, settings: &Settings) -> ExitCode {
     })
 }
 
-fn carry_out(
+/// Resolves the configuration, runs `operation` while printing its progress, and turns the result into an exit code.
+fn run_with_progress(
     settings: &Settings,
-    what: impl FnOnce(&Config, &Runtime, &mut migration::ProgressCallback<'_>) -> Result<(), MoveError>,
+    operation: impl FnOnce(&Config, &Runtime, &mut migration::ProgressCallback<'_>) -> Result<(), MoveError>,
 ) -> ExitCode {
     let config = match settings.resolve() {
         Ok((config, sources)) => {
@@ -94,18 +96,19 @@ fn carry_out(
         Ok(runtime) => runtime,
         Err(e) => return exit_with_error(EXIT_START, &format!("cannot start the async runtime: {e}")),
     };
-    let etcd = config.etcd.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let mut told: Option<(Progress, Instant)> = None;
-    let mut tell = |progress: Progress| {
-        let is_news = told.is_none_or(|(before, at)| before.step != progress.step || at.elapsed() >= TELL);
-        if is_news {
-            told = Some((progress, Instant::now()));
-            let asked = if progress.step == Step::Reach { format!(" ({etcd})") } else { String::new() };
-            print_exit_message(&format!("ratifyd: {progress}{asked}"));
+    let endpoints = config.etcd.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let mut last_printed: Option<(Step, Instant)> = None;
+    let mut print_progress = |progress: Progress| {
+        let is_due = last_printed.is_none_or(|(step, at)| step != progress.step || at.elapsed() >= PROGRESS_INTERVAL);
+        if is_due {
+            last_printed = Some((progress.step, Instant::now()));
+            // While connecting, name the endpoints, so that the operator can spot a wrong address.
+            let suffix = if progress.step == Step::Reach { format!(" ({endpoints})") } else { String::new() };
+            print_exit_message(&format!("ratifyd: {progress}{suffix}"));
         }
     };
-    match what(&config, &runtime, &mut tell) {
+    match operation(&config, &runtime, &mut print_progress) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(e) => exit_with_error(if e.is_io_error() { EXIT_STORAGE } else { EXIT_START }, &e.to_string()),
+        Err(e) => exit_with_error(exit_code_for(e.is_io_error()), &e.to_string()),
     }
 }

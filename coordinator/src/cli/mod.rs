@@ -1,4 +1,4 @@
-//! The command line of `ratifyd`. This file defines the commands, and runs `check-config` and `token`.
+//! The command line of `ratifyd`. This file defines and dispatches the commands, and runs `check-config` and `token`.
 //!
 //! - `serve.rs`: `serve`.
 //! - `backup.rs`: `restore` and `check-store`.
@@ -11,7 +11,10 @@ mod remote_store;
 mod serve;
 mod settings;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use ratified_coordinator::{
@@ -22,11 +25,11 @@ use ratified_protocol::CallerName;
 
 use self::{serve::serve, settings::Settings};
 
-/// It did not start: the configuration or what is stored was refused, the directory or the address is in use. A command
-/// line that cannot be read ends with 2, as everywhere.
+/// The exit code if a command cannot start: the configuration or the stored data is invalid, or the data directory or
+/// the listen address is in use. For an invalid command line, clap exits with the usual code 2.
 const EXIT_START: u8 = 1;
-/// The disk or the file system refused something, at the start or later, or its only store was given up: a supervisor
-/// may start it again.
+/// The exit code after an I/O error, at startup or later, or after the coordinator's only store has failed. A
+/// supervisor may restart the process.
 const EXIT_STORAGE: u8 = 3;
 const UNKNOWN_VARIABLE: &str = "ignoring an environment variable that matches no configuration key";
 
@@ -117,60 +120,85 @@ impl From<Format> for LogFormat {
     }
 }
 
-/// Carries the command out.
+/// Runs the command, and returns the exit code of the process.
 pub(crate) fn run(cli: Cli) -> ExitCode {
     match cli.command {
-        Command::CheckConfig { settings } => match settings.resolve() {
-            Ok((config, sources)) => {
-                let mut warnings = config.warnings();
-                if config.uses_data_dir() {
-                    warnings.extend(ensure_migrated(&config.data_dir).err().map(|e| e.to_string()));
-                }
-                print_warnings(&sources, warnings);
-                print!("{}", config.describe());
-                check_files(&config)
-                    .map_or_else(|e| exit_with_error(EXIT_START, &e.to_string()), |()| ExitCode::SUCCESS)
-            }
-            Err(problem) => exit_with_error(EXIT_START, &problem),
-        },
+        Command::Serve { settings, port_file, log_format } => serve_with_logging(&settings, port_file, log_format),
+        Command::CheckConfig { settings } => check_config(&settings),
         Command::Restore { from, data_dir } => backup::restore(&from, &data_dir),
         Command::CheckStore { path } => backup::check(&path),
         Command::Move { direction, settings } => migration::migrate(&direction, &settings),
         Command::AcceptRestore { yes, settings } => migration::accept_restore(yes, &settings),
-        Command::Token { name, out } => match issue_token(&name, &out) {
-            Ok(entry) => {
-                print!("{entry}");
-                ExitCode::SUCCESS
-            }
-            Err(e) => exit_with_error(EXIT_START, &format!("cannot write {}: {e}", out.display())),
-        },
-        Command::Serve { settings, port_file, log_format } => match settings.resolve() {
-            Ok((config, sources)) => {
-                if let Err(e) = log_to_stderr(log_format.into(), config.max_log_queue_bytes) {
-                    return exit_with_error(EXIT_START, &format!("cannot start logging: {e}"));
-                }
-                for warning in sources.warnings() {
-                    tracing::warn!("{warning}");
-                }
-                for variable in sources.unknown_variables() {
-                    tracing::warn!(variable, "{UNKNOWN_VARIABLE}");
-                }
-                let code = serve(config, port_file);
-                flush_log();
-                code
-            }
-            Err(problem) => exit_with_error(EXIT_START, &problem),
-        },
+        Command::Token { name, out } => create_token(&name, &out),
     }
 }
 
-fn print_warnings(sources: &Sources, more: Vec<String>) {
+/// Resolves the configuration, starts the log, and runs the coordinator until it stops.
+fn serve_with_logging(settings: &Settings, port_file: Option<PathBuf>, log_format: Format) -> ExitCode {
+    let (config, sources) = match settings.resolve() {
+        Ok(resolved) => resolved,
+        Err(problem) => return exit_with_error(EXIT_START, &problem),
+    };
+    if let Err(e) = log_to_stderr(log_format.into(), config.max_log_queue_bytes) {
+        return exit_with_error(EXIT_START, &format!("cannot start logging: {e}"));
+    }
+    for warning in sources.warnings() {
+        tracing::warn!("{warning}");
+    }
+    for variable in sources.unknown_variables() {
+        tracing::warn!(variable, "{UNKNOWN_VARIABLE}");
+    }
+    let code = serve(config, port_file);
+    flush_log();
+    code
+}
+
+/// Prints the effective configuration and any warnings, then validates the token and TLS files.
+fn check_config(settings: &Settings) -> ExitCode {
+    let (config, sources) = match settings.resolve() {
+        Ok(resolved) => resolved,
+        Err(problem) => return exit_with_error(EXIT_START, &problem),
+    };
+    let mut warnings = config.warnings();
+    // A data directory in the legacy format prevents a start, but does not make the configuration invalid.
+    if config.uses_data_dir()
+        && let Err(e) = ensure_migrated(&config.data_dir)
+    {
+        warnings.push(e.to_string());
+    }
+    print_warnings(&sources, warnings);
+    print!("{}", config.describe());
+    match check_files(&config) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(e) => exit_with_error(EXIT_START, &e.to_string()),
+    }
+}
+
+/// Writes a new token to the file `out`, and prints its entry for `token_file`.
+fn create_token(name: &CallerName, out: &Path) -> ExitCode {
+    match issue_token(name, out) {
+        Ok(entry) => {
+            print!("{entry}");
+            ExitCode::SUCCESS
+        }
+        Err(e) => exit_with_error(EXIT_START, &format!("cannot write {}: {e}", out.display())),
+    }
+}
+
+/// Prints the warnings about unknown variables and deprecated keys to stderr, followed by `other_warnings`.
+fn print_warnings(sources: &Sources, other_warnings: Vec<String>) {
     let unknown = sources.unknown_variables().into_iter().map(|variable| format!("{variable}: {UNKNOWN_VARIABLE}"));
-    for warning in unknown.chain(sources.warnings()).chain(more) {
+    for warning in unknown.chain(sources.warnings()).chain(other_warnings) {
         print_exit_message(&format!("ratifyd: warning: {warning}"));
     }
 }
 
+/// Returns the exit code for an error of the library.
+fn exit_code_for(is_io_error: bool) -> u8 {
+    if is_io_error { EXIT_STORAGE } else { EXIT_START }
+}
+
+/// Prints `problem` to stderr, and returns `code` for the process to exit with.
 fn exit_with_error(code: u8, problem: &str) -> ExitCode {
     print_exit_message(&format!("ratifyd: {problem}"));
     ExitCode::from(code)

@@ -1,4 +1,6 @@
-//! Directs `move` and `accept-restore` to etcd or PostgreSQL.
+//! Directs `ratifyd move` and `ratifyd accept-restore` to the *remote store*, which is etcd or PostgreSQL.
+//!
+//! The library's etcd functions are async and run on the given runtime. Its PostgreSQL functions block.
 
 #[cfg(feature = "postgres")]
 use ratified_coordinator::migration::postgres;
@@ -9,39 +11,48 @@ use ratified_coordinator::{
 };
 use tokio::runtime::Runtime;
 
-/// `store` decides. If it names the data directory, the remote store is the one that has an address.
+/// Returns whether the remote store is PostgreSQL rather than etcd.
+///
+/// The `store` key decides. If it is `"embedded"`, the remote store is the one whose address is configured, and etcd if
+/// both or neither are.
 pub(super) fn is_postgres(config: &Config) -> bool {
     let is_etcd = config.store == StoreKind::Etcd || !config.etcd.endpoints.is_empty();
     config.postgres.enabled || (!is_etcd && !config.postgres.url.is_empty())
 }
 
-pub(super) fn to_postgres(config: &Config, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
-    announce(config)?;
-    postgres::from_dir(config, tell)
+pub(super) fn to_postgres(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+    check_and_announce_postgres(config)?;
+    postgres::from_dir(config, on_progress)
 }
 
-pub(super) fn to_dir(config: &Config, runtime: &Runtime, tell: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
+pub(super) fn to_dir(
+    config: &Config,
+    runtime: &Runtime,
+    on_progress: &mut ProgressCallback<'_>,
+) -> Result<Moved, MoveError> {
     if !is_postgres(config) {
-        return runtime.block_on(migration::to_dir(config, tell));
+        return runtime.block_on(migration::to_dir(config, on_progress));
     }
-    announce(config)?;
-    postgres::to_dir(config, tell)
+    check_and_announce_postgres(config)?;
+    postgres::to_dir(config, on_progress)
 }
 
 pub(super) fn accept_restore(
     config: &Config,
     runtime: &Runtime,
-    tell: &mut ProgressCallback<'_>,
+    on_progress: &mut ProgressCallback<'_>,
 ) -> Result<Accepted, MoveError> {
     if !is_postgres(config) {
-        return runtime.block_on(migration::accept_restore(config, tell));
+        return runtime.block_on(migration::accept_restore(config, on_progress));
     }
-    announce(config)?;
-    postgres::accept_restore(config, tell)
+    check_and_announce_postgres(config)?;
+    postgres::accept_restore(config, on_progress)
 }
 
-/// Fails in a build without the PostgreSQL store.
-fn announce(config: &Config) -> Result<(), MoveError> {
+/// Validates the PostgreSQL settings, and prints how long the command may wait for the database.
+///
+/// Always fails in a build without the PostgreSQL store.
+fn check_and_announce_postgres(config: &Config) -> Result<(), MoveError> {
     config.postgres.check()?;
     print_exit_message(&format!(
         "ratifyd: using PostgreSQL; waiting up to {} ms if it is unavailable",
@@ -50,7 +61,8 @@ fn announce(config: &Config) -> Result<(), MoveError> {
     Ok(())
 }
 
-/// Never reached, because [`announce`] fails first.
+/// Stubs for a build without the PostgreSQL store. They are never called, because
+/// [`check_and_announce_postgres`] fails first.
 #[cfg(not(feature = "postgres"))]
 mod postgres {
     pub(super) use self::{unsupported as accept_restore, unsupported as from_dir, unsupported as to_dir};

@@ -1,16 +1,14 @@
 //! The flags that select a configuration, and how they combine with the file and the environment.
 
 use std::{
-    env,
-    ffi::OsString,
-    fs, io,
+    env, fs, io,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
 use ratified_coordinator::{Config, Sources};
 
-/// Longest file that is read as a configuration.
+/// The maximum size of a configuration file.
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
@@ -28,20 +26,22 @@ pub(super) struct Settings {
     #[arg(long)]
     insecure_allow_remote: bool,
     /// Set a configuration key; repeatable.
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
 }
 
 impl Settings {
+    /// Combines the file, the environment and the flags. Returns the configuration, and its sources for warnings.
     pub(super) fn resolve(&self) -> Result<(Config, Sources), String> {
-        // No key has a name that this could turn another into.
-        let named = |(name, value): (OsString, OsString)| (name.to_string_lossy().into_owned(), value);
-        let mut sources = Sources { environment: env::vars_os().map(named).collect(), ..Sources::default() };
+        // The lossy conversion is safe: no key contains U+FFFD, so a name that is not UTF-8 cannot match a key.
+        let environment = env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value)).collect();
+        let mut sources = Sources { environment, ..Sources::default() };
         if let Some(path) = &self.config {
-            let text = read_config(path).map_err(|e| format!("{}: {e}", path.display()))?;
+            let text = read_config_file(path).map_err(|e| format!("{}: {e}", path.display()))?;
             sources.file = Some((path.clone(), text));
         }
         sources.flags = self.set.iter().map(|(key, value)| (key.clone(), value.into())).collect();
+        // The dedicated flags come last, so they override `--set`.
         if let Some(dir) = &self.data_dir {
             sources.flags.push(("data_dir".to_owned(), dir.into()));
         }
@@ -56,18 +56,19 @@ impl Settings {
     }
 }
 
-fn parse_pair(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
-/// Reads what was named as the configuration. A pipe would be waited for without an end, a device has none.
-fn read_config(path: &Path) -> io::Result<String> {
-    let found = fs::metadata(path)?;
-    if !found.is_file() {
+/// Reads the configuration file. It must be a regular file, because a pipe could block forever and a device may never
+/// reach its end.
+fn read_config_file(path: &Path) -> io::Result<String> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    if found.len() > MAX_CONFIG_BYTES {
+    if metadata.len() > MAX_CONFIG_BYTES {
         return Err(io::Error::other(format!("configuration file exceeds the limit of {MAX_CONFIG_BYTES} bytes")));
     }
     fs::read_to_string(path)
