@@ -1,4 +1,4 @@
-//! The URL of an etcd member.
+//! A validated URL with only a scheme, host and port, for the keys `etcd_endpoints` and `advertise_url`.
 
 use std::{fmt, str::FromStr};
 
@@ -15,12 +15,12 @@ pub struct EndpointError;
 pub struct Endpoint(String);
 
 impl Endpoint {
-    /// The URL.
+    /// Returns the URL.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether the URL uses TLS.
+    /// Returns whether the URL uses TLS.
     pub fn is_secure(&self) -> bool {
         self.0.starts_with("https:")
     }
@@ -52,12 +52,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_a_url_without_a_path() {
+    fn endpoint_accepts_only_a_scheme_host_and_port() {
         let parse = |text: &str| text.parse::<Endpoint>().map(|endpoint| endpoint.to_string());
         assert_eq!(parse("http://127.0.0.1:2379"), Ok("http://127.0.0.1:2379".to_owned()));
         assert_eq!(parse("https://Etcd.example:2379/"), Ok("https://etcd.example:2379".to_owned()));
-        for wrong in ["", "127.0.0.1:2379", "ftp://a", "http://a/v3", "http://a?x", "http://a#x", "http://u:p@a"] {
-            assert_eq!(parse(wrong), Err(EndpointError), "{wrong}");
+        for invalid in ["", "127.0.0.1:2379", "ftp://a", "http://a/v3", "http://a?x", "http://a#x", "http://u:p@a"] {
+            assert_eq!(parse(invalid), Err(EndpointError), "{invalid}");
         }
     }
 }

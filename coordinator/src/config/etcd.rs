@@ -1,4 +1,4 @@
-//! How several coordinators share an etcd.
+//! The settings for `store = "etcd"`, in which several coordinators form a cluster and share the store's partitions.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -10,7 +10,7 @@ use ratified_core::Limits;
 
 use super::{Config, ConfigError, Endpoint};
 
-/// Most outcomes that are kept of a client: all of them have to fit a value of etcd.
+/// The upper limit for the keys that set how many outcomes a client retains. A client's outcomes share one etcd value.
 const MAX_OUTCOMES: usize = 10_000;
 
 /// Settings for `store = "etcd"`. Use the same values on every coordinator, except for `advertise_url`.
@@ -47,9 +47,11 @@ pub struct EtcdConfig {
     pub max_entry_bytes: usize,
     /// `fold_log_bytes`: size at which a partition's log in etcd is compacted; writes wait at four times this size.
     pub fold_log_bytes: usize,
-    /// `etcd_compact_interval_seconds`: interval for compacting etcd's history, for all its keys; use 0 if etcd compacts automatically.
+    /// `etcd_compact_interval_seconds`: interval for compacting etcd's history, for all its keys; use 0 if etcd
+    /// compacts automatically.
     pub compact_interval_seconds: u64,
-    /// `etcd_quota_bytes`: etcd's --quota-backend-bytes; new transactions are rejected once a member's file reaches 90%.
+    /// `etcd_quota_bytes`: etcd's --quota-backend-bytes; new transactions are rejected once a member's file reaches
+    /// 90%.
     pub quota_bytes: u64,
 }
 
@@ -78,59 +80,62 @@ impl Default for EtcdConfig {
 }
 
 impl EtcdConfig {
-    /// A warning if TLS files are configured but an endpoint does not use them.
+    /// Returns a warning if TLS files are configured but an endpoint does not use them.
     pub(crate) fn ignored_tls_warning(&self) -> Option<String> {
         let endpoint = self.endpoints.iter().find(|endpoint| !endpoint.is_secure())?;
         let files =
             [("etcd_ca_file", &self.ca_file), ("etcd_cert_file", &self.cert_file), ("etcd_key_file", &self.key_file)];
-        let keys: Vec<_> = files.into_iter().filter_map(|(key, file)| file.as_ref().map(|_| key)).collect();
-        let warning =
-            format!("ignoring {}: {endpoint} does not use TLS; write https:// in etcd_endpoints", keys.join(", "));
-        (!keys.is_empty()).then_some(warning)
+        let keys: Vec<_> = files.into_iter().filter(|(_, file)| file.is_some()).map(|(key, _)| key).collect();
+        if keys.is_empty() {
+            return None;
+        }
+        Some(format!("ignoring {}: {endpoint} does not use TLS; write https:// in etcd_endpoints", keys.join(", ")))
     }
 
-    /// Checks what no single key can.
+    /// Validates the etcd keys in combination with each other, with the listen address and with the limits.
     pub(super) fn check(&self, listen: SocketAddr, limits: &Limits) -> Result<(), ConfigError> {
-        let refuse = |key: &str, problem: &str| Err(ConfigError::invalid_combination(key, problem.to_owned()));
-        let kept = [
+        let reject = |key: &str, problem: &str| Err(ConfigError::invalid_combination(key, problem.to_owned()));
+        let outcome_limits = [
             ("transaction_meta_persist_count", limits.persist_count),
             ("max_outcomes_per_client", limits.max_outcomes_per_client),
         ];
-        if let Some((key, _)) = kept.into_iter().find(|(_, outcomes)| *outcomes > MAX_OUTCOMES) {
+        if let Some((key, _)) = outcome_limits.into_iter().find(|(_, outcomes)| *outcomes > MAX_OUTCOMES) {
             let problem =
                 format!("at most {MAX_OUTCOMES} with store = \"etcd\", which stores a client's outcomes in one value");
             return Err(ConfigError::invalid_combination(key, problem));
         }
         if self.endpoints.is_empty() {
-            return refuse("etcd_endpoints", "store = \"etcd\" needs the client URLs of etcd's members");
+            return reject("etcd_endpoints", "store = \"etcd\" needs the client URLs of etcd's members");
         }
         if self.advertise_url.is_empty() && listen.ip().is_unspecified() {
-            return refuse(
+            return reject(
                 "advertise_url",
                 "required when listen is a wildcard address; set the URL at which peers reach this coordinator",
             );
         }
         if self.user.is_empty() != self.password_file.is_none() {
-            return refuse("etcd_password_file", "set both etcd_user and etcd_password_file, or neither");
+            return reject("etcd_password_file", "set both etcd_user and etcd_password_file, or neither");
         }
         if self.cert_file.is_none() != self.key_file.is_none() {
-            return refuse("etcd_key_file", "set both etcd_cert_file and etcd_key_file, or neither");
+            return reject("etcd_key_file", "set both etcd_cert_file and etcd_key_file, or neither");
         }
         Ok(())
     }
 }
 
 impl Config {
-    /// Checks what whoever reaches etcd needs, also if `store` is another one.
+    /// Validates the etcd settings for a command that connects to etcd, such as a migration, regardless of `store`.
+    ///
+    /// Such a command does not listen. The loopback address stands in, so that `advertise_url` is not required.
     pub(crate) fn check_etcd(&self) -> Result<(), ConfigError> {
         self.etcd.check(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), &self.limits)
     }
 
-    /// The same for one of the partitions of a cluster.
+    /// Returns the configuration for one partition of a cluster, with its share of `max_clients` and smaller batches.
     pub(crate) fn for_partition(&self) -> Self {
         let mut config = self.clone();
         config.limits.max_clients = config.limits.max_clients.div_ceil(usize::from(self.etcd.partitions.count()));
-        // A batch that fits one entry takes one write.
+        // A batch that fits in one log entry needs only one write to etcd.
         config.max_batch_bytes = config.max_batch_bytes.min(self.etcd.max_entry_bytes / 2);
         config
     }

@@ -4,8 +4,8 @@
 //! 2. Each key parses its value and sets a field of [`Config`] (`keys/`, `values.rs`).
 //! 3. [`Config::check`] validates combinations of keys.
 //!
-//! `etcd.rs`, `postgres.rs` and `tls.rs` have the settings of those subjects. `endpoint.rs` and `server_name.rs` have
-//! values that are validated when parsed.
+//! `etcd.rs`, `postgres.rs` and `tls.rs` define the settings for those subjects. `endpoint.rs` and `server_name.rs`
+//! define value types that are validated when parsed.
 
 mod endpoint;
 mod etcd;
@@ -27,12 +27,14 @@ pub use server_name::{ServerName, ServerNameError};
 pub use sources::{ConfigError, Sources};
 pub use tls::{ClientAuth, TlsVersion};
 
-/// The effective configuration. Every bound and period is a key of its own, with its unit in its name; the table in
-/// [`Config::describe`] has them all.
+/// The effective configuration.
+///
+/// Every limit and interval has its own key, whose name includes the unit. [`Config::describe`] lists all keys.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Config {
-    /// Logs ordinary transactions at the debug level, for a coordinator inside a job. It is not a key.
+    /// Whether routine state changes are logged at `debug` rather than `info`. It is set for a coordinator that runs
+    /// inside a job's process, and has no configuration key.
     #[doc(hidden)]
     pub is_quiet: bool,
     /// `listen`: listen address; port 0 picks a free port.
@@ -64,9 +66,9 @@ pub struct Config {
     pub etcd: EtcdConfig,
     /// Settings for `store = "postgres"`.
     pub postgres: PostgresConfig,
-    /// The bounds and periods that the state machine keeps to.
+    /// The limits and retention times that the state machine enforces.
     pub limits: Limits,
-    /// How often the sweeps run.
+    /// The intervals of the periodic scans for timeouts and old outcomes.
     pub periods: Periods,
     /// `max_body_bytes`: maximum request body size.
     pub max_body_bytes: usize,
@@ -145,14 +147,14 @@ impl StoreKind {
     }
 }
 
-/// How often the sweeps run, in milliseconds.
+/// The intervals of the sweeps, in milliseconds. A sweep is a periodic scan of the coordinator's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Periods {
-    /// `timeout_sweep_interval_seconds`; the sweep also wakes at the next deadline.
+    /// `timeout_sweep_interval_seconds`: the sweep for timed-out transactions, which also runs at the next deadline.
     pub timeouts_ms: u64,
-    /// `transaction_meta_expire_check_interval_in_second` (PIP-255).
+    /// `transaction_meta_expire_check_interval_in_second` (from Pulsar's PIP-255): the sweep for expired outcomes.
     pub expiry_ms: u64,
-    /// `gc_interval_seconds`; idle clients are looked for as often.
+    /// `gc_interval_seconds`: the sweeps for outcomes beyond the retained count, and for idle clients.
     pub gc_ms: u64,
 }
 
@@ -213,7 +215,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The defaults, with this data directory and a free port on the loopback interface: for embedders and tests.
+    /// Returns the defaults with this data directory and a free loopback port, for tests and embedded coordinators.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         Self { data_dir: data_dir.into(), listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..Self::default() }
     }
@@ -221,9 +223,11 @@ impl Config {
     /// Validates combinations of keys.
     ///
     /// # Errors
-    /// Keys that contradict each other.
+    /// Fails if keys contradict each other, or if a key requires another that is not set.
     pub fn check(&self) -> Result<(), ConfigError> {
-        if let Some((key, address)) = self.exposed().filter(|_| !self.insecure_allow_remote) {
+        if let Some((key, address)) = self.insecure_listener()
+            && !self.insecure_allow_remote
+        {
             let problem = format!(
                 "{address} can be reached from other machines and requires TLS (tls_certificate, tls_key) and \
                  authentication (token_file); set them, listen on 127.0.0.1 or [::1], or pass \
@@ -243,7 +247,13 @@ impl Config {
                 return Err(ConfigError::invalid_combination("peers", problem.to_owned()));
             }
         }
-        let whole = [
+        self.check_largest_request_fits()
+    }
+
+    /// Checks that each buffer on the path of a request can hold the largest request that is allowed.
+    fn check_largest_request_fits(&self) -> Result<(), ConfigError> {
+        // Each row has a key and its value, then the key and value of its lower bound.
+        let lower_bounds = [
             ("max_batch_body_bytes", self.max_batch_body_bytes, "max_body_bytes", self.max_body_bytes),
             ("max_reading_bytes", self.max_reading_bytes, "max_batch_body_bytes", self.max_batch_body_bytes),
             (
@@ -254,46 +264,51 @@ impl Config {
             ),
             ("max_queue_bytes", self.max_queue_bytes, "max_batch_body_bytes", self.max_batch_body_bytes),
         ];
-        for (key, value, least_key, least) in whole {
-            if value < least {
-                let problem = format!(
-                    "{value} is less than {least_key}, {least}, so the largest request would never fit; raise it"
-                );
+        for (key, value, min_key, min) in lower_bounds {
+            if value < min {
+                let problem =
+                    format!("{value} is less than {min_key}, {min}, so the largest request would never fit; raise it");
                 return Err(ConfigError::invalid_combination(key, problem));
             }
         }
         Ok(())
     }
 
-    /// Warnings about settings that a running coordinator ignores.
+    /// Returns warnings about settings that are ignored because they belong to another kind of store.
     pub fn warnings(&self) -> Vec<String> {
         let store = self.store_name();
-        let shares = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
-        let warning = |(other, ignored): (&str, Vec<&str>)| {
-            let ignored = ignored.join(", ");
-            format!(
-                "ignoring {ignored} because store is {store:?}{shares}; set store = {other:?} or remove these settings"
-            )
-        };
-        let changed = keys::changed_keys_by_store(self).into_iter();
-        changed.filter(|(other, keys)| *other != store && !keys.is_empty()).map(warning).collect()
+        let consequence = if self.uses_data_dir() { ": this coordinator shares no state with others" } else { "" };
+        let mut warnings = Vec::new();
+        for (other, changed_keys) in keys::changed_keys_by_store(self) {
+            if other != store && !changed_keys.is_empty() {
+                let ignored = changed_keys.join(", ");
+                warnings.push(format!(
+                    "ignoring {ignored} because store is {store:?}{consequence}; set store = {other:?} or remove \
+                     these settings"
+                ));
+            }
+        }
+        warnings
     }
 
-    /// Whether other machines reach it, and it does without TLS or without rights.
+    /// Returns whether the coordinator listens on a non-loopback address with TLS or authentication disabled.
     pub(crate) fn is_exposed(&self) -> bool {
-        self.exposed().is_some()
+        self.insecure_listener().is_some()
     }
 
-    /// Where, and by which key.
-    fn exposed(&self) -> Option<(&'static str, SocketAddr)> {
+    /// Returns the key and address of the first non-loopback listener, unless both TLS and authentication are enabled.
+    fn insecure_listener(&self) -> Option<(&'static str, SocketAddr)> {
         if self.tls_certificate.is_some() && self.token_file.is_some() {
             return None;
         }
-        let listens = [("listen", Some(self.listen)), ("operator_listen", self.operator_listen)];
-        let mut listens = listens.into_iter().filter_map(|(key, address)| Some((key, address?)));
-        listens.find(|(_, address)| !address.ip().is_loopback())
+        if !self.listen.ip().is_loopback() {
+            return Some(("listen", self.listen));
+        }
+        let address = self.operator_listen.filter(|address| !address.ip().is_loopback())?;
+        Some(("operator_listen", address))
     }
 
+    /// Checks that each TLS key is set together with the keys that it requires.
     fn check_tls(&self) -> Result<(), ConfigError> {
         let needs = |key, needed| Err(ConfigError::invalid_combination(key, format!("requires {needed}")));
         match (&self.tls_certificate, &self.tls_key, &self.tls_client_ca, self.tls_client_auth) {
@@ -308,7 +323,7 @@ impl Config {
         }
     }
 
-    /// `max_reading_bytes_per_address` as it is in effect.
+    /// Returns the effective `max_reading_bytes_per_address`, where the configured value 0 selects a default.
     pub(crate) fn reading_bytes_per_address(&self) -> usize {
         match self.max_reading_bytes_per_address {
             0 => (self.max_reading_bytes / 2).max(self.max_batch_body_bytes),
@@ -316,13 +331,13 @@ impl Config {
         }
     }
 
-    /// Every key with its value, as callers see it.
+    /// Returns every key and its value, for the HTTP API.
     pub(crate) fn to_response(&self) -> ConfigAnswer {
         let defaults = Self::default();
         ConfigAnswer::new(keys::all().map(|key| key.to_item(self, &defaults)).collect())
     }
 
-    /// Every key with its value, what it takes and what it is for, as a TOML file.
+    /// Returns the configuration as a TOML file. A comment above each key gives its purpose and its accepted values.
     pub fn describe(&self) -> String {
         keys::all().map(|key| key.to_toml(self)).collect()
     }

@@ -1,4 +1,4 @@
-//! The settings of a store in PostgreSQL.
+//! The settings for `store = "postgres"`, and the mapping between the `store` key and the fields of [`Config`].
 
 use std::{fmt, path::PathBuf};
 
@@ -51,7 +51,7 @@ impl fmt::Debug for PostgresConfig {
 }
 
 impl PostgresConfig {
-    /// The URL can hold a password in several places, so no part of it is shown.
+    /// Returns `***` in place of a URL that is set. A password can be in several parts of the URL, so none is shown.
     pub(super) fn redacted_url(&self) -> &'static str {
         if self.url.is_empty() { "" } else { "***" }
     }
@@ -59,7 +59,7 @@ impl PostgresConfig {
     /// Checks the keys, except for the URL's syntax.
     ///
     /// # Errors
-    /// A key is missing or invalid, or this build has no PostgreSQL store.
+    /// Fails if a key is missing or invalid, or if this build has no PostgreSQL store.
     pub fn check(&self) -> Result<(), ConfigError> {
         let reject = |key, problem: &str| Err(ConfigError::invalid_combination(key, problem.to_owned()));
         if !cfg!(feature = "postgres") {
@@ -86,16 +86,17 @@ impl PostgresConfig {
 }
 
 impl Config {
-    /// Whether the store is in `data_dir`.
+    /// Returns whether the store is in `data_dir`.
     pub fn uses_data_dir(&self) -> bool {
         self.store == StoreKind::Embedded && !self.postgres.enabled
     }
 
-    /// The value of the key `store`.
+    /// Returns the value of the key `store`.
     pub(super) fn store_name(&self) -> &'static str {
         if self.postgres.enabled { "postgres" } else { self.store.as_str() }
     }
 
+    /// Sets the key `store`. Returns `None` if `name` is not a kind of store.
     pub(super) fn set_store(&mut self, name: &str) -> Option<()> {
         let is_postgres = name == "postgres";
         self.store = if is_postgres { StoreKind::default() } else { StoreKind::from_name(name)? };
@@ -103,6 +104,7 @@ impl Config {
         Some(())
     }
 
+    /// Validates the PostgreSQL settings, including the URL's syntax, if that store is enabled.
     pub(super) fn check_postgres(&self) -> Result<(), ConfigError> {
         if !self.postgres.enabled {
             return Ok(());

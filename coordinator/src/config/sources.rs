@@ -1,4 +1,4 @@
-//! Where values come from, and what is said about one that is refused.
+//! Builds a [`Config`] from a TOML file, environment variables and flags. An error names the source of the bad value.
 
 use std::{ffi::OsString, fmt, path::PathBuf};
 
@@ -10,7 +10,7 @@ use super::{
     keys::{self, Key},
 };
 
-/// Environment variables that set a key start so; the rest is the key in capitals.
+/// An environment variable that sets a key consists of this prefix and the key in upper case.
 const ENV_PREFIX: &str = "RATIFIED_";
 
 /// Keys of earlier releases that are accepted and ignored.
@@ -20,8 +20,10 @@ const OBSOLETE_KEYS: [&str; 1] = ["store_cache_bytes"];
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Origin {
     File(PathBuf),
+    /// The environment variable with this name.
     Environment(String),
     Flag,
+    /// No single source: the error was found after all sources were combined.
     Combination,
 }
 
@@ -50,41 +52,42 @@ impl ConfigError {
         Self { origin, key: key.into(), problem: problem.into() }
     }
 
+    /// Creates the error for a key that is invalid given the rest of the configuration.
     pub(super) fn invalid_combination(key: &str, problem: String) -> Self {
         Self::new(Origin::Combination, key, problem)
     }
 
-    /// What a key names cannot be taken.
+    /// Creates the error for a value that fails when it is used, such as the path of an unreadable file.
     pub(crate) fn unusable_value(key: &str, problem: String) -> Self {
         Self::new(Origin::Combination, key, problem)
     }
 
-    /// The offending key.
+    /// Returns the offending key.
     pub fn key(&self) -> &str {
         &self.key
     }
 }
 
-/// The sources of a configuration; a flag wins over the environment, which wins over the file.
+/// The sources of a configuration. Flags override the environment, which overrides the file.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// A TOML file: its path and its text.
     pub file: Option<(PathBuf, String)>,
     /// Environment variables. Only `RATIFIED_<KEY>` for a known key is read, since other programs share the prefix.
     pub environment: Vec<(String, OsString)>,
-    /// Flags: key and value.
+    /// Flags, each as a key and its value. If a key is repeated, the last value applies.
     pub flags: Vec<(String, OsString)>,
 }
 
 impl Sources {
-    /// The effective configuration.
+    /// Applies the sources to the defaults, and returns the validated configuration.
     ///
     /// # Errors
-    /// A key is unknown or has an invalid value.
+    /// Fails if a key is unknown, a value is invalid, or [`Config::check`] fails.
     pub fn resolve(&self) -> Result<Config, ConfigError> {
         let mut config = Config::default();
         if let Some((path, text)) = &self.file {
-            read_file(&mut config, path, text)?;
+            apply_file(&mut config, path, text)?;
         }
         for (variable, value) in &self.environment {
             if let Some(key) = key_name(variable).as_deref().and_then(Key::find) {
@@ -93,42 +96,48 @@ impl Sources {
             }
         }
         for (name, value) in self.flags.iter().filter(|(name, _)| !is_obsolete(name)) {
-            let key = Key::find(name).ok_or_else(|| unknown(Origin::Flag, name))?;
+            let key = Key::find(name).ok_or_else(|| unknown_key_error(Origin::Flag, name))?;
             key.set_text(&mut config, value).map_err(|problem| ConfigError::new(Origin::Flag, key.name, problem))?;
         }
         config.check()?;
         Ok(config)
     }
 
-    /// Variables that look as if they were meant for the coordinator but name no key; worth a warning.
+    /// Returns the `RATIFIED_*` variables that match no key. They may be typos, so the caller should warn about them.
     pub fn unknown_variables(&self) -> Vec<&str> {
-        let unknown = |(variable, _): &&(String, OsString)| {
-            key_name(variable).is_some_and(|name| Key::find(&name).is_none() && !is_obsolete(&name))
-        };
-        self.environment.iter().filter(unknown).map(|(variable, _)| variable.as_str()).collect()
+        let is_unknown =
+            |variable: &&str| key_name(variable).is_some_and(|name| Key::find(&name).is_none() && !is_obsolete(&name));
+        self.environment.iter().map(|(variable, _)| variable.as_str()).filter(is_unknown).collect()
     }
 
-    /// One warning for each place that sets a deprecated key.
+    /// Returns one warning for each place that sets a deprecated key.
     pub fn warnings(&self) -> Vec<String> {
-        let in_file = self.file.iter().flat_map(|(path, text)| {
-            // `resolve` reports a file that does not parse.
+        let mut warnings = Vec::new();
+        let mut warn_if_obsolete = |origin: Origin, name: &str| {
+            if is_obsolete(name) {
+                warnings.push(format!("{origin}{name} is deprecated and has no effect; remove it"));
+            }
+        };
+        if let Some((path, text)) = &self.file {
+            // A syntax error is ignored here, because `resolve` reports it.
             let table: Table = text.parse().unwrap_or_default();
-            table.into_iter().map(|(name, _)| (Origin::File(path.clone()), name))
-        });
-        let in_environment = self
-            .environment
-            .iter()
-            .filter_map(|(variable, _)| Some((Origin::Environment(variable.clone()), key_name(variable)?)));
-        let in_flags = self.flags.iter().map(|(name, _)| (Origin::Flag, name.clone()));
-        in_file
-            .chain(in_environment)
-            .chain(in_flags)
-            .filter(|(_, name)| is_obsolete(name))
-            .map(|(origin, name)| format!("{origin}{name} is deprecated and has no effect; remove it"))
-            .collect()
+            for name in table.keys() {
+                warn_if_obsolete(Origin::File(path.clone()), name);
+            }
+        }
+        for (variable, _) in &self.environment {
+            if let Some(name) = key_name(variable) {
+                warn_if_obsolete(Origin::Environment(variable.clone()), &name);
+            }
+        }
+        for (name, _) in &self.flags {
+            warn_if_obsolete(Origin::Flag, name);
+        }
+        warnings
     }
 }
 
+/// Returns the name of the key that `variable` would set, or `None` if it lacks the `RATIFIED_` prefix.
 fn key_name(variable: &str) -> Option<String> {
     variable.strip_prefix(ENV_PREFIX).map(str::to_ascii_lowercase)
 }
@@ -137,27 +146,32 @@ fn is_obsolete(name: &str) -> bool {
     OBSOLETE_KEYS.contains(&name)
 }
 
-fn read_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result<(), ConfigError> {
+/// Sets the keys in the TOML `text`. `path` is used only in errors.
+fn apply_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result<(), ConfigError> {
     let origin = || Origin::File(path.to_owned());
     let table: Table = text.parse().map_err(|e| ConfigError::new(origin(), "TOML", syntax_error(&e, text)))?;
     for (name, value) in table.iter().filter(|(name, _)| !is_obsolete(name)) {
-        let key = Key::find(name).ok_or_else(|| unknown(origin(), name))?;
+        let key = Key::find(name).ok_or_else(|| unknown_key_error(origin(), name))?;
         key.set(config, value).map_err(|problem| ConfigError::new(origin(), key.name, problem))?;
     }
     Ok(())
 }
 
-/// The parser quotes the offending line, which must not reveal a password.
+/// Describes a TOML syntax error without revealing a password.
+///
+/// The parser's own message quotes the offending line. If that line may hold a password, only its number is given.
 fn syntax_error(error: &toml::de::Error, text: &str) -> String {
-    let quoted = error.to_string();
-    if !quoted.contains("postgres") && keys::redact_password(&quoted) == quoted {
-        return quoted.trim_end().to_owned();
+    let message = error.to_string();
+    let may_reveal_password = message.contains("postgres") || keys::redact_password(&message) != message;
+    if !may_reveal_password {
+        return message.trim_end().to_owned();
     }
-    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    format!("TOML parse error at line {}: {}", before.matches('\n').count() + 1, error.message())
+    let text_before_error = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let line_number = text_before_error.matches('\n').count() + 1;
+    format!("TOML parse error at line {line_number}: {}", error.message())
 }
 
-fn unknown(origin: Origin, name: &str) -> ConfigError {
+fn unknown_key_error(origin: Origin, name: &str) -> ConfigError {
     let known: Vec<_> = keys::all().map(|key| key.name).collect();
     ConfigError::new(origin, name, format!("unknown key; valid keys are {}", known.join(", ")))
 }

@@ -1,4 +1,4 @@
-//! What can be chosen about TLS.
+//! The values of the keys `tls_client_auth` and `tls_min_version`.
 
 /// Whether clients present certificates: `tls_client_auth`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum ClientAuth {
 impl ClientAuth {
     pub(super) const NAMES: [&str; 3] = ["off", "optional", "required"];
 
-    /// As the configuration says it.
+    /// Returns the value's name in the configuration.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -24,9 +24,9 @@ impl ClientAuth {
         }
     }
 
-    /// What one of the words means.
-    pub(super) fn from_name(word: &str) -> Self {
-        match word {
+    /// Returns the value with this name, which must be one of [`Self::NAMES`].
+    pub(super) fn from_name(name: &str) -> Self {
+        match name {
             "off" => Self::Off,
             "optional" => Self::Optional,
             _ => Self::Required,
@@ -47,7 +47,7 @@ pub enum TlsVersion {
 impl TlsVersion {
     pub(super) const NAMES: [&str; 2] = ["1.2", "1.3"];
 
-    /// As the configuration says it.
+    /// Returns the value's name in the configuration.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::V1_2 => "1.2",
@@ -55,8 +55,8 @@ impl TlsVersion {
         }
     }
 
-    /// What one of the words means.
-    pub(super) fn from_name(word: &str) -> Self {
-        if word == "1.2" { Self::V1_2 } else { Self::V1_3 }
+    /// Returns the value with this name, which must be one of [`Self::NAMES`].
+    pub(super) fn from_name(name: &str) -> Self {
+        if name == "1.2" { Self::V1_2 } else { Self::V1_3 }
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of a store that several coordinators share.
+//! The `store` key, and the keys for `store = "etcd"`. Each description is the key's help text.
 
 use ratified_cluster::Partitions;
 use ratified_protocol::MAX_PARTITIONS;
@@ -6,13 +6,14 @@ use ratified_protocol::MAX_PARTITIONS;
 use super::{Key, Kind};
 use crate::config::{Config, ServerName, endpoint::Endpoint};
 
+/// Defines a key for an optional path in `EtcdConfig`. Empty text means `None`.
 macro_rules! optional_file {
-    ($name:literal, $field:ident, $about:literal) => {
+    ($name:literal, $field:ident, $description:literal) => {
         Key {
             name: $name,
-            description: $about,
+            description: $description,
             kind: Kind::Text {
-                takes: "a path, or empty",
+                accepts: "a path, or empty",
                 get: |c| c.etcd.$field.as_ref().map(|path| path.display().to_string()).unwrap_or_default(),
                 set: |c, v| {
                     c.etcd.$field = (!v.is_empty()).then(|| v.into());
@@ -23,13 +24,13 @@ macro_rules! optional_file {
     };
 }
 
-/// Every one of them.
+/// The keys, in the order in which they are printed. In `get` and `set`, `c` is the `Config` and `v` the new value.
 pub(super) const ETCD_KEYS: &[Key] = &[
     Key {
         name: "store",
         description: "where the state is stored: in data_dir or PostgreSQL for one coordinator, or in etcd for a cluster",
         kind: Kind::Text {
-            takes: "\"embedded\", \"etcd\" or \"postgres\"",
+            accepts: "\"embedded\", \"etcd\" or \"postgres\"",
             get: |c| c.store_name().to_owned(),
             set: Config::set_store,
         },
@@ -38,18 +39,24 @@ pub(super) const ETCD_KEYS: &[Key] = &[
         name: "etcd_endpoints",
         description: "client URLs of all members of one etcd cluster",
         kind: Kind::List {
-            takes: "URLs such as http://127.0.0.1:2379, as a list or separated by commas",
+            accepts: "URLs such as http://127.0.0.1:2379, as a list or separated by commas",
             get: |c| c.etcd.endpoints.iter().map(Endpoint::as_str).collect::<Vec<_>>().join(","),
-            set: |c, v| endpoints(v).map(|endpoints| c.etcd.endpoints = endpoints),
+            set: |c, v| {
+                c.etcd.endpoints = parse_endpoints(v)?;
+                Some(())
+            },
         },
     },
     Key {
         name: "etcd_prefix",
         description: "key prefix of this store in etcd",
         kind: Kind::Text {
-            takes: "1..=200 characters of A-Z a-z 0-9 . _ - and single slashes between them",
+            accepts: "1..=200 characters of A-Z a-z 0-9 . _ - and single slashes between them",
             get: |c| c.etcd.prefix.prefix().to_owned(),
-            set: |c, v| v.parse().ok().map(|prefix| c.etcd.prefix = prefix),
+            set: |c, v| {
+                c.etcd.prefix = v.parse().ok()?;
+                Some(())
+            },
         },
     },
     Key {
@@ -60,8 +67,9 @@ pub(super) const ETCD_KEYS: &[Key] = &[
             min: 1,
             max: MAX_PARTITIONS as u64,
             get: |c| c.etcd.partitions.count().into(),
-            set: |c, n| {
-                let partitions = u16::try_from(n).ok().and_then(|n| Partitions::new(n).ok());
+            set: |c, v| {
+                // The value is already within `min..=max`, so neither conversion fails.
+                let partitions = u16::try_from(v).ok().and_then(|count| Partitions::new(count).ok());
                 c.etcd.partitions = partitions.unwrap_or_default();
             },
         },
@@ -70,18 +78,24 @@ pub(super) const ETCD_KEYS: &[Key] = &[
         name: "advertise_url",
         description: "URL at which peers and clients reach this coordinator; defaults to the listen address",
         kind: Kind::Text {
-            takes: "a URL such as http://ratifyd-1.example:7117, or empty",
+            accepts: "a URL such as http://ratifyd-1.example:7117, or empty",
             get: |c| c.etcd.advertise_url.clone(),
-            set: |c, v| advertised(v).map(|url| c.etcd.advertise_url = url),
+            set: |c, v| {
+                c.etcd.advertise_url = parse_advertise_url(v)?;
+                Some(())
+            },
         },
     },
     Key {
         name: "peers",
         description: "names in the coordinators' certificates; only these may forward a request on behalf of a caller",
         kind: Kind::List {
-            takes: "DNS names and URIs, as a list or separated by commas",
+            accepts: "DNS names and URIs, as a list or separated by commas",
             get: |c| c.etcd.peers.join(","),
-            set: |c, v| peers(v).map(|peers| c.etcd.peers = peers),
+            set: |c, v| {
+                c.etcd.peers = parse_peers(v)?;
+                Some(())
+            },
         },
     },
     integer!(
@@ -109,7 +123,7 @@ pub(super) const ETCD_KEYS: &[Key] = &[
         name: "etcd_user",
         description: "etcd user name, if etcd requires authentication",
         kind: Kind::Text {
-            takes: "a name, or empty",
+            accepts: "a name, or empty",
             get: |c| c.etcd.user.clone(),
             set: |c, v| {
                 c.etcd.user = v.to_owned();
@@ -155,22 +169,29 @@ pub(super) const ETCD_KEYS: &[Key] = &[
     ),
 ];
 
-fn endpoints(text: &str) -> Option<Vec<Endpoint>> {
-    let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
-    texts.map(|text| text.parse().ok()).collect()
+/// Parses comma-separated URLs. Returns `None` if any is invalid.
+fn parse_endpoints(text: &str) -> Option<Vec<Endpoint>> {
+    list_items(text).map(|item| item.parse().ok()).collect()
 }
 
-fn peers(text: &str) -> Option<Vec<String>> {
-    let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
-    let name = |text: &str| match text.contains(':') {
-        true => Some(text.to_owned()),
-        false => text.parse::<ServerName>().ok().map(|name| name.as_str().to_owned()),
+/// Parses comma-separated certificate names. An item with a colon is a URI, and any other must be a DNS name.
+fn parse_peers(text: &str) -> Option<Vec<String>> {
+    let parse_peer = |item: &str| {
+        if item.contains(':') {
+            return Some(item.to_owned());
+        }
+        item.parse::<ServerName>().ok().map(|name| name.as_str().to_owned())
     };
-    texts.map(name).collect()
+    list_items(text).map(parse_peer).collect()
 }
 
-/// Written as members of etcd are: a URL without a path.
-fn advertised(text: &str) -> Option<String> {
+/// Splits `text` at commas, trims the items, and skips empty ones.
+fn list_items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Accepts empty text, or a URL without a path, which is the same form as an etcd endpoint.
+fn parse_advertise_url(text: &str) -> Option<String> {
     if text.is_empty() {
         return Some(String::new());
     }

@@ -1,11 +1,13 @@
-//! The keys that every coordinator has.
+//! The keys for the listeners, TLS, the data directory, retention, limits and telemetry.
+//!
+//! Each description is the key's help text. `mod.rs` defines the kinds of key and the `integer!` macro.
 
 use super::{Key, Kind};
 use crate::config::{ClientAuth, TlsVersion};
 
 const GIB: u64 = 1 << 30;
 
-/// Every one of them.
+/// The keys, in the order in which they are printed. In `get` and `set`, `c` is the `Config` and `v` the new value.
 pub(super) const KEYS: &[Key] = &[
     Key {
         name: "listen",
@@ -16,7 +18,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "operator_listen",
         description: "additional listen address for operators, with 64 reserved connections and reserved queue capacity",
         kind: Kind::Text {
-            takes: "an address and port such as \"127.0.0.1:7118\", or an empty string",
+            accepts: "an address and port such as \"127.0.0.1:7118\", or an empty string",
             get: |c| c.operator_listen.map(|address| address.to_string()).unwrap_or_default(),
             set: |c, v| {
                 c.operator_listen = if v.is_empty() { None } else { Some(v.parse().ok()?) };
@@ -58,7 +60,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "tls_client_auth",
         description: "whether client certificates are requested or required",
         kind: Kind::Choice {
-            words: &ClientAuth::NAMES,
+            choices: &ClientAuth::NAMES,
             get: |c| c.tls_client_auth.as_str(),
             set: |c, v| c.tls_client_auth = ClientAuth::from_name(v),
         },
@@ -67,7 +69,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "tls_min_version",
         description: "minimum TLS version",
         kind: Kind::Choice {
-            words: &TlsVersion::NAMES,
+            choices: &TlsVersion::NAMES,
             get: |c| c.tls_min_version.as_str(),
             set: |c, v| c.tls_min_version = TlsVersion::from_name(v),
         },
@@ -88,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "transaction_meta_persist_time_in_hour",
         description: "age at which an outcome expires; a client's last commit never does",
         kind: Kind::Hours {
-            min_is_off: false,
+            zero_disables: false,
             get_ms: |c| Some(c.limits.persist_time_ms),
             set_ms: |c, v| c.limits.persist_time_ms = v.unwrap_or_default(),
         },
@@ -139,7 +141,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "client_retention_hours",
         description: "idle time after which a client without transactions or outcomes becomes a tombstone; 0 = never",
         kind: Kind::Hours {
-            min_is_off: true,
+            zero_disables: true,
             get_ms: |c| c.limits.client_retention_ms,
             set_ms: |c, v| c.limits.client_retention_ms = v,
         },
@@ -184,7 +186,7 @@ pub(super) const KEYS: &[Key] = &[
         name: "audit_retention_hours",
         description: "age at which an audit record is dropped; at least one day applies",
         kind: Kind::Hours {
-            min_is_off: false,
+            zero_disables: false,
             get_ms: |c| Some(c.limits.audit_retention_ms),
             set_ms: |c, v| c.limits.audit_retention_ms = v.unwrap_or_default(),
         },
@@ -310,14 +312,12 @@ pub(super) const KEYS: &[Key] = &[
         name: "otlp_endpoint",
         description: "OpenTelemetry collector (OTLP over HTTP) for spans of requests with a sampled traceparent",
         kind: Kind::Text {
-            takes: "a URL such as http://127.0.0.1:4318 without credentials, or an empty string",
+            accepts: "a URL such as http://127.0.0.1:4318 without credentials, or an empty string",
             get: |c| c.otlp_endpoint.clone().unwrap_or_default(),
             set: |c, v| {
-                // The configuration is shown to those who ask for it.
-                let is_plain = |url: &reqwest::Url| url.username().is_empty() && url.password().is_none();
-                let is_url =
-                    reqwest::Url::parse(v).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && is_plain(&url));
+                let is_url = is_http_url_without_credentials(v);
                 c.otlp_endpoint = is_url.then(|| v.to_owned());
+                // Empty text is valid too, and disables the export of spans.
                 (is_url || v.is_empty()).then_some(())
             },
         },
@@ -337,3 +337,9 @@ pub(super) const KEYS: &[Key] = &[
         "maximum log segment size; segments start at 1 MiB and double, and one is preallocated"
     ),
 ];
+
+/// Returns whether `text` is an HTTP or HTTPS URL without credentials, which the HTTP API would reveal to its callers.
+fn is_http_url_without_credentials(text: &str) -> bool {
+    let Ok(url) = reqwest::Url::parse(text) else { return false };
+    matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
+}

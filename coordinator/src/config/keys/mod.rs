@@ -1,4 +1,6 @@
 //! The table of configuration keys: the values that each accepts, and the field of [`Config`] that it sets.
+//!
+//! `general.rs`, `etcd.rs` and `postgres.rs` list the keys. This file parses and prints their values.
 
 use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 
@@ -16,42 +18,47 @@ use super::{
 /// A configuration key.
 pub(super) struct Key {
     pub(super) name: &'static str,
+    /// The help text, which `ratifyd check-config` and the HTTP API show.
     description: &'static str,
     kind: Kind,
 }
 
+/// The type of a key's value, with the functions that read (`get`) and write (`set`) its field of [`Config`].
 enum Kind {
     Address {
         get: fn(&Config) -> SocketAddr,
         set: fn(&mut Config, SocketAddr),
     },
+    /// A path that must not be empty.
     Path {
         get: fn(&Config) -> PathBuf,
         set: fn(&mut Config, PathBuf),
     },
-    /// A path that need not be there; empty text says so.
+    /// An optional path. Empty text means `None`.
     File {
         get: fn(&Config) -> Option<&PathBuf>,
         set: fn(&mut Config, Option<PathBuf>),
     },
+    /// A list of DNS names.
     Names {
         get: fn(&Config) -> &[ServerName],
         set: fn(&mut Config, Vec<ServerName>),
     },
+    /// Text that `set` parses, returning `None` if it is invalid. `accepts` describes the valid values for messages.
     Text {
-        takes: &'static str,
+        accepts: &'static str,
         get: fn(&Config) -> String,
         set: fn(&mut Config, &str) -> Option<()>,
     },
-    /// Comma-separated text, which may also be written as a TOML list.
+    /// Like `Text`, but a comma-separated list, which may also be written as a TOML list.
     List {
-        takes: &'static str,
+        accepts: &'static str,
         get: fn(&Config) -> String,
         set: fn(&mut Config, &str) -> Option<()>,
     },
-    /// One of a few words.
+    /// One of a fixed set of names.
     Choice {
-        words: &'static [&'static str],
+        choices: &'static [&'static str],
         get: fn(&Config) -> &'static str,
         set: fn(&mut Config, &str),
     },
@@ -66,44 +73,50 @@ enum Kind {
         get: fn(&Config) -> u64,
         set: fn(&mut Config, u64),
     },
+    /// A duration that is configured in hours, possibly fractional, and stored in milliseconds.
     Hours {
-        min_is_off: bool,
+        /// Whether 0 disables the setting, in which case `set_ms` receives `None`.
+        zero_disables: bool,
         get_ms: fn(&Config) -> Option<u64>,
         set_ms: fn(&mut Config, Option<u64>),
     },
 }
 
+/// Defines an integer key: `integer!(name, min..=max, unit, field, description)`.
+///
+/// `field * scale` stores the value in a smaller unit. For example, `periods.gc_ms * 1000` is configured in seconds.
 macro_rules! integer {
-    ($name:literal, $min:literal ..= $max:expr, $unit:literal, $($field:ident).+ $(* $scale:literal)?, $about:literal) => {
+    ($name:literal, $min:literal ..= $max:expr, $unit:literal, $($field:ident).+ $(* $scale:literal)?, $description:literal) => {
         Key {
             name: $name,
-            description: $about,
+            description: $description,
             kind: Kind::Integer {
                 unit: $unit,
                 min: $min,
                 max: $max,
-                get: |c| integer!(@get c.$($field).+ $(, $scale)?),
-                set: |c, n| c.$($field).+ = integer!(@set n $(, $scale)?),
+                get: |config| integer!(@get config.$($field).+ $(, $scale)?),
+                set: |config, value| config.$($field).+ = integer!(@set value $(, $scale)?),
             },
         }
     };
+    // The remaining rules convert between the field and the key's `u64`, without or with a scale.
     (@get $value:expr) => { u64::try_from($value).unwrap_or(u64::MAX) };
     (@get $value:expr, $scale:literal) => { $value / $scale };
     (@set $n:ident) => { $n.try_into().unwrap_or_default() };
     (@set $n:ident, $scale:literal) => { $n.saturating_mul($scale) };
 }
 
-// Behind the macro, which they use.
+// These modules use the macro, so they must be declared after it.
 mod etcd;
 mod general;
 mod postgres;
 
-/// Every key.
+/// Returns every key, in the order in which they are printed.
 pub(super) fn all() -> impl Iterator<Item = &'static Key> {
     general::KEYS.iter().chain(etcd::ETCD_KEYS).chain(postgres::POSTGRES_KEYS)
 }
 
-/// For each store with keys of its own, those that differ from their defaults.
+/// Returns the name of each store that has its own keys, with those of its keys that differ from their defaults.
 pub(super) fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
     let defaults = Config::default();
     let is_changed = |key: &&Key| key.name != "store" && key.value(config) != key.value(&defaults);
@@ -112,35 +125,51 @@ pub(super) fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'st
 }
 
 impl Key {
-    /// The key with this name.
+    /// Returns the key with this name.
     pub(super) fn find(name: &str) -> Option<&'static Self> {
         all().find(|key| key.name == name)
     }
 
-    /// Sets the key; the error says what it takes.
+    /// Sets the key from a TOML value. The error describes the accepted values.
     pub(super) fn set(&self, config: &mut Config, value: &Value) -> Result<(), String> {
-        let taken = match &self.kind {
-            Kind::Address { set, .. } => value.as_str().and_then(|v| v.parse().ok()).map(|v| set(config, v)),
-            Kind::Path { set, .. } => value.as_str().filter(|v| !v.is_empty()).map(|v| set(config, PathBuf::from(v))),
-            Kind::File { set, .. } => value.as_str().map(|v| set(config, optional_path(v.as_ref()))),
-            Kind::Names { set, .. } => server_names(value).map(|v| set(config, v)),
-            Kind::Text { set, .. } => value.as_str().and_then(|v| set(config, v)),
-            Kind::List { set, .. } => comma_separated(value).and_then(|v| set(config, &v)),
-            Kind::Choice { words, set, .. } => match_choice(value, words).map(|v| set(config, v)),
-            Kind::Flag { set, .. } => value.as_bool().map(|v| set(config, v)),
-            Kind::Integer { min, max, set, .. } => {
-                let number = value.as_integer().and_then(|v| u64::try_from(v).ok());
-                number.filter(|v| (*min..=*max).contains(v)).map(|v| set(config, v))
-            }
-            Kind::Hours { min_is_off, set_ms, .. } => hours_as_ms(value).map(|ms| {
-                set_ms(config, if *min_is_off && ms == 0 { None } else { Some(ms) });
-            }),
-        };
-        taken.ok_or_else(|| format!("takes {}, not {}", self.accepted_values(), redact_password(&value.to_string())))
+        self.try_set(config, value)
+            .ok_or_else(|| format!("takes {}, not {}", self.accepted_values(), redact_password(&value.to_string())))
     }
 
-    /// Sets the key to what the environment or a flag says: written as in the file, but text needs no quotes, and a path
-    /// is taken as it stands. The error says what the key takes.
+    /// Validates `value` and stores it in `config`. Returns `None` if it is invalid.
+    fn try_set(&self, config: &mut Config, value: &Value) -> Option<()> {
+        match &self.kind {
+            Kind::Address { set, .. } => set(config, value.as_str()?.parse().ok()?),
+            Kind::Path { set, .. } => {
+                let path = value.as_str().filter(|path| !path.is_empty())?;
+                set(config, PathBuf::from(path));
+            }
+            Kind::File { set, .. } => set(config, optional_path(value.as_str()?.as_ref())),
+            Kind::Names { set, .. } => set(config, server_names(value)?),
+            Kind::Text { set, .. } => set(config, value.as_str()?)?,
+            Kind::List { set, .. } => set(config, &comma_separated(value)?)?,
+            Kind::Choice { choices, set, .. } => set(config, match_choice(value, choices)?),
+            Kind::Flag { set, .. } => set(config, value.as_bool()?),
+            Kind::Integer { min, max, set, .. } => {
+                let number = u64::try_from(value.as_integer()?).ok()?;
+                if !(*min..=*max).contains(&number) {
+                    return None;
+                }
+                set(config, number);
+            }
+            Kind::Hours { zero_disables, set_ms, .. } => {
+                let ms = hours_as_ms(value)?;
+                let is_disabled = *zero_disables && ms == 0;
+                set_ms(config, if is_disabled { None } else { Some(ms) });
+            }
+        }
+        Some(())
+    }
+
+    /// Sets the key from an environment variable or a flag. The error describes the accepted values.
+    ///
+    /// The syntax is that of the file, except that strings need no quotes. A path is used verbatim, and need not be
+    /// UTF-8.
     pub(super) fn set_text(&self, config: &mut Config, text: &OsStr) -> Result<(), String> {
         match (&self.kind, text.to_str()) {
             (Kind::Path { set, .. }, _) if !text.is_empty() => {
@@ -160,22 +189,22 @@ impl Key {
         }
     }
 
-    /// What the key takes, for people.
+    /// Describes the values that the key accepts, for errors and help text.
     pub(super) fn accepted_values(&self) -> String {
         match &self.kind {
             Kind::Address { .. } => "an address and port such as \"127.0.0.1:7117\"".to_owned(),
             Kind::Path { .. } => "a path".to_owned(),
             Kind::File { .. } => "a path, or an empty string".to_owned(),
             Kind::Names { .. } => "DNS names without ports, as a list or separated by commas".to_owned(),
-            Kind::Text { takes, .. } | Kind::List { takes, .. } => (*takes).to_owned(),
-            Kind::Choice { words, .. } => format!("one of {}", words.join(", ")),
+            Kind::Text { accepts, .. } | Kind::List { accepts, .. } => (*accepts).to_owned(),
+            Kind::Choice { choices, .. } => format!("one of {}", choices.join(", ")),
             Kind::Flag { .. } => "true or false".to_owned(),
             Kind::Integer { unit, min, max, .. } => format!("a whole number of {unit}, {min}..={max}"),
             Kind::Hours { .. } => format!("a number of hours, 0..={MAX_HOURS}, fractions allowed"),
         }
     }
 
-    /// The key as a line of the configuration file, with a comment above.
+    /// Formats the key as a line of the configuration file, with its help text in a comment above.
     pub(super) fn to_toml(&self, config: &Config) -> String {
         let path = match &self.kind {
             Kind::Path { get, .. } => Some(get(config)),
@@ -188,7 +217,7 @@ impl Key {
         format!("# {} ({})\n{} = {}\n", self.description, self.accepted_values(), self.name, self.value(config))
     }
 
-    /// The key as callers see it.
+    /// Returns the key's entry in the HTTP API's configuration response.
     pub(super) fn to_item(&self, config: &Config, defaults: &Config) -> ConfigItem {
         let value = self.value(config);
         let is_default = value == self.value(defaults);
@@ -196,7 +225,7 @@ impl Key {
         ConfigItem::new(self.name.to_owned(), value, is_default, self.description.to_owned())
     }
 
-    /// The value as the file has it.
+    /// Returns the key's current value as it would be written in the file.
     fn value(&self, config: &Config) -> Value {
         match &self.kind {
             Kind::Address { get, .. } => Value::from(get(config).to_string()),
@@ -216,22 +245,31 @@ impl Key {
     }
 }
 
-/// What stands before a host is left out of messages, which end in logs: a name and a password. Whoever forgets the scheme, or leaves a
-/// slash in a password as it is, has written no URL, and the password all the same.
+/// Replaces credentials in `text` with `***`, because error messages end up in logs.
+///
+/// This hides a `user:password@` before a host, and everything after `password=`. It deliberately does not parse a URL:
+/// text with a missing scheme, or with an unescaped slash in the password, is not a valid URL but still has a password.
 pub(super) fn redact_password(text: &str) -> String {
-    let parameter = text
-        .match_indices("password")
-        .find(|(at, word)| text.get(at + word.len()..).is_some_and(|rest| rest.trim_start().starts_with('=')));
-    match parameter.and_then(|(at, _)| text.get(..at)) {
-        Some(before) => format!("{}password=***", without_credentials(before)),
-        None => without_credentials(text),
+    let is_assignment = |(start, name): &(usize, &str)| {
+        text.get(start + name.len()..).is_some_and(|rest| rest.trim_start().starts_with('='))
+    };
+    let parameter = text.match_indices("password").find(is_assignment);
+    match parameter.and_then(|(start, _)| text.get(..start)) {
+        Some(before) => format!("{}password=***", redact_user_info(before)),
+        None => redact_user_info(text),
     }
 }
 
-fn without_credentials(text: &str) -> String {
-    let Some((before, host)) = text.rsplit_once('@') else { return text.to_owned() };
-    // A text of the file comes with its quotes.
-    let first = before.split_once('@').map_or(before, |(first, _)| first);
-    let kept = first.find("://").map_or_else(|| usize::from(before.starts_with('"')), |at| at + 3);
-    format!("{}***@{host}", before.get(..kept).unwrap_or_default())
+/// Replaces everything between the scheme, if there is one, and the last `@` with `***`.
+fn redact_user_info(text: &str) -> String {
+    let Some((before_host, host)) = text.rsplit_once('@') else { return text.to_owned() };
+    // A password may contain `@` and `://`, so search for the scheme only up to the first `@`.
+    let before_first_at = before_host.split_once('@').map_or(before_host, |(head, _)| head);
+    let visible_len = match before_first_at.find("://") {
+        Some(scheme_len) => scheme_len + 3,
+        // A TOML string is printed with its quotes. Keep the opening one.
+        None if before_host.starts_with('"') => 1,
+        None => 0,
+    };
+    format!("{}***@{host}", before_host.get(..visible_len).unwrap_or_default())
 }

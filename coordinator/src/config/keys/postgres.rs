@@ -1,13 +1,14 @@
-//! The keys of a store in PostgreSQL.
+//! The keys for `store = "postgres"`. Each description is the key's help text.
 
 use super::{Key, Kind};
 
+/// The keys, in the order in which they are printed. In `get` and `set`, `c` is the `Config` and `v` the new value.
 pub(super) const POSTGRES_KEYS: &[Key] = &[
     Key {
         name: "postgres_url",
         description: "the database; shown as *** because it may contain a password",
         kind: Kind::Text {
-            takes: "a URL such as postgresql://ratifyd@db.example/shop, or key=value pairs",
+            accepts: "a URL such as postgresql://ratifyd@db.example/shop, or key=value pairs",
             get: |c| c.postgres.redacted_url().to_owned(),
             set: |c, v| {
                 v.clone_into(&mut c.postgres.url);
@@ -19,7 +20,7 @@ pub(super) const POSTGRES_KEYS: &[Key] = &[
         name: "postgres_schema",
         description: "schema of this store's tables; give each coordinator of a database its own",
         kind: Kind::Text {
-            takes: "a name of 1..=63 bytes",
+            accepts: "a name of 1..=63 bytes",
             get: |c| c.postgres.schema.clone(),
             set: |c, v| {
                 v.clone_into(&mut c.postgres.schema);
