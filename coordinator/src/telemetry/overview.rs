@@ -1,4 +1,7 @@
-//! How the coordinator is, and how it was in the last hour.
+//! Builds the response of `/v1/overview`: the coordinator's current totals, and a time series of the last hour.
+//!
+//! The numbers come from the *writer*, the thread that runs a partition's state machine. A background task
+//! (`http/frontend/overview_sampler.rs`) samples them, and each sample becomes one point of the series.
 
 use std::{
     collections::VecDeque,
@@ -9,73 +12,79 @@ use std::{
 use ratified_core::{Gauges, Stats};
 use ratified_protocol::{Oldest, Outcome, OverviewAnswer, Point, Totals, TxnState, WallTime};
 
-/// How long a point is.
+/// The interval between samples, which is also the time that one point covers.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// How many are kept: one hour.
+/// The number of points that are kept, which is one hour's worth.
 const MAX_POINTS: usize = 360;
 
-/// What the writer said of itself.
+/// The statistics of all of this coordinator's writers, added up.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct WriterStats {
+    /// The cumulative counters.
     pub(crate) stats: Stats,
+    /// The current values, such as the number of unfinished transactions.
     pub(crate) gauges: Gauges,
+    /// The number of requests that wait for a writer.
     pub(crate) queued: usize,
 }
 
-/// What was seen so far.
 #[derive(Debug, Default)]
-struct Seen {
+struct History {
+    /// The time series, oldest first.
     points: VecDeque<Point>,
-    last: WriterStats,
+    last_sample: WriterStats,
 }
 
-/// The last hour.
+/// Keeps the samples of the last hour.
 #[derive(Debug)]
 pub(crate) struct Overview {
-    seen: Mutex<Seen>,
-    since: Instant,
+    history: Mutex<History>,
+    started_at: Instant,
 }
 
 impl Overview {
     pub(crate) fn new() -> Self {
-        Self { seen: Mutex::default(), since: Instant::now() }
+        Self { history: Mutex::default(), started_at: Instant::now() }
     }
 
-    /// Ends a point.
-    pub(crate) fn add_sample(&self, time: WallTime, now: WriterStats) {
-        let mut seen = self.lock();
-        let before = std::mem::replace(&mut seen.last, now);
-        seen.points.push_back(point(time, &before, &now));
-        let surplus = seen.points.len().saturating_sub(MAX_POINTS);
-        seen.points.drain(..surplus);
+    /// Adds a point for the interval since the previous sample, and drops the points that are older than an hour.
+    pub(crate) fn add_sample(&self, time: WallTime, sample: WriterStats) {
+        let mut history = self.lock();
+        let previous = std::mem::replace(&mut history.last_sample, sample);
+        history.points.push_back(point_between(time, &previous, &sample));
+        let excess = history.points.len().saturating_sub(MAX_POINTS);
+        history.points.drain(..excess);
     }
 
-    /// How it is by these numbers; without any, by the last ones, and not ready.
-    pub(crate) fn to_response(&self, now: Option<WriterStats>, is_short_of_room: bool) -> OverviewAnswer {
-        let seen = self.lock();
-        let numbers = now.unwrap_or(seen.last);
-        let mut answer = OverviewAnswer::new(env!("CARGO_PKG_VERSION").to_owned(), millis(SAMPLE_INTERVAL));
-        answer.ready = now.is_some();
-        if now.is_none() {
-            answer
+    /// Builds the response from the `current` statistics.
+    ///
+    /// `None` means that a writer did not respond. The response then repeats the last sample, and reports that the
+    /// coordinator is not ready.
+    pub(crate) fn to_response(&self, current: Option<WriterStats>, is_low_on_space: bool) -> OverviewAnswer {
+        let history = self.lock();
+        let sample = current.unwrap_or(history.last_sample);
+        let mut response = OverviewAnswer::new(env!("CARGO_PKG_VERSION").to_owned(), millis(SAMPLE_INTERVAL));
+        response.ready = current.is_some();
+        if current.is_none() {
+            response
                 .warnings
                 .push("the writer has stopped or is stalled; check the store and the coordinator's log".to_owned());
         }
-        if is_short_of_room {
-            answer.warnings.push(
+        if is_low_on_space {
+            response.warnings.push(
                 "the store is out of space and rejects new transactions; free space on its disk or in etcd".to_owned(),
             );
         }
-        answer.serving_for_ms = millis(self.since.elapsed());
-        answer.totals = totals(&numbers);
-        answer.oldest = oldest(&numbers.gauges);
-        answer.points = seen.points.iter().cloned().collect();
-        answer
+        response.serving_for_ms = millis(self.started_at.elapsed());
+        response.totals = totals(&sample);
+        response.oldest = oldest(&sample.gauges);
+        response.points = history.points.iter().cloned().collect();
+        response
     }
 
-    // A panic elsewhere leaves whole points.
-    fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the history. Poisoning is ignored, because a panic cannot leave a partial point.
+    fn lock(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -83,40 +92,45 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn decided(stats: &Stats, outcome: Outcome) -> u64 {
-    let row = Outcome::ALL.iter().position(|one| *one == outcome).and_then(|row| stats.decided.get(row));
-    row.map_or(0, |reasons| reasons.iter().sum())
+/// Returns the number of transactions that were decided with `outcome`, for any reason.
+fn decided_count(stats: &Stats, outcome: Outcome) -> u64 {
+    let index = Outcome::ALL.iter().position(|candidate| *candidate == outcome);
+    let counts_by_reason = index.and_then(|index| stats.decided.get(index));
+    counts_by_reason.map_or(0, |counts| counts.iter().sum())
 }
 
-fn point(time: WallTime, before: &WriterStats, now: &WriterStats) -> Point {
-    let since = |count: fn(&Stats) -> u64| count(&now.stats).saturating_sub(count(&before.stats));
-    let [open, prepared, committing, aborting] = now.gauges.live;
+/// Returns the point for the interval between two samples: the increase of each counter, and the gauges at its end.
+fn point_between(time: WallTime, previous: &WriterStats, current: &WriterStats) -> Point {
+    let increase = |counter: fn(&Stats) -> u64| counter(&current.stats).saturating_sub(counter(&previous.stats));
+    let [open, prepared, committing, aborting] = current.gauges.live;
     let mut point = Point::default();
     point.time = time;
-    point.begun = since(|stats| stats.begun);
-    point.committed = since(|stats| decided(stats, Outcome::Committed));
-    point.aborted = since(|stats| decided(stats, Outcome::Aborted));
+    point.begun = increase(|stats| stats.begun);
+    point.committed = increase(|stats| decided_count(stats, Outcome::Committed));
+    point.aborted = increase(|stats| decided_count(stats, Outcome::Aborted));
     point.open = open;
     point.prepared = prepared;
     point.ending = committing + aborting;
-    point.oldest_prepared_ms = now.gauges.oldest_prepared_ms;
+    point.oldest_prepared_ms = current.gauges.oldest_prepared_ms;
     point
 }
 
-fn totals(numbers: &WriterStats) -> Totals {
-    let gauges = &numbers.gauges;
-    let live = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
+fn totals(sample: &WriterStats) -> Totals {
+    let gauges = &sample.gauges;
+    // In the order of `Gauges::live`.
+    let unfinished_states = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
     let mut totals = Totals::default();
     totals.clients = gauges.clients;
     totals.tombstones = gauges.tombstones;
-    totals.transactions = live.into_iter().map(Into::into).zip(gauges.live).collect();
+    totals.transactions = unfinished_states.into_iter().map(Into::into).zip(gauges.live).collect();
     totals.outcomes = Outcome::ALL.into_iter().map(Into::into).zip(gauges.preserved).collect();
     totals.pending_acks = gauges.pending_acks;
-    totals.queued = numbers.queued as u64;
+    totals.queued = sample.queued as u64;
     totals.waiting = gauges.waiting;
     totals
 }
 
+/// Returns the ages of the oldest open, prepared and ending (committing or aborting) transactions.
 fn oldest(gauges: &Gauges) -> Oldest {
     let mut oldest = Oldest::default();
     oldest.open_ms = gauges.oldest_open_ms;
@@ -129,27 +143,27 @@ fn oldest(gauges: &Gauges) -> Oldest {
 mod tests {
     use super::*;
 
-    fn begun(begun: u64) -> WriterStats {
+    fn sample_with_begun(begun: u64) -> WriterStats {
         WriterStats { stats: Stats { begun, ..Stats::default() }, ..WriterStats::default() }
     }
 
     #[test]
-    fn a_point_counts_what_happened_in_it_and_an_hour_is_kept() {
+    fn points_hold_the_increase_per_interval_and_one_hour_is_kept() {
         let overview = Overview::new();
         for n in 1..=400 {
-            overview.add_sample(WallTime::from_unix_millis(n * 10_000), begun(n * n));
+            overview.add_sample(WallTime::from_unix_millis(n * 10_000), sample_with_begun(n * n));
         }
-        let answer = overview.to_response(Some(begun(160_000)), false);
-        assert_eq!((answer.points.len(), answer.point_ms, answer.ready), (360, 10_000, true));
-        let last = answer.points.last().unwrap();
+        let response = overview.to_response(Some(sample_with_begun(160_000)), false);
+        assert_eq!((response.points.len(), response.point_ms, response.ready), (360, 10_000, true));
+        let last = response.points.last().unwrap();
         assert_eq!((last.time.as_unix_millis(), last.begun), (4_000_000, 400 * 400 - 399 * 399));
     }
 
     #[test]
-    fn without_a_word_of_the_writer_the_last_numbers_are_told_and_what_is_amiss() {
+    fn unresponsive_writer_yields_the_last_sample_and_warnings() {
         let overview = Overview::new();
         overview.add_sample(WallTime::default(), WriterStats { queued: 7, ..WriterStats::default() });
-        let answer = overview.to_response(None, true);
-        assert_eq!((answer.ready, answer.warnings.len(), answer.totals.queued), (false, 2, 7));
+        let response = overview.to_response(None, true);
+        assert_eq!((response.ready, response.warnings.len(), response.totals.queued), (false, 2, 7));
     }
 }

@@ -1,7 +1,7 @@
-//! Exports a span for each request whose caller has sampled its trace.
+//! Exports an OpenTelemetry span for each request whose `traceparent` header marks its trace as sampled.
 //!
-//! The spans go to `otlp_endpoint` as OTLP/HTTP JSON every five seconds. If the collector fails, they are dropped with a
-//! warning. A malformed `traceparent` header is ignored.
+//! Spans are buffered, and sent to `otlp_endpoint` as OTLP/HTTP JSON every five seconds. If the collector fails, they
+//! are dropped with a warning. A malformed `traceparent` header is ignored.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -18,107 +18,114 @@ use crate::{
     tls::{TlsFiles, client_config},
 };
 
-/// How often what there is is sent.
-const EVERY: Duration = Duration::from_secs(5);
-/// How long a collector may take to take it.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the last ones may take: nobody waits long for them at a shutdown.
-const LAST_PATIENCE: Duration = Duration::from_secs(1);
-/// Spans that wait to be sent; more are dropped.
-const MAX_WAITING: usize = 4096;
-/// What of a path is told, in characters: callers write it, and those that wait have to be bounded.
-const MAX_PATH: usize = 512;
-/// What OpenTelemetry calls a span of who answers, and one that failed.
+/// The interval between exports.
+const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The timeout for one request to the collector.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the last export. It is short, because it delays the shutdown.
+const FINAL_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of buffered spans. Further spans are dropped.
+const MAX_BUFFERED_SPANS: usize = 4096;
+/// The length to which a span's path is truncated. Callers choose the path, and the buffer's size must stay bounded.
+const MAX_PATH_CHARS: usize = 512;
+/// OTLP's `SPAN_KIND_SERVER`.
 const KIND_SERVER: u8 = 2;
+/// OTLP's `STATUS_CODE_ERROR`.
 const STATUS_ERROR: u8 = 2;
 
-/// A call that was answered.
+/// An HTTP request whose response is ready.
 #[derive(Debug)]
 pub(crate) struct CompletedRequest<'a> {
-    /// The span in which it was made.
+    /// The caller's span, from the `traceparent` header.
     pub(crate) parent: TraceParent,
     pub(crate) method: &'a str,
-    /// The path of the interface that it went to.
+    /// The path template that the request matched.
     pub(crate) route: &'static str,
     pub(crate) path: &'a str,
     pub(crate) status: u16,
     pub(crate) duration: Duration,
 }
 
+/// The spans since the last export.
 #[derive(Debug, Default)]
-struct Waiting {
+struct SpanBuffer {
     spans: Vec<Value>,
+    /// The number of spans that did not fit.
     dropped: usize,
 }
 
-/// The spans that wait for a collector.
+/// Buffers spans and sends them to the collector.
 #[derive(Debug)]
 pub(crate) struct SpanExporter {
     url: String,
     http: reqwest::Client,
-    waiting: Mutex<Waiting>,
+    buffer: Mutex<SpanBuffer>,
 }
 
 impl SpanExporter {
-    /// None yet, for the collector at this URL.
+    /// Creates an exporter for the collector at `endpoint`.
     ///
     /// # Errors
-    /// Whom the system trusts cannot be read.
+    /// Fails if the HTTP client cannot be built, for example because the system's CA certificates cannot be read.
     pub(crate) fn new(endpoint: &str) -> Result<Self, ConfigError> {
-        let refuse = |problem: String| ConfigError::unusable_value("otlp_endpoint", problem);
-        let tls = client_config(&TlsFiles::default(), endpoint.starts_with("https:"));
+        let config_error = |problem: String| ConfigError::unusable_value("otlp_endpoint", problem);
+        let tls = client_config(&TlsFiles::default(), endpoint.starts_with("https:"))
+            .map_err(|e| config_error(e.to_string()))?;
         let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls.map_err(|e| refuse(e.to_string()))?)
+            .tls_backend_preconfigured(tls)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .build();
+            .build()
+            .map_err(|e| config_error(e.to_string()))?;
         let url = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
-        Ok(Self { url, http: http.map_err(|e| refuse(e.to_string()))?, waiting: Mutex::default() })
+        Ok(Self { url, http, buffer: Mutex::default() })
     }
 
-    /// Notes a call, if its caller records the trace.
-    pub(crate) fn record(&self, call: &CompletedRequest<'_>) {
-        if !call.parent.is_sampled() {
+    /// Buffers a span for `request`, if its trace is sampled.
+    pub(crate) fn record(&self, request: &CompletedRequest<'_>) {
+        if !request.parent.is_sampled() {
             return;
         }
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.spans.len() >= MAX_WAITING {
-            waiting.dropped += 1;
+        let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        if buffer.spans.len() >= MAX_BUFFERED_SPANS {
+            buffer.dropped += 1;
         } else {
-            waiting.spans.push(span(call, Uuid::new_v4().as_u64_pair().1, SystemTime::now()));
+            let (_, span_id) = Uuid::new_v4().as_u64_pair();
+            buffer.spans.push(encode_span(request, span_id, SystemTime::now()));
         }
     }
 
-    /// Sends what there is now and then, until told to stop.
+    /// Exports the buffered spans periodically, until `stop` becomes `true`.
     pub(crate) async fn export_periodically(&self, mut stop: watch::Receiver<bool>) {
-        let send = async {
+        let export_loop = async {
             loop {
-                sleep(EVERY).await;
-                self.send(PATIENCE).await;
+                sleep(EXPORT_INTERVAL).await;
+                self.export(EXPORT_TIMEOUT).await;
             }
         };
         tokio::select! {
-            () = send => {}
+            () = export_loop => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    /// Sends those of the calls that were answered last.
+    /// Exports the remaining spans at shutdown.
     pub(crate) async fn flush(&self) {
-        self.send(LAST_PATIENCE).await;
+        self.export(FINAL_EXPORT_TIMEOUT).await;
     }
 
-    async fn send(&self, patience: Duration) {
-        let Waiting { spans, dropped } =
-            std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+    /// Empties the buffer and sends its spans once, without a retry. Logs a warning if any span was lost.
+    async fn export(&self, timeout: Duration) {
+        let SpanBuffer { spans, dropped } =
+            std::mem::take(&mut *self.buffer.lock().unwrap_or_else(PoisonError::into_inner));
         if spans.is_empty() {
             return;
         }
         let count = spans.len();
-        let sent = self.http.post(&self.url).timeout(patience).json(&export(spans)).send().await;
-        let refused = sent.and_then(reqwest::Response::error_for_status).err();
-        if refused.is_some() || dropped > 0 {
-            let error = refused.map(tracing::field::display);
+        let response = self.http.post(&self.url).timeout(timeout).json(&encode_export_request(spans)).send().await;
+        let error = response.and_then(reqwest::Response::error_for_status).err();
+        if error.is_some() || dropped > 0 {
+            let error = error.map(tracing::field::display);
             tracing::warn!(
                 count,
                 dropped,
@@ -129,32 +136,33 @@ impl SpanExporter {
     }
 }
 
-/// A span that ended just now.
-fn span(call: &CompletedRequest<'_>, id: u64, ended: SystemTime) -> Value {
-    // A caller may think of any method; the names of spans are few.
-    let method = match call.method {
+/// Returns the OTLP JSON of the span `id` for a request that ended at `ended`.
+fn encode_span(request: &CompletedRequest<'_>, id: u64, ended: SystemTime) -> Value {
+    // A caller can send any method, but span names must have low cardinality.
+    let method = match request.method {
         known @ ("GET" | "HEAD" | "PUT" | "POST" | "OPTIONS") => known,
         _ => "_OTHER",
     };
-    let nanos = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().to_string();
-    let path: String = call.path.chars().take(MAX_PATH).collect();
-    let text = |key: &str, value: &str| json!({"key": key, "value": {"stringValue": value}});
+    let unix_nanos =
+        |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().to_string();
+    let path: String = request.path.chars().take(MAX_PATH_CHARS).collect();
+    let attribute = |key: &str, value: &str| json!({"key": key, "value": {"stringValue": value}});
     let mut span = json!({
-        "traceId": call.parent.trace_id().to_string(),
+        "traceId": request.parent.trace_id().to_string(),
         "spanId": format!("{id:016x}"),
-        "parentSpanId": format!("{:016x}", call.parent.span_id()),
-        "name": format!("{method} {}", call.route),
+        "parentSpanId": format!("{:016x}", request.parent.span_id()),
+        "name": format!("{method} {}", request.route),
         "kind": KIND_SERVER,
-        "startTimeUnixNano": nanos(ended.checked_sub(call.duration).unwrap_or(ended)),
-        "endTimeUnixNano": nanos(ended),
+        "startTimeUnixNano": unix_nanos(ended.checked_sub(request.duration).unwrap_or(ended)),
+        "endTimeUnixNano": unix_nanos(ended),
         "attributes": [
-            text("http.request.method", method),
-            text("http.route", call.route),
-            text("url.path", &path),
-            {"key": "http.response.status_code", "value": {"intValue": call.status.to_string()}},
+            attribute("http.request.method", method),
+            attribute("http.route", request.route),
+            attribute("url.path", &path),
+            {"key": "http.response.status_code", "value": {"intValue": request.status.to_string()}},
         ],
     });
-    if call.status >= 500
+    if request.status >= 500
         && let Some(span) = span.as_object_mut()
     {
         span.insert("status".to_owned(), json!({"code": STATUS_ERROR}));
@@ -162,7 +170,8 @@ fn span(call: &CompletedRequest<'_>, id: u64, ended: SystemTime) -> Value {
     span
 }
 
-fn export(spans: Vec<Value>) -> Value {
+/// Wraps encoded spans in the body of an OTLP export request.
+fn encode_export_request(spans: Vec<Value>) -> Value {
     let service = json!({"key": "service.name", "value": {"stringValue": "ratifyd"}});
     let scope = json!({"name": "ratifyd", "version": env!("CARGO_PKG_VERSION")});
     json!({"resourceSpans": [{
@@ -175,16 +184,17 @@ fn export(spans: Vec<Value>) -> Value {
 mod tests {
     use super::*;
 
-    fn call(flags: &str, status: u16) -> CompletedRequest<'static> {
+    /// Returns a request with these `traceparent` flags: `01` is sampled, and `00` is not.
+    fn request(flags: &str, status: u16) -> CompletedRequest<'static> {
         let parent = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}").parse().unwrap();
-        let took = Duration::from_millis(5);
-        CompletedRequest { parent, method: "GET", route: "/v1/clients", path: "/v1/clients", status, duration: took }
+        let duration = Duration::from_millis(5);
+        CompletedRequest { parent, method: "GET", route: "/v1/clients", path: "/v1/clients", status, duration }
     }
 
     #[test]
-    fn a_span_is_written_as_the_collector_reads_it() {
+    fn span_is_encoded_as_otlp_json() {
         let ended = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-        let written = span(&call("01", 503), 7, ended);
+        let encoded = encode_span(&request("01", 503), 7, ended);
         let expected = json!({
             "traceId": "4bf92f3577b34da6a3ce929d0e0e4736",
             "spanId": "0000000000000007",
@@ -201,20 +211,20 @@ mod tests {
             ],
             "status": {"code": 2},
         });
-        assert_eq!(written, expected);
-        let other = span(&CompletedRequest { method: "BREW", ..call("01", 405) }, 7, ended);
+        assert_eq!(encoded, expected);
+        let other = encode_span(&CompletedRequest { method: "BREW", ..request("01", 405) }, 7, ended);
         assert_eq!((&other["name"], &other["status"]), (&json!("_OTHER /v1/clients"), &Value::Null));
     }
 
     #[test]
-    fn what_nobody_takes_is_bounded_and_what_nobody_records_is_left_out() {
-        let spans = SpanExporter::new("http://127.0.0.1:9").unwrap();
-        spans.record(&call("00", 200));
-        assert_eq!(spans.waiting.lock().unwrap().spans.len(), 0);
-        for _ in 0..MAX_WAITING + 3 {
-            spans.record(&call("01", 200));
+    fn unsampled_requests_are_skipped_and_the_buffer_is_bounded() {
+        let exporter = SpanExporter::new("http://127.0.0.1:9").unwrap();
+        exporter.record(&request("00", 200));
+        assert_eq!(exporter.buffer.lock().unwrap().spans.len(), 0);
+        for _ in 0..MAX_BUFFERED_SPANS + 3 {
+            exporter.record(&request("01", 200));
         }
-        let waiting = spans.waiting.lock().unwrap();
-        assert_eq!((waiting.spans.len(), waiting.dropped), (MAX_WAITING, 3));
+        let buffer = exporter.buffer.lock().unwrap();
+        assert_eq!((buffer.spans.len(), buffer.dropped), (MAX_BUFFERED_SPANS, 3));
     }
 }

@@ -1,23 +1,25 @@
-//! One event is one line, whatever callers wrote: nothing of theirs ends a line, begins a field, or steers a terminal.
+//! Escapes and quotes log output to prevent log injection.
+//!
+//! Log fields include text from callers. That text must not be able to end a line, forge a field or control a terminal.
 
 use std::{borrow::Cow, fmt::Write};
 
 use ratified_protocol::needs_escaping;
 
-/// How lines are written.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogFormat {
-    /// For people: `name=value` fields.
+    /// Human-readable lines with `name=value` fields.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// The line with its controls, bidirectional ones included, written out; the newline at its end stays.
+/// Escapes the control characters in a line, including Unicode's bidirectional controls. A trailing newline is kept.
 pub(super) fn escape_line(text: &str, format: LogFormat) -> Cow<'_, str> {
     let body = text.strip_suffix('\n').unwrap_or(text);
-    if is_printable(body) || !body.chars().any(needs_escaping) {
+    if is_printable_ascii(body) || !body.chars().any(needs_escaping) {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::with_capacity(text.len() + 16);
@@ -33,13 +35,15 @@ pub(super) fn escape_line(text: &str, format: LogFormat) -> Cow<'_, str> {
             }
         }
     }
+    // Append the trailing newline, if there was one.
     escaped.push_str(text.get(body.len()..).unwrap_or_default());
     Cow::Owned(escaped)
 }
 
-/// Appends a text in quotes, as `Debug` writes it.
+/// Appends `text` in quotes, exactly as `Debug` formats a string.
 pub(super) fn quote(line: &mut String, text: &str) {
-    if is_printable(text) && !text.bytes().any(|b| b == b'"' || b == b'\\') {
+    // The fast path, for text that needs no escapes.
+    if is_printable_ascii(text) && !text.bytes().any(|b| b == b'"' || b == b'\\') {
         line.push('"');
         line.push_str(text);
         line.push('"');
@@ -49,25 +53,31 @@ pub(super) fn quote(line: &mut String, text: &str) {
     }
 }
 
-/// Puts the value that a line ends with in quotes, unless it is one word or a quoted text already, however it was recorded.
-pub(super) fn quote_value_at(line: &mut String, at: usize) {
-    let value = line.get(at..).unwrap_or_default();
+/// Quotes the field value that spans from byte `start` to the end of `line`, unless it is one word or already quoted.
+///
+/// The value may come from any `Display` or `Debug` implementation, so the decision is based on its text alone.
+pub(super) fn quote_value_at(line: &mut String, start: usize) {
+    let value = line.get(start..).unwrap_or_default();
     if !is_word(value) && !is_quoted(value) {
         let value = value.to_owned();
-        line.truncate(at);
+        line.truncate(start);
         quote(line, &value);
     }
 }
 
-/// Whether there is nothing but what ASCII can print. All of it is looked at, since that goes many bytes at a time.
-fn is_printable(text: &str) -> bool {
-    text.bytes().fold(0, |others, b| others | u8::from(!(b' '..0x7f).contains(&b))) == 0
+/// Returns whether `text` consists only of printable ASCII.
+///
+/// This deliberately scans all bytes without branching or stopping early, so that the compiler can vectorize it.
+fn is_printable_ascii(text: &str) -> bool {
+    text.bytes().fold(0, |unprintable, b| unprintable | u8::from(!(b' '..0x7f).contains(&b))) == 0
 }
 
+/// Returns whether `text` is unambiguous without quotes, as a name, a number or an address is.
 fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._:@~-/+[]".contains(&b))
 }
 
+/// Returns whether `text` is exactly one quoted string: every inner quote is escaped, and the closing one is not.
 fn is_quoted(text: &str) -> bool {
     let Some(inner) = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else { return false };
     let mut is_escaped = false;
@@ -87,8 +97,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_ends_once_and_steers_nothing() {
-        for (given, text, json) in [
+    fn control_characters_are_escaped_except_the_final_newline() {
+        for (input, text, json) in [
             ("plain, ä and \"quoted\" \\n\n", "plain, ä and \"quoted\" \\n\n", "plain, ä and \"quoted\" \\n\n"),
             ("a\nb\r\tc\n", "a\\nb\\r\\tc\n", "a\\u000ab\\u000d\\u0009c\n"),
             ("\u{1b}[31m\u{7f}\u{9b}\n", "\\u{1b}[31m\\u{7f}\\u{9b}\n", "\\u001b[31m\\u007f\\u009b\n"),
@@ -100,13 +110,13 @@ mod tests {
             ("\u{e0041}\n", "\\u{e0041}\n", "\\udb40\\udc41\n"),
             ("no end\u{85}", "no end\\u{85}", "no end\\u0085"),
         ] {
-            assert_eq!(escape_line(given, LogFormat::Text), text);
-            assert_eq!(escape_line(given, LogFormat::Json), json);
+            assert_eq!(escape_line(input, LogFormat::Text), text);
+            assert_eq!(escape_line(input, LogFormat::Json), json);
         }
     }
 
     #[test]
-    fn a_value_is_a_word_or_in_quotes() {
+    fn value_is_quoted_unless_it_is_one_word_or_already_quoted() {
         for (recorded, written) in [
             ("orders.0", "orders.0"),
             ("127.0.0.1:7117", "127.0.0.1:7117"),
@@ -126,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_quoted_as_debug_does_it() {
+    fn quoting_matches_debug_formatting() {
         for text in ["", "plain text", "a \"quote\"", "back\\slash", "line\nline", "\u{7f}", "\u{e4}\u{202e}"] {
             let mut line = String::new();
             quote(&mut line, text);

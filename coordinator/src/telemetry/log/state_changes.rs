@@ -1,7 +1,10 @@
-//! Logs each change of a transaction's state or a client's owner, and each operator action, once it is durable (PIP-31).
+//! Logs each change of a transaction's state or a client's owner, and each operator action, once it is durable.
 //!
-//! State changes, new owners and check-back verdicts are logged at `info`. Fenced owners, and prepared transactions that time
-//! out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
+//! A *client* is a named writer of transactions, and its *owner* is the process that opened it last. In a *check-back*,
+//! the coordinator requests the outcome of a prepared transaction from its producers, as in Pulsar's PIP-31.
+//!
+//! State changes, new owners and check-back results are logged at `info`. Fenced owners, and prepared transactions that
+//! time out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
 
 use ratified_core::{AuditRecord, CheckBackEvent, Ownership, OwnershipEvent, SubjectRecord, Transition};
 use ratified_protocol::{EndReason, Generation, Outcome, ShortText, TraceId, TxnState};
@@ -9,8 +12,8 @@ use ratified_protocol::{EndReason, Generation, Outcome, ShortText, TraceId, TxnS
 /// The target of these lines. Operators filter by it, so it does not follow the module's path.
 const TARGET: &str = "ratified_coordinator::log";
 
-/// What PIP-31 calls the status of a message.
-const fn status(state: TxnState) -> &'static str {
+/// Returns the message status that PIP-31 uses for this transaction state.
+const fn pip31_status(state: TxnState) -> &'static str {
     match state.outcome() {
         None => "UNKNOWN",
         Some(Outcome::Committed) => "COMMITTED",
@@ -18,16 +21,20 @@ const fn status(state: TxnState) -> &'static str {
     }
 }
 
-/// A transaction changed its state, by a call of this trace.
+/// Logs a transaction's change of state. `trace` is the trace id of the request that caused it, if it had one.
+///
+/// With `is_quiet`, routine changes are logged at `debug`.
 pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_quiet: bool) {
     let Transition { client, txn_id: txn, .. } = transition;
-    let (from, to) = (transition.from.map_or("-", |state| state.as_str()), transition.to.as_str());
-    let (reason, status) = (transition.reason.map_or("-", |reason| reason.as_str()), status(transition.to));
+    let from = transition.from.map_or("-", |state| state.as_str());
+    let to = transition.to.as_str();
+    let reason = transition.reason.map_or("-", |reason| reason.as_str());
+    let status = pip31_status(transition.to);
     let trace = trace.map(tracing::field::display);
-    let is_given_up = matches!(transition.reason, Some(EndReason::PreparedTimeout | EndReason::ChecksExhausted));
-    if is_given_up && transition.from == Some(TxnState::Prepared) {
-        let what = "transaction discarded: no outcome was reported in time";
-        tracing::warn!(target: TARGET, %client, %txn, from, to, reason, status, trace, "{what}");
+    let is_abandoned = matches!(transition.reason, Some(EndReason::PreparedTimeout | EndReason::ChecksExhausted));
+    if is_abandoned && transition.from == Some(TxnState::Prepared) {
+        let message = "transaction discarded: no outcome was reported in time";
+        tracing::warn!(target: TARGET, %client, %txn, from, to, reason, status, trace, "{message}");
     } else if is_quiet {
         tracing::debug!(target: TARGET, %client, %txn, from, to, reason, status, trace, "transaction");
     } else {
@@ -35,17 +42,21 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_qui
     }
 }
 
-/// A check was answered. Which instance did is text of callers: shown escaped.
-pub(crate) fn check_result(checked: &CheckBackEvent) {
-    let CheckBackEvent { client, txn_id: txn, group, answer, number, by } = checked;
-    let (answer, by) = (answer.as_str(), shown(by.as_ref()));
+/// Logs the response to a check-back. The field `by` is the name that the responding instance gave for itself.
+pub(crate) fn check_result(event: &CheckBackEvent) {
+    let CheckBackEvent { client, txn_id: txn, group, answer, number, by } = event;
+    let answer = answer.as_str();
+    let by = quoted_or_dash(by.as_ref());
     tracing::info!(target: TARGET, %client, %txn, %group, answer, number, by, "check result received");
 }
 
-/// A client has a new owner, or an old one was refused. Owners are text of callers: shown escaped.
+/// Logs that a client has a new owner, or that a request from a fenced owner was rejected.
+///
+/// With `is_quiet`, a new owner is logged at `debug`.
 pub(crate) fn ownership_change(ownership: &Ownership, is_quiet: bool) {
     let Ownership { client, epoch, owner, previous_owner, event } = ownership;
-    let (owner, previous_owner) = (shown(owner.as_ref()), shown(previous_owner.as_ref()));
+    let owner = quoted_or_dash(owner.as_ref());
+    let previous_owner = quoted_or_dash(previous_owner.as_ref());
     match event {
         OwnershipEvent::Opened { .. } if is_quiet => {
             tracing::debug!(target: TARGET, %client, %epoch, owner, previous_owner, "client opened by a new owner");
@@ -58,25 +69,28 @@ pub(crate) fn ownership_change(ownership: &Ownership, is_quiet: bool) {
             tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, %given, "rejected a request from a fenced owner");
         }
         OwnershipEvent::OpenFenced { by, generation } => {
-            let (by, generation) = (shown(by.as_ref()), generation.map(Generation::as_u64));
+            let by = quoted_or_dash(by.as_ref());
+            let generation = generation.map(Generation::as_u64);
             tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, by, generation, "rejected an open from a fenced owner");
         }
     }
 }
 
-fn shown(owner: Option<&ShortText>) -> String {
-    owner.map_or_else(|| "-".to_owned(), |owner| format!("{:?}", owner.as_str()))
+/// Quotes and escapes a name that a caller chose. Returns `-` if there is none.
+fn quoted_or_dash(name: Option<&ShortText>) -> String {
+    name.map_or_else(|| "-".to_owned(), |name| format!("{:?}", name.as_str()))
 }
 
-/// An operator's call took effect.
+/// Logs an operator action that has taken effect. `number` is the sequence number of its audit record.
 pub(crate) fn operator_action(number: u64, record: &AuditRecord) {
+    // A field whose value is `None` is left out of the line.
     let (client, txn, participant, store) = match &record.subject {
         SubjectRecord::Transaction(client, id) => (Some(client), Some(id), None, None),
         SubjectRecord::Client(client) => (Some(client), None, None, None),
         SubjectRecord::Participant(name) => (None, None, Some(name), None),
         SubjectRecord::Store(store) => (None, None, None, Some(store)),
     };
-    let text = |text: &Option<ShortText>| text.as_ref().map_or_else(|| "-".to_owned(), ShortText::to_string);
+    let text_or_dash = |text: &Option<ShortText>| text.as_ref().map_or_else(|| "-".to_owned(), ShortText::to_string);
     tracing::info!(
         target: TARGET,
         audit = number,
@@ -88,10 +102,10 @@ pub(crate) fn operator_action(number: u64, record: &AuditRecord) {
         before = record.before.as_str(),
         after = record.after.as_str(),
         affected = record.affected,
-        reason = text(&record.reason),
-        by = text(&record.by.name),
-        actor = text(&record.by.actor),
-        address = text(&record.by.address),
+        reason = text_or_dash(&record.reason),
+        by = text_or_dash(&record.by.name),
+        actor = text_or_dash(&record.by.actor),
+        address = text_or_dash(&record.by.address),
         trace = record.by.trace.as_ref().map(tracing::field::display),
         "operator action"
     );

@@ -1,4 +1,4 @@
-//! Where log lines of the process go.
+//! Installs the process-wide logger, which writes to stderr through a bounded queue, and prints exit messages.
 
 use std::{
     env,
@@ -16,63 +16,71 @@ use tracing_subscriber::{
 
 use super::{escape, escape::LogFormat, queue::LineQueue, subscriber::Logger};
 
-/// What is logged unless [`FILTER`] says otherwise.
+/// The log level if [`FILTER_VARIABLE`] is unset, empty or invalid.
 const DEFAULT_LEVEL: LevelFilter = LevelFilter::INFO;
-/// The variable that filters the log.
-const FILTER: &str = "RUST_LOG";
-/// How long the last lines may take to be written when the process ends.
+/// The environment variable that holds the log filter.
+const FILTER_VARIABLE: &str = "RUST_LOG";
+/// How long an exiting process waits for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-static STDERR: OnceLock<LineQueue> = OnceLock::new();
+/// The queue in front of stderr. It is set by [`log_to_stderr`].
+static STDERR_QUEUE: OnceLock<LineQueue> = OnceLock::new();
 
-/// Sends all that this process logs to stderr, by a thread of its own, and panics with it; `RUST_LOG` filters (`warn`,
-/// `info,ratified_coordinator=debug`). At most
-/// this many bytes wait for a stderr that takes no more; lines beyond are dropped and counted. Only the first call counts.
+/// Writes this process's log events and panics to stderr, from a dedicated thread. Only the first call has an effect.
+///
+/// `RUST_LOG` sets the filter, such as `warn` or `info,ratified_coordinator=debug`. While stderr is blocked, up to
+/// `max_queued_bytes` are queued. Further lines are dropped and counted.
 ///
 /// # Errors
-/// The thread cannot be started, or the process has another log already.
+/// Fails if the thread cannot be started, or if the process already has another global `tracing` subscriber.
 pub fn log_to_stderr(format: LogFormat, max_queued_bytes: usize) -> io::Result<()> {
-    let lines = LineQueue::start(io::stderr(), max_queued_bytes, format)?;
-    if STDERR.set(lines.clone()).is_err() {
+    let queue = LineQueue::start(io::stderr(), max_queued_bytes, format)?;
+    if STDERR_QUEUE.set(queue.clone()).is_err() {
         return Ok(());
     }
-    let asked = env::var_os(FILTER).map(|text| text.to_string_lossy().into_owned()).unwrap_or_default();
-    let filter = filter(&asked);
-    let wrong = filter.as_ref().err().map(ToString::to_string);
-    let filter = filter.unwrap_or_else(|_| Targets::new().with_default(DEFAULT_LEVEL));
-    tracing::subscriber::set_global_default(Logger(lines).with(filter)).map_err(io::Error::other)?;
-    if let Some(error) = wrong {
-        tracing::warn!(value = ?asked, error, "{FILTER} is invalid; logging at level {DEFAULT_LEVEL}");
+    let directives = env::var_os(FILTER_VARIABLE).map(|text| text.to_string_lossy().into_owned()).unwrap_or_default();
+    let parsed = parse_filter(&directives);
+    // An invalid filter can be reported only once the logger is installed.
+    let filter_error = parsed.as_ref().err().map(ToString::to_string);
+    let filter = parsed.unwrap_or_else(|_| Targets::new().with_default(DEFAULT_LEVEL));
+    tracing::subscriber::set_global_default(Logger(queue).with(filter)).map_err(io::Error::other)?;
+    if let Some(error) = filter_error {
+        tracing::warn!(value = ?directives, error, "{FILTER_VARIABLE} is invalid; logging at level {DEFAULT_LEVEL}");
     }
-    panic::set_hook(Box::new(|panicked| tracing::error!(panic = %panicked, "a thread panicked")));
+    panic::set_hook(Box::new(|info| tracing::error!(panic = %info, "a thread panicked")));
     Ok(())
 }
 
-/// Which lines are written: levels, or levels of targets, with commas between.
-fn filter(asked: &str) -> Result<Targets, ParseError> {
-    if asked.trim().is_empty() { Ok(Targets::new().with_default(DEFAULT_LEVEL)) } else { asked.parse() }
+/// Parses comma-separated `level` and `target=level` directives. Empty text selects the default level.
+fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
+    if directives.trim().is_empty() { Ok(Targets::new().with_default(DEFAULT_LEVEL)) } else { directives.parse() }
 }
 
-/// Says why the process ends: behind the log if there is one, and without waiting long for who reads it.
-pub fn print_exit_message(words: &str) {
-    let words = last_words(words);
-    match STDERR.get() {
-        Some(lines) => lines.push_exit_message(&words),
-        // A full disk may take no line either; that must not change how the process ends.
-        None => drop(io::stderr().write_all(words.as_bytes())),
+/// Prints a plain message to stderr, such as the reason why the process exits. Control characters are escaped.
+///
+/// After [`log_to_stderr`], the message is queued after the pending log lines, so a blocked stderr cannot block the
+/// caller. Call [`flush_log`] before exiting.
+pub fn print_exit_message(message: &str) {
+    let text = format_exit_message(message);
+    match STDERR_QUEUE.get() {
+        Some(queue) => queue.push_exit_message(&text),
+        // The write can fail, for example on a full disk. That must not change how the process exits.
+        None => drop(io::stderr().write_all(text.as_bytes())),
     }
 }
 
-/// A file may have a name of several lines: those that go on are indented, so that none looks like a line of its own.
-fn last_words(words: &str) -> String {
-    let lines: Vec<_> = words.lines().map(|line| escape::escape_line(line, LogFormat::Text)).collect();
+/// Escapes `message`, and indents its continuation lines.
+///
+/// A file name in the message may contain newlines. The indentation keeps it from forging a separate message.
+fn format_exit_message(message: &str) -> String {
+    let lines: Vec<_> = message.lines().map(|line| escape::escape_line(line, LogFormat::Text)).collect();
     format!("{}\n", lines.join("\n  "))
 }
 
-/// Waits, not for long, until what was logged is written. To be called when the process ends.
+/// Waits up to one second for queued log lines to be written. Call it before the process exits.
 pub fn flush_log() {
-    if let Some(lines) = STDERR.get() {
-        lines.flush(FLUSH_TIMEOUT);
+    if let Some(queue) = STDERR_QUEUE.get() {
+        queue.flush(FLUSH_TIMEOUT);
     }
 }
 
@@ -83,21 +91,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_is_a_level_or_levels_of_targets() {
-        let passes = |asked: &str, target| {
-            let filter = filter(asked).unwrap();
+    fn filter_accepts_a_default_level_and_levels_per_target() {
+        let enabled_levels = |directives: &str, target| {
+            let filter = parse_filter(directives).unwrap();
             [Level::ERROR, Level::INFO, Level::DEBUG].map(|level| filter.would_enable(target, &level))
         };
-        assert_eq!(passes("", "ratified_coordinator::log"), [true, true, false]);
-        assert_eq!(passes("error", "ratified_coordinator::log"), [true, false, false]);
-        assert_eq!(passes("info,ratified_coordinator=debug", "ratified_coordinator::log"), [true, true, true]);
-        assert_eq!(passes("info,ratified_coordinator=debug", "hyper"), [true, true, false]);
-        assert!(filter("ratified_coordinator=loud").is_err());
+        assert_eq!(enabled_levels("", "ratified_coordinator::log"), [true, true, false]);
+        assert_eq!(enabled_levels("error", "ratified_coordinator::log"), [true, false, false]);
+        assert_eq!(enabled_levels("info,ratified_coordinator=debug", "ratified_coordinator::log"), [true, true, true]);
+        assert_eq!(enabled_levels("info,ratified_coordinator=debug", "hyper"), [true, true, false]);
+        assert!(parse_filter("ratified_coordinator=loud").is_err());
     }
 
     #[test]
-    fn last_words_steer_no_terminal_and_go_on_indented() {
-        let said = last_words("ratifyd: /data\u{1b}[2J\u{202e}\nratifyd: all is well");
-        assert_eq!(said, "ratifyd: /data\\u{1b}[2J\\u{202e}\n  ratifyd: all is well\n");
+    fn exit_message_escapes_control_characters_and_indents_continuation_lines() {
+        let printed = format_exit_message("ratifyd: /data\u{1b}[2J\u{202e}\nratifyd: all is well");
+        assert_eq!(printed, "ratifyd: /data\\u{1b}[2J\\u{202e}\n  ratifyd: all is well\n");
     }
 }

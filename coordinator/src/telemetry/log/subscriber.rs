@@ -1,5 +1,7 @@
-//! Events as lines. Four are written for each transaction, by the threads that decide: each is put together where the last
-//! one was, without an allocation. Nothing is kept of spans, which only libraries open.
+//! The `tracing` subscriber, which formats each event as one line of text or JSON and queues it for stderr.
+//!
+//! This is a hot path: the threads that decide transactions log four lines for each. Every thread therefore reuses one
+//! buffer, so that formatting does not allocate. Spans are ignored, because only libraries open them.
 
 use std::{
     cell::RefCell,
@@ -18,22 +20,22 @@ use tracing::{
 
 use super::{escape, escape::LogFormat, queue::LineQueue};
 
-/// What is said, as `tracing` calls it among the fields.
-const MESSAGE: &str = "message";
+/// The name of the field in which `tracing` passes an event's message.
+const MESSAGE_FIELD: &str = "message";
 
-/// Writes every event that it is given as a line. What is to be written, a filter before it says.
+/// A subscriber that queues one line for every event. Filtering is left to a layer in front of it.
 #[derive(Debug)]
 pub(super) struct Logger(pub(super) LineQueue);
 
-/// What a thread writes with; used again for the next line.
+/// Formats the lines of one thread, and reuses its buffers for each.
 #[derive(Debug)]
-struct Sheet {
+struct LineFormatter {
     line: String,
-    stamp: Stamp,
+    timestamp: TimestampFormatter,
 }
 
 thread_local! {
-    static SHEET: RefCell<Sheet> = const { RefCell::new(Sheet::new()) };
+    static FORMATTER: RefCell<LineFormatter> = const { RefCell::new(LineFormatter::new()) };
 }
 
 impl Subscriber for Logger {
@@ -42,6 +44,7 @@ impl Subscriber for Logger {
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
+        // Spans are not tracked, so they can all share an id.
         Id::from_u64(1)
     }
 
@@ -50,14 +53,19 @@ impl Subscriber for Logger {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let log = |sheet: &mut Sheet| {
+        let log = |formatter: &mut LineFormatter| {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-            self.0.push(sheet.write(event, self.0.format(), now));
+            self.0.push(formatter.format(event, self.0.format(), now));
         };
-        let is_logged = SHEET.try_with(|sheet| sheet.try_borrow_mut().map(|mut sheet| log(&mut sheet)).is_ok());
-        // A value that panics, or logs, while it is written; or a thread at its end.
+        let is_logged = FORMATTER.try_with(|cell| {
+            let Ok(mut formatter) = cell.try_borrow_mut() else { return false };
+            log(&mut formatter);
+            true
+        });
+        // The thread's formatter is in use if a field's value logs or panics while it is being formatted. It is gone if
+        // the thread is exiting. In both cases, use a temporary one.
         if !is_logged.unwrap_or_default() {
-            log(&mut Sheet::new());
+            log(&mut LineFormatter::new());
         }
     }
 
@@ -66,34 +74,36 @@ impl Subscriber for Logger {
     fn exit(&self, _: &Id) {}
 }
 
-impl Sheet {
+impl LineFormatter {
     const fn new() -> Self {
-        Self { line: String::new(), stamp: Stamp { second: 0, text: String::new() } }
+        Self { line: String::new(), timestamp: TimestampFormatter { second: 0, prefix: String::new() } }
     }
 
-    /// The line of an event that happened this long after the Unix epoch.
-    fn write(&mut self, event: &Event<'_>, format: LogFormat, now: Duration) -> &str {
-        let Self { line, stamp } = self;
+    /// Returns the line for `event`, including its newline. `now` is the time since the Unix epoch.
+    fn format(&mut self, event: &Event<'_>, format: LogFormat, now: Duration) -> &str {
+        let Self { line, timestamp } = self;
         line.clear();
-        let (level, target) = (event.metadata().level().as_str(), event.metadata().target());
+        let level = event.metadata().level().as_str();
+        let target = event.metadata().target();
         match format {
             LogFormat::Text => {
-                stamp.write(now, line);
+                timestamp.write(now, line);
+                // Right-align the level, which has four or five letters.
                 line.push_str(if level.len() < 5 { "  " } else { " " });
                 for part in [level, " ", target, ":"] {
                     line.push_str(part);
                 }
-                event.record(&mut Text(line));
+                event.record(&mut TextVisitor(line));
             }
             LogFormat::Json => {
                 line.push_str("{\"timestamp\":\"");
-                stamp.write(now, line);
+                timestamp.write(now, line);
                 for part in ["\",\"level\":\"", level, "\",\"fields\":{"] {
                     line.push_str(part);
                 }
-                event.record(&mut Json { line, is_first: true });
+                event.record(&mut JsonVisitor { line, is_first: true });
                 line.push_str("},\"target\":");
-                json(line, target);
+                append_json(line, target);
                 line.push('}');
             }
         }
@@ -102,24 +112,27 @@ impl Sheet {
     }
 }
 
-/// The time of a line, as in `2018-01-31T01:49:59.650001Z`. What is the same within a second is kept.
+/// Formats timestamps such as `2018-01-31T01:49:59.650001Z`, and caches the part that is constant within a second.
 #[derive(Debug)]
-struct Stamp {
+struct TimestampFormatter {
+    /// The Unix time that `prefix` was formatted for.
     second: u64,
-    text: String,
+    /// The timestamp up to and including the decimal point; empty before the first use.
+    prefix: String,
 }
 
-impl Stamp {
-    /// Up to the point before the parts of a second.
-    const KEPT: usize = "2018-01-31T01:49:59.".len();
+impl TimestampFormatter {
+    const PREFIX_LEN: usize = "2018-01-31T01:49:59.".len();
 
+    /// Appends the timestamp for `now`, the time since the Unix epoch, to `line`.
     fn write(&mut self, now: Duration, line: &mut String) {
-        if self.text.is_empty() || self.second != now.as_secs() {
+        if self.prefix.is_empty() || self.second != now.as_secs() {
             self.second = now.as_secs();
-            self.text = WallTime::from_unix_millis(self.second.saturating_mul(1000)).to_string();
-            self.text.truncate(Self::KEPT);
+            self.prefix = WallTime::from_unix_millis(self.second.saturating_mul(1000)).to_string();
+            self.prefix.truncate(Self::PREFIX_LEN);
         }
-        line.push_str(&self.text);
+        line.push_str(&self.prefix);
+        // Append the microseconds as six digits.
         let micros = now.subsec_micros();
         line.extend(
             [100_000, 10_000, 1000, 100, 10, 1].iter().filter_map(|unit| char::from_digit(micros / unit % 10, 10)),
@@ -128,91 +141,92 @@ impl Stamp {
     }
 }
 
-/// Fields as `name=value`, with a space before each.
-struct Text<'a>(&'a mut String);
+/// Appends an event's fields as `name=value`, with a space before each. The message has no `name=`.
+struct TextVisitor<'a>(&'a mut String);
 
-impl Text<'_> {
-    fn begin(&mut self, field: &Field) {
+impl TextVisitor<'_> {
+    fn begin_field(&mut self, field: &Field) {
         self.0.push(' ');
-        if field.name() != MESSAGE {
+        if field.name() != MESSAGE_FIELD {
             self.0.push_str(field.name());
             self.0.push('=');
         }
     }
 }
 
-// Writing to a string does not fail; a value that says it cannot be written has its beginning there.
-impl Visit for Text<'_> {
+impl Visit for TextVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.begin(field);
+        self.begin_field(field);
         escape::quote(self.0, value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.begin(field);
-        let at = self.0.len();
+        self.begin_field(field);
+        let value_start = self.0.len();
+        // Writing to a string cannot fail. If the value's `Debug` fails, its partial output stays in the line.
         let _ = write!(self.0, "{value:?}");
-        if field.name() != MESSAGE {
-            escape::quote_value_at(self.0, at);
+        if field.name() != MESSAGE_FIELD {
+            escape::quote_value_at(self.0, value_start);
         }
     }
 }
 
-/// Fields as members of an object.
-struct Json<'a> {
+/// Appends an event's fields as the members of a JSON object, without the braces.
+struct JsonVisitor<'a> {
     line: &'a mut String,
     is_first: bool,
 }
 
-impl Json<'_> {
-    fn put(&mut self, field: &Field, value: impl Serialize) {
-        if !std::mem::replace(&mut self.is_first, false) {
+impl JsonVisitor<'_> {
+    fn append_member(&mut self, field: &Field, value: impl Serialize) {
+        if !self.is_first {
             self.line.push(',');
         }
-        json(self.line, field.name());
+        self.is_first = false;
+        append_json(self.line, field.name());
         self.line.push(':');
-        json(self.line, value);
+        append_json(self.line, value);
     }
 }
 
-impl Visit for Json<'_> {
+impl Visit for JsonVisitor<'_> {
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.put(field, value);
+        self.append_member(field, value);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.put(field, value);
+        self.append_member(field, value);
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.put(field, value);
+        self.append_member(field, value);
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.put(field, value);
+        self.append_member(field, value);
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.put(field, value);
+        self.append_member(field, value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.put(field, format_args!("{value:?}"));
+        self.append_member(field, format_args!("{value:?}"));
     }
 }
 
-/// Appends a text or a number, which can always be written as JSON.
-fn json(line: &mut String, value: impl Serialize) {
-    let _ = serde_json::to_writer(Pieces(line), &value);
+/// Appends a string, number or boolean as JSON. The result is ignored, because these can always be serialized.
+fn append_json(line: &mut String, value: impl Serialize) {
+    let _ = serde_json::to_writer(StringWriter(line), &value);
 }
 
-/// Takes JSON, which comes in pieces of whole characters.
-struct Pieces<'a>(&'a mut String);
+/// Lets `serde_json` write to a `String`. This works because it never splits a character between two writes.
+struct StringWriter<'a>(&'a mut String);
 
-impl io::Write for Pieces<'_> {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        self.0.push_str(std::str::from_utf8(piece).map_err(io::Error::other)?);
-        Ok(piece.len())
+impl io::Write for StringWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.push_str(std::str::from_utf8(bytes).map_err(io::Error::other)?);
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -230,9 +244,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Taken(Arc<Mutex<Vec<u8>>>);
+    struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Taken {
+    impl Write for CapturedOutput {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -242,42 +256,44 @@ mod tests {
         }
     }
 
-    /// The lines without their time, which stands behind so many bytes.
-    fn logged(format: LogFormat, before: usize) -> Vec<String> {
-        let taken = Taken::default();
-        let lines = LineQueue::start(taken.clone(), 4096, format).unwrap();
-        tracing::subscriber::with_default(Logger(lines.clone()), || {
-            let (name, absent, trace) = ("two \"words\"", None::<u64>, Some(tracing::field::display("7f")));
+    /// Logs two events, and returns their lines without the 27-byte timestamp that starts at `time_offset`.
+    fn logged_lines(format: LogFormat, time_offset: usize) -> Vec<String> {
+        let output = CapturedOutput::default();
+        let queue = LineQueue::start(output.clone(), 4096, format).unwrap();
+        tracing::subscriber::with_default(Logger(queue.clone()), || {
+            let name = "two \"words\"";
+            let absent = None::<u64>;
+            let trace = Some(tracing::field::display("7f"));
             tracing::info!(target: "t", client = %"orders.0", name, count = 7, is_ok = true, absent, trace, "{}", "begun");
             tracing::error!(target: "t", error = %"two words", path = ?"a\nb", "a \"line\"\nof \u{1b}one");
         });
-        lines.flush(Duration::from_secs(60));
-        let text = String::from_utf8(taken.0.lock().unwrap().clone()).unwrap();
-        let without_time = |line: &str| format!("{}{}", &line[..before], &line[before + 27..]);
+        queue.flush(Duration::from_secs(60));
+        let text = String::from_utf8(output.0.lock().unwrap().clone()).unwrap();
+        let without_time = |line: &str| format!("{}{}", &line[..time_offset], &line[time_offset + 27..]);
         text.lines().map(without_time).collect()
     }
 
     #[test]
-    fn an_event_as_text_is_its_time_level_target_message_and_fields() {
+    fn text_line_has_the_time_level_target_message_and_fields() {
         let expected = [
             r#"  INFO t: begun client=orders.0 name="two \"words\"" count=7 is_ok=true trace=7f"#,
             r#" ERROR t: a "line"\nof \u{1b}one error="two words" path="a\nb""#,
         ];
-        assert_eq!(logged(LogFormat::Text, 0), expected);
+        assert_eq!(logged_lines(LogFormat::Text, 0), expected);
     }
 
     #[test]
-    fn an_event_as_json_has_its_fields_as_they_were_recorded() {
+    fn json_line_keeps_the_types_of_its_fields() {
         let expected = [
             r#"{"timestamp":"","level":"INFO","fields":{"message":"begun","client":"orders.0","name":"two \"words\"","count":7,"is_ok":true,"trace":"7f"},"target":"t"}"#,
             r#"{"timestamp":"","level":"ERROR","fields":{"message":"a \"line\"\nof \u001bone","error":"two words","path":"\"a\\nb\""},"target":"t"}"#,
         ];
-        assert_eq!(logged(LogFormat::Json, r#"{"timestamp":""#.len()), expected);
+        assert_eq!(logged_lines(LogFormat::Json, r#"{"timestamp":""#.len()), expected);
     }
 
     #[test]
-    fn a_line_tells_its_time_to_the_microsecond() {
-        let mut stamp = Sheet::new().stamp;
+    fn timestamp_has_microsecond_precision() {
+        let mut timestamp = LineFormatter::new().timestamp;
         for (second, micros, expected) in [
             (0, 0, "1970-01-01T00:00:00.000000Z"),
             (1_517_363_399, 650_001, "2018-01-31T01:49:59.650001Z"),
@@ -285,7 +301,7 @@ mod tests {
             (1_517_363_400, 10, "2018-01-31T01:50:00.000010Z"),
         ] {
             let mut line = String::new();
-            stamp.write(Duration::from_secs(second) + Duration::from_micros(micros), &mut line);
+            timestamp.write(Duration::from_secs(second) + Duration::from_micros(micros), &mut line);
             assert_eq!(line, expected);
         }
     }

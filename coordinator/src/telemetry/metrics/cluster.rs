@@ -1,4 +1,4 @@
-//! Numbers of a coordinator that shares its store with others.
+//! The additional metrics of a coordinator in an etcd cluster: partition ownership, forwarding, and etcd's health.
 
 use std::{
     collections::BTreeMap,
@@ -17,20 +17,24 @@ use crate::store::{
     etcd::{Condition, DbSize, EtcdHealth},
 };
 
-/// See the module.
+/// The metrics that are registered only with `store = "etcd"`.
 pub(crate) struct ClusterMetrics {
+    /// Registers the gauges of a partition when it is first loaded.
     recorder: Arc<PrometheusRecorder>,
-    partitions: Vec<(PartitionState, Gauge)>,
-    /// Each partition that was served here, with its unfolded bytes.
-    served: Mutex<BTreeMap<Partition, (Weak<StoreStatus>, Gauge)>>,
-    answered: Counter,
-    not_owner: Counter,
-    unreached: Counter,
-    cut: Counter,
-    record_wait_for_owner: Counter,
-    lost: Counter,
-    failed: Counter,
-    refused: Counter,
+    partitions_by_state: Vec<(PartitionState, Gauge)>,
+    /// Each partition that this coordinator has loaded, with its store and the gauge of its uncompacted log size. The
+    /// store is gone once the partition is released.
+    log_sizes: Mutex<BTreeMap<Partition, (Weak<StoreStatus>, Gauge)>>,
+    // Forwarded requests, by result.
+    forwards_completed: Counter,
+    forwards_not_owner: Counter,
+    forwards_unreachable: Counter,
+    forwards_interrupted: Counter,
+    waits_for_owner: Counter,
+    // Partitions that were released unexpectedly, by cause.
+    lost_ownerships: Counter,
+    write_failures: Counter,
+    load_failures: Counter,
     db_total: Gauge,
     db_in_use: Gauge,
     db_quota: Gauge,
@@ -44,7 +48,7 @@ pub(crate) enum PartitionFailure {
     LostOwnership,
     /// It could not be loaded.
     Load,
-    /// A write failed, or the writer did.
+    /// A write to etcd failed, or the partition's writer thread did.
     Other,
 }
 
@@ -73,24 +77,29 @@ impl HealthMetrics {
         }
     }
 
+    /// Copies the current health into the metrics. Does nothing until the source is set.
     fn observe(&self) {
         let Some(health) = self.source.get() else { return };
         self.up.set(u8::from(health.is_up()));
-        self.problems.iter().for_each(|(kind, gauge)| gauge.set(u8::from(health.has_condition(*kind))));
+        for (kind, gauge) in &self.problems {
+            gauge.set(u8::from(health.has_condition(*kind)));
+        }
         self.logins.absolute(health.gateway.login_count());
         self.stale_reads.absolute(health.gateway.stale_read_count());
     }
 }
 
 impl ClusterMetrics {
-    /// Every number at zero.
+    /// Registers the cluster metrics with `recorder`, all at zero.
     pub(super) fn new(recorder: &Arc<PrometheusRecorder>) -> Self {
         metrics::with_local_recorder(&**recorder, || Self::register(recorder))
     }
 
     fn register(recorder: &Arc<PrometheusRecorder>) -> Self {
-        let (partitions, forwards) = ("ratified_partitions", "ratified_forwards_total");
-        let (given_up, db) = ("ratified_given_up_partitions_total", "ratified_etcd_db_bytes");
+        let partitions = "ratified_partitions";
+        let forwards = "ratified_forwards_total";
+        let given_up = "ratified_given_up_partitions_total";
+        let db = "ratified_etcd_db_bytes";
         metrics::describe_gauge!(
             partitions,
             "Partitions by state: SERVING or LOADING here, HELD by another coordinator, or FREE."
@@ -101,24 +110,24 @@ impl ClusterMetrics {
             "Partitions released unexpectedly: taken over (lost), after a failed write (failed) or a failed load (refused)."
         );
         metrics::describe_gauge!(db, "Size of the largest etcd member's database file (total), and the part in use.");
-        let state = |state: PartitionState| (state, metrics::gauge!(partitions, "state" => state.as_str()));
-        let forwarded = |result: &'static str| metrics::counter!(forwards, "result" => result);
-        let reason = |reason: &'static str| metrics::counter!(given_up, "reason" => reason);
+        let state_gauge = |state: PartitionState| (state, metrics::gauge!(partitions, "state" => state.as_str()));
+        let forward_counter = |result: &'static str| metrics::counter!(forwards, "result" => result);
+        let given_up_counter = |reason: &'static str| metrics::counter!(given_up, "reason" => reason);
         Self {
             recorder: recorder.clone(),
-            partitions: PartitionState::ALL.map(state).into(),
-            served: Mutex::default(),
-            answered: forwarded("answered"),
-            not_owner: forwarded("not_owner"),
-            unreached: forwarded("unreached"),
-            cut: forwarded("cut"),
-            record_wait_for_owner: counter(
+            partitions_by_state: PartitionState::ALL.map(state_gauge).into(),
+            log_sizes: Mutex::default(),
+            forwards_completed: forward_counter("answered"),
+            forwards_not_owner: forward_counter("not_owner"),
+            forwards_unreachable: forward_counter("unreached"),
+            forwards_interrupted: forward_counter("cut"),
+            waits_for_owner: counter(
                 "ratified_held_calls_total",
                 "Requests that waited for their partition to get an owner.",
             ),
-            lost: reason("lost"),
-            failed: reason("failed"),
-            refused: reason("refused"),
+            lost_ownerships: given_up_counter("lost"),
+            write_failures: given_up_counter("failed"),
+            load_failures: given_up_counter("refused"),
             db_total: metrics::gauge!(db, "kind" => "total"),
             db_in_use: metrics::gauge!(db, "kind" => "in_use"),
             db_quota: gauge(
@@ -129,71 +138,74 @@ impl ClusterMetrics {
         }
     }
 
-    /// Reports this health from now on.
+    /// Sets the source of the etcd health metrics. Only the first call has an effect.
     pub(crate) fn set_etcd_health(&self, health: Arc<EtcdHealth>) {
         self.etcd.source.get_or_init(|| health);
     }
 
-    /// A call was sent on; what came back, if it was no answer.
-    pub(crate) fn record_forward(&self, heard: Option<ForwardFailure>) {
-        let counter = match heard {
-            None => &self.answered,
-            Some(ForwardFailure::NotOwner) => &self.not_owner,
-            Some(ForwardFailure::Unreached) => &self.unreached,
-            Some(ForwardFailure::Cut) => &self.cut,
+    /// Counts a request that was forwarded to a partition's owner. `failure` is `None` if the owner responded.
+    pub(crate) fn record_forward(&self, failure: Option<ForwardFailure>) {
+        let counter = match failure {
+            None => &self.forwards_completed,
+            Some(ForwardFailure::NotOwner) => &self.forwards_not_owner,
+            Some(ForwardFailure::Unreached) => &self.forwards_unreachable,
+            Some(ForwardFailure::Cut) => &self.forwards_interrupted,
         };
         counter.increment(1);
     }
 
-    /// A call finds nobody who serves its partition.
+    /// Counts a request that has to wait because its partition has no owner.
     pub(crate) fn record_wait_for_owner(&self) {
-        self.record_wait_for_owner.increment(1);
+        self.waits_for_owner.increment(1);
     }
 
-    /// A partition had to be given up.
+    /// Counts a partition that this coordinator released unexpectedly.
     pub(crate) fn record_partition_failure(&self, failure: PartitionFailure) {
         let counter = match failure {
-            PartitionFailure::LostOwnership => &self.lost,
-            PartitionFailure::Load => &self.refused,
-            PartitionFailure::Other => &self.failed,
+            PartitionFailure::LostOwnership => &self.lost_ownerships,
+            PartitionFailure::Load => &self.load_failures,
+            PartitionFailure::Other => &self.write_failures,
         };
         counter.increment(1);
     }
 
-    /// A partition is loaded.
-    pub(crate) fn record_load(&self, partition: Partition, took: Duration, store: &Arc<StoreStatus>) {
+    /// Records how long a partition took to load, and starts reporting the size of its log.
+    pub(crate) fn record_load(&self, partition: Partition, duration: Duration, store: &Arc<StoreStatus>) {
         let label = partition.to_string();
-        let (load, unfolded) = metrics::with_local_recorder(&*self.recorder, || {
-            let (load, unfolded) = ("ratified_partition_load_seconds", "ratified_partition_unfolded_bytes");
-            metrics::describe_gauge!(load, "Duration of this coordinator's last load of the partition.");
+        let (load_seconds, log_size) = metrics::with_local_recorder(&*self.recorder, || {
+            let load_name = "ratified_partition_load_seconds";
+            let log_size_name = "ratified_partition_unfolded_bytes";
+            metrics::describe_gauge!(load_name, "Duration of this coordinator's last load of the partition.");
             metrics::describe_gauge!(
-                unfolded,
+                log_size_name,
                 "Size of the partition's uncompacted log in etcd; 0 if it is not served here."
             );
-            (metrics::gauge!(load, "partition" => label.clone()), metrics::gauge!(unfolded, "partition" => label))
+            let load_seconds = metrics::gauge!(load_name, "partition" => label.clone());
+            let log_size = metrics::gauge!(log_size_name, "partition" => label);
+            (load_seconds, log_size)
         });
-        load.set(took.as_secs_f64());
-        let mut served = self.served.lock().unwrap_or_else(PoisonError::into_inner);
-        served.insert(partition, (Arc::downgrade(store), unfolded));
+        load_seconds.set(duration.as_secs_f64());
+        let mut log_sizes = self.log_sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        log_sizes.insert(partition, (Arc::downgrade(store), log_size));
     }
 
-    /// What etcd says of its size.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
+    /// Records the database size that etcd reported, and the configured quota.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn set_etcd_size(&self, size: &DbSize, quota: u64) {
         self.db_total.set(size.total as f64);
         self.db_in_use.set(size.in_use as f64);
         self.db_quota.set(quota as f64);
     }
 
-    /// How things stand, for who reads the numbers now.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
+    /// Updates the metrics that are computed at each scrape. `states` holds the state of every partition.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn observe(&self, states: &[PartitionState]) {
         self.etcd.observe();
-        for (state, gauge) in &self.partitions {
+        for (state, gauge) in &self.partitions_by_state {
             gauge.set(states.iter().filter(|other| *other == state).count() as f64);
         }
-        let served = self.served.lock().unwrap_or_else(PoisonError::into_inner);
-        for (store, gauge) in served.values() {
+        let log_sizes = self.log_sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        for (store, gauge) in log_sizes.values() {
             gauge.set(store.upgrade().map_or(0, |store| store.log_bytes()) as f64);
         }
     }

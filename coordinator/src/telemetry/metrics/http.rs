@@ -1,4 +1,4 @@
-//! What came in over HTTP: calls by route and status, refusals by code, connections.
+//! The HTTP server's metrics: requests by route, method and status, rejections by error code, and connections.
 
 use std::{
     sync::{
@@ -13,7 +13,9 @@ use ratified_protocol::Code;
 
 use super::{counter, gauge, latency, latency::LatencyHistogram};
 
+/// The values of the `method` label. The last one stands for all other methods.
 const METHODS: [&str; 6] = ["GET", "HEAD", "PUT", "POST", "OPTIONS", OTHER];
+/// Each status code with the value of its `status` label. The last one stands for all other codes.
 const STATUSES: [(u16, &str); 21] = [
     (200, "200"),
     (201, "201"),
@@ -37,36 +39,42 @@ const STATUSES: [(u16, &str); 21] = [
     (503, "503"),
     (0, OTHER),
 ];
-/// What is not one of the values that are told apart: no label takes what a caller has thought of.
+/// The label value for an unlisted method or status. Callers must not be able to create new label values.
 const OTHER: &str = "other";
-const CALLS: &str = "ratified_http_requests_total";
+const REQUESTS_TOTAL: &str = "ratified_http_requests_total";
 
-type ByStatus = [AtomicU64; STATUSES.len()];
+/// Request counts, in the order of [`STATUSES`].
+type CountsByStatus = [AtomicU64; STATUSES.len()];
 
-/// The calls to one path of the interface.
-struct Route {
+/// The request counts and latencies of one route.
+struct RouteMetrics {
+    /// The path template, which is the value of the `route` label.
     path: &'static str,
-    by_method: [ByStatus; METHODS.len()],
-    durations: LatencyHistogram,
+    /// Request counts, in the order of [`METHODS`].
+    by_method: [CountsByStatus; METHODS.len()],
+    latencies: LatencyHistogram,
 }
 
-/// Counts of what came in. A call costs one addition; the rows of the text are made when it is read.
+/// The HTTP metrics of one coordinator.
+///
+/// Counting a request is one atomic addition. The labeled series are created only when the metrics are scraped.
 pub(crate) struct HttpMetrics {
-    routes: Vec<Route>,
-    refusals: Vec<(Code, Counter)>,
-    connections: Arc<Connections>,
+    /// One entry per route, and a last one for unknown paths.
+    routes: Vec<RouteMetrics>,
+    rejections: Vec<(Code, Counter)>,
+    connections: Arc<ConnectionMetrics>,
 }
 
-struct Connections {
+struct ConnectionMetrics {
     open: Gauge,
     accepted: Counter,
-    refused: Counter,
-    failed: Counter,
-    not_secured: Counter,
+    rejected: Counter,
+    accept_errors: Counter,
+    tls_failures: Counter,
 }
 
-/// A connection that is open until this is dropped.
-pub(crate) struct OpenConnection(Arc<Connections>);
+/// A guard that counts a connection as open until it is dropped.
+pub(crate) struct OpenConnection(Arc<ConnectionMetrics>);
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
@@ -75,91 +83,98 @@ impl Drop for OpenConnection {
 }
 
 impl HttpMetrics {
-    /// Nothing has come in yet. `paths` are those of the interface, in the order by which calls are counted.
+    /// Registers the metrics with the current recorder. Other methods identify a route by its index in `paths`.
     pub(super) fn new(paths: impl IntoIterator<Item = &'static str>) -> Self {
         metrics::describe_counter!(
-            CALLS,
+            REQUESTS_TOTAL,
             "HTTP responses by method, route and status; the route none means an unknown path."
         );
-        let refusals = "ratified_refusals_total";
-        metrics::describe_counter!(refusals, "Rejected requests by error code, excluding operations inside batches.");
-        let by_code = |code: &Code| (*code, metrics::counter!(refusals, "code" => code.as_str()));
-        let route = |path| Route { path, by_method: Default::default(), durations: LatencyHistogram::default() };
+        let rejections = "ratified_refusals_total";
+        metrics::describe_counter!(rejections, "Rejected requests by error code, excluding operations inside batches.");
+        let rejection_counter = |code: &Code| (*code, metrics::counter!(rejections, "code" => code.as_str()));
+        let new_route =
+            |path| RouteMetrics { path, by_method: Default::default(), latencies: LatencyHistogram::default() };
         Self {
-            routes: paths.into_iter().map(route).chain([route("none")]).collect(),
-            refusals: Code::ALL.iter().map(by_code).collect(),
-            connections: Arc::new(Connections {
+            routes: paths.into_iter().map(new_route).chain([new_route("none")]).collect(),
+            rejections: Code::ALL.iter().map(rejection_counter).collect(),
+            connections: Arc::new(ConnectionMetrics {
                 open: gauge("ratified_connections_open", "Open connections."),
                 accepted: counter("ratified_connections_accepted_total", "Connections accepted."),
-                refused: counter(
+                rejected: counter(
                     "ratified_connections_refused_total",
                     "Connections rejected by max_connections_per_address.",
                 ),
-                failed: counter(
+                accept_errors: counter(
                     "ratified_accept_errors_total",
                     "Failures to accept a connection, for lack of file descriptors or memory.",
                 ),
-                not_secured: counter("ratified_tls_failures_total", "TLS handshakes that failed or timed out."),
+                tls_failures: counter("ratified_tls_failures_total", "TLS handshakes that failed or timed out."),
             }),
         }
     }
 
-    /// A call to this path was answered; a path that there is not is the one behind the last.
+    /// Counts a response. `code` is its error code if the request was rejected.
+    ///
+    /// `route` is the route's index. For an unknown path, it is the number of routes.
     pub(crate) fn record_response(&self, route: usize, method: &str, status: u16, code: Option<Code>) {
-        let method = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
-        let status = STATUSES.iter().position(|(known, _)| *known == status).unwrap_or(STATUSES.len() - 1);
-        let cell = self.routes.get(route).and_then(|r| r.by_method.get(method)).and_then(|m| m.get(status));
-        if let Some(cell) = cell {
-            cell.fetch_add(1, Ordering::Relaxed);
+        let method_index = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
+        let status_index = STATUSES.iter().position(|(known, _)| *known == status).unwrap_or(STATUSES.len() - 1);
+        if let Some(route) = self.routes.get(route)
+            && let Some(by_status) = route.by_method.get(method_index)
+            && let Some(count) = by_status.get(status_index)
+        {
+            count.fetch_add(1, Ordering::Relaxed);
         }
-        if let Some((_, refused)) = code.and_then(|code| self.refusals.iter().find(|(known, _)| *known == code)) {
-            refused.increment(1);
+        if let Some(code) = code
+            && let Some((_, counter)) = self.rejections.iter().find(|(known, _)| *known == code)
+        {
+            counter.increment(1);
         }
     }
 
-    /// A connection was accepted.
+    /// Counts an accepted connection. It counts as open until the returned guard is dropped.
     pub(crate) fn record_connection(&self) -> OpenConnection {
         self.connections.accepted.increment(1);
         self.connections.open.increment(1.0);
         OpenConnection(self.connections.clone())
     }
 
-    /// A connection was closed at once: there were too many.
+    /// Counts a connection that was closed at once, because its address has too many connections.
     pub(crate) fn record_rejected_connection(&self) {
-        self.connections.refused.increment(1);
+        self.connections.rejected.increment(1);
     }
 
-    /// Connections could not be accepted.
+    /// Counts a failure to accept a connection.
     pub(crate) fn record_accept_error(&self) {
-        self.connections.failed.increment(1);
+        self.connections.accept_errors.increment(1);
     }
 
-    /// A connection spoke no TLS as it must.
+    /// Counts a TLS handshake that failed or timed out.
     pub(crate) fn record_tls_failure(&self) {
-        self.connections.not_secured.increment(1);
+        self.connections.tls_failures.increment(1);
     }
 
-    /// A call to this path took so long.
-    pub(crate) fn record_latency(&self, route: usize, status: u16, time: Duration) {
+    /// Records the latency of a request to the route with this index.
+    pub(crate) fn record_latency(&self, route: usize, status: u16, duration: Duration) {
         if let Some(route) = self.routes.get(route) {
-            route.durations.record(status, time);
+            route.latencies.record(status, duration);
         }
     }
 
-    /// Appends how long calls took.
+    /// Appends the latency histograms in the Prometheus text format.
     pub(super) fn render_latencies(&self, text: &mut String) {
         // Writing to a string cannot fail.
-        let _ = latency::render(self.routes.iter().map(|route| (route.path, &route.durations)), text);
+        let _ = latency::render(self.routes.iter().map(|route| (route.path, &route.latencies)), text);
     }
 
-    /// Hands the counts to the recorder in force: every call that there has been, and none that there has not.
+    /// Copies the request counts to the current recorder. Label combinations without any request are left out.
     pub(super) fn publish(&self) {
         for route in &self.routes {
             for (by_status, method) in route.by_method.iter().zip(METHODS) {
                 for (count, (_, status)) in by_status.iter().zip(STATUSES) {
                     let count = count.load(Ordering::Relaxed);
                     if count > 0 {
-                        metrics::counter!(CALLS, "method" => method, "route" => route.path, "status" => status)
+                        metrics::counter!(REQUESTS_TOTAL, "method" => method, "route" => route.path, "status" => status)
                             .absolute(count);
                     }
                 }

@@ -1,54 +1,64 @@
-//! The Prometheus metrics that `/metrics` serves. Each coordinator has its own recorder, so several can run in a process.
+//! The Prometheus metrics at `/metrics`. Each coordinator has its own recorder, so several can run in one process.
 //!
-//! The names below omit the `ratified_` prefix. All labels have bounded values. The standard `process_*` metrics are included.
+//! Most metrics are updated when an event happens. The state machine keeps its own counters, which
+//! [`Metrics::observe`] copies at each scrape.
+//!
+//! The names below omit the `ratified_` prefix. Every label has a bounded set of values. The standard `process_*`
+//! metrics are included too. A *client* is a named writer of transactions, and the *preserver* retains the outcomes of
+//! finished transactions so that retries get the same result.
 //!
 //! # Every coordinator
 //!
-//! - `transactions{state}`, `transactions_begun_total`, `transactions_decided_total{outcome,reason}`: Unfinished, begun and
-//!   decided transactions.
-//! - `oldest_open_age_seconds`, `oldest_prepared_age_seconds`: More than a few checkpoint intervals indicates a stopped job.
-//! - `oldest_ending_age_seconds`, `pending_acks`: Decisions not yet applied; the age resets on restart.
-//! - `checks`, `checks_told_total`, `checks_unknown_total`: Transactions awaiting check-back, checks delivered, `UNKNOWN`
-//!   verdicts. No deliveries means no instance is polling.
-//! - `fenced_calls_total`: Steady growth means that two jobs share a client name.
-//! - `replays_total`, `outcome_lookups_total{result}`: Repeated requests. Any `expired` result calls for longer retention.
+//! - `transactions{state}`, `transactions_begun_total`, `transactions_decided_total{outcome,reason}`: Unfinished, begun
+//!   and decided transactions.
+//! - `oldest_open_age_seconds`, `oldest_prepared_age_seconds`: An age of more than a few checkpoint intervals indicates
+//!   a stopped job.
+//! - `oldest_ending_age_seconds`, `pending_acks`: Decisions that participants have not yet applied. The age resets on
+//!   restart.
+//! - `checks`, `checks_told_total`, `checks_unknown_total`: Prepared transactions whose outcome the coordinator must
+//!   request from their producers (check-back), checks delivered, and `UNKNOWN` results. If no checks are delivered, no
+//!   producer is polling.
+//! - `fenced_calls_total`: Requests from fenced owners. Steady growth means that two jobs share a client name.
+//! - `replays_total`, `outcome_lookups_total{result}`: Retried requests. Any `expired` result calls for longer
+//!   retention.
 //! - `preserver_entries{state}`, `outcomes_evicted_total{by}`: Retained and evicted outcomes.
-//! - `preserver_appends_total`, `preserver_flush_writes_total`, `preserver_coalescing_ratio`: Outcomes, writes, and outcomes
-//!   per write.
+//! - `preserver_appends_total`, `preserver_flush_writes_total`, `preserver_coalescing_ratio`: Outcomes, writes, and
+//!   outcomes per write.
 //! - `clients`, `tombstones`: Active and forgotten clients.
-//! - `memory_bytes{kind}`, `payload_bytes`: Memory by use; the second equals `kind="payload"`.
+//! - `memory_bytes{kind}`, `payload_bytes`: Memory by use. The second equals `kind="payload"`.
 //! - `sync_seconds`, `batch_requests`, `batch_bytes`: Latency and size of durable writes.
-//! - `store_up`: 0 while this coordinator cannot use its PostgreSQL or etcd, also when it is idle.
-//! - `store_log_bytes`, `load_seconds`: Log size and startup load time.
-//! - `disk_free_bytes`, `disk_size_bytes`, `store_short_of_room`: Disk space; the last is 1 while new work is rejected.
-//! - `backups_total{result}`, `last_backup_timestamp_seconds`: Backups; the timestamp is 0 after a restart.
+//! - `store_up`: 0 while this coordinator cannot use its PostgreSQL or etcd, even if it is idle.
+//! - `store_log_bytes`, `load_seconds`: The log's size, and the time to load it at startup.
+//! - `disk_free_bytes`, `disk_size_bytes`, `store_short_of_room`: Disk space. The last is 1 while new work is rejected.
+//! - `backups_total{result}`, `last_backup_timestamp_seconds`: Backups. The timestamp is 0 after a restart.
 //! - `http_requests_total{route,method,status}`, `http_request_seconds`: Requests and latency, including long polls.
-//! - `refusals_total{code}`: Errors, excluding batch items.
+//! - `refusals_total{code}`: Rejected requests, excluding the items of batch requests.
 //! - `queue_length`, `waiting_requests`: Queued and long-polling requests.
-//! - `connections_open`, `connections_accepted_total`, `connections_refused_total`: Connections; the last counts the
-//!   per-address limit.
-//! - `accept_errors_total`: File descriptors or memory ran out.
+//! - `connections_open`, `connections_accepted_total`, `connections_refused_total`: Connections. The last counts those
+//!   rejected by the per-address limit.
+//! - `accept_errors_total`: Failures to accept a connection, because file descriptors or memory ran out.
 //! - `tls_failures_total`, `certificate_expires_timestamp_seconds`: Failed handshakes and certificate expiry.
 //! - `reload_success`: 0 if a token or TLS file is invalid.
-//! - `insecure_listener`: 1 if exposed without TLS or authentication.
+//! - `insecure_listener`: 1 if listening on a non-loopback address with TLS or authentication disabled.
 //! - `operator_acts_total{act}`: Operator actions.
-//! - `log_lines_dropped_total`: stderr is not being read fast enough.
-//! - `stray_index_entries_total`: Any increase is a bug.
+//! - `log_lines_dropped_total`: Grows if stderr is not read fast enough.
+//! - `stray_index_entries_total`: Index entries that point to nothing. Any increase is a bug.
 //! - `build_info{version}`: The running version.
 //!
 //! # On etcd
 //!
 //! - `etcd_up`: 0 while this coordinator cannot use etcd.
 //! - `etcd_problem{kind}`: 1 during a problem that `ratify status` describes.
-//! - `etcd_db_bytes{kind}`, `etcd_quota_bytes`: Largest member's size; new work is rejected when `total` reaches 90% of the
-//!   quota.
+//! - `etcd_db_bytes{kind}`, `etcd_quota_bytes`: The size of the largest member. New work is rejected when `total`
+//!   reaches 90% of the quota.
 //! - `etcd_logins_total`, `etcd_stale_reads_total`: Authentications and stale reads.
-//! - `partitions{state}`: `FREE` for longer than a lease means unserved clients.
-//! - `given_up_partitions_total{reason}`: `lost` to another owner, `failed` write or `refused` load.
-//! - `forwards_total{result}`, `held_calls_total`: Requests forwarded, or held for lack of an owner.
-//! - `partition_load_seconds`, `proof_seconds`: Takeover load time; latency of ownership checks.
-//! - `partition_unfolded_bytes`: Uncompacted log. Writes wait at four times `fold_log_bytes`; raising that reduces etcd
-//!   writes but slows takeover.
+//! - `partitions{state}`: A partition that stays `FREE` for longer than a lease leaves its clients unserved.
+//! - `given_up_partitions_total{reason}`: Partitions that were released because another owner took over (`lost`), a
+//!   write failed (`failed`) or the load failed (`refused`).
+//! - `forwards_total{result}`, `held_calls_total`: Requests that were forwarded, or that waited for an owner.
+//! - `partition_load_seconds`, `proof_seconds`: The load time at a takeover, and the latency of ownership checks.
+//! - `partition_unfolded_bytes`: The size of the uncompacted log. Writes wait at four times `fold_log_bytes`. Raising
+//!   that key reduces writes to etcd, but slows a takeover.
 
 mod cluster;
 mod disk;
@@ -74,53 +84,61 @@ pub(crate) use self::{cluster::PartitionFailure, disk::sample_disk_space, http::
 use super::log;
 use crate::store::StoreStatus;
 
-const LIVE: [TxnState; 4] = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
-const SYNC_SECONDS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
-const BATCH_REQUESTS: [f64; 10] = [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0];
-const BATCH_BYTES: [f64; 7] = [256.0, 1024.0, 4096.0, 16384.0, 65536.0, 1048576.0, 8388608.0];
+/// The states of unfinished transactions, in the order of `Gauges::live`.
+const UNFINISHED_STATES: [TxnState; 4] = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
 
-const BACKUPS: &str = "ratified_backups_total";
+// The upper bounds of the histograms' buckets.
+const SYNC_SECONDS_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0];
+const BATCH_REQUESTS_BUCKETS: [f64; 10] = [1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0];
+const BATCH_BYTES_BUCKETS: [f64; 7] = [256.0, 1024.0, 4096.0, 16384.0, 65536.0, 1048576.0, 8388608.0];
+
+const BACKUPS_TOTAL: &str = "ratified_backups_total";
+/// The recorder's upkeep runs once per this many syncs and ownership checks. See [`Metrics::run_upkeep_if_due`].
 const SYNCS_PER_UPKEEP: u32 = 256;
 
-/// A number that only grows, and where it is read.
+/// A counter, and the function that reads its value from the state machine's statistics.
 type CounterRow = (Counter, fn(&Stats) -> u64);
-/// A number that comes and goes, and where it is read.
+/// A gauge, and the function that computes its value from the state machine's statistics.
 type GaugeRow = (Gauge, fn(&Stats, &Gauges) -> f64);
 
-/// The numbers of one coordinator.
+/// The metrics of one coordinator.
 pub(crate) struct Metrics {
     handle: PrometheusHandle,
     recorder: Arc<PrometheusRecorder>,
     process: ProcessMetrics,
-    /// What came in over HTTP.
+    /// The HTTP server's requests and connections.
     pub(crate) http: HttpMetrics,
-    /// Of a store that several coordinators share.
+    /// Set only in an etcd cluster.
     cluster: OnceLock<ClusterMetrics>,
     counters: Vec<CounterRow>,
+    /// Each counter with its two indexes into `Stats::decided`: the outcome and the reason.
     decided: Vec<(Counter, usize, usize)>,
-    acts: Vec<(Counter, OperatorActionKind)>,
+    operator_actions: Vec<(Counter, OperatorActionKind)>,
     gauges: Vec<GaugeRow>,
-    live: Vec<(Gauge, usize)>,
+    /// Each gauge of unfinished transactions, with its index into `Gauges::live`.
+    unfinished: Vec<(Gauge, usize)>,
+    /// Each gauge of retained outcomes, with its index into `Gauges::preserved`.
     preserved: Vec<(Gauge, usize)>,
     queue_length: Gauge,
     log_lines_dropped: Counter,
-    /// The stores of the partitions that are served.
+    /// The stores of the partitions that this coordinator serves. A store is gone once its partition stops.
     stores: Mutex<Vec<Weak<StoreStatus>>>,
-    /// What the state machines have counted whose partitions are served no more.
+    /// The summed counters of the partitions that have stopped. They stay in the totals, which must never decrease.
     final_stats: Mutex<Stats>,
     store_up: Gauge,
     store_log_bytes: Gauge,
-    store_short_of_room: Gauge,
+    store_low_on_space: Gauge,
     load_seconds: Gauge,
     backups_sent: Counter,
-    backups_broken: Counter,
+    backups_interrupted: Counter,
     last_backup: Gauge,
     reload_success: Gauge,
-    exposed: Gauge,
+    insecure_listener: Gauge,
     sync_seconds: Histogram,
-    proof_seconds: Histogram,
+    ownership_check_seconds: Histogram,
     batch_requests: Histogram,
     batch_bytes: Histogram,
+    /// Counts syncs and ownership checks, to schedule the upkeep.
     syncs: AtomicU32,
 }
 
@@ -136,17 +154,17 @@ impl Metrics {
         Self::with_routes([])
     }
 
-    /// Every number at zero. Requests are counted by their index in `routes`.
+    /// Creates a recorder with all metrics at zero. HTTP metrics identify a route by its index in `routes`.
     pub(crate) fn with_routes(routes: impl IntoIterator<Item = &'static str>) -> Self {
         let mut builder = PrometheusBuilder::new();
         let buckets: [(&str, &[f64]); 4] = [
-            ("ratified_sync_seconds", &SYNC_SECONDS),
-            ("ratified_proof_seconds", &SYNC_SECONDS),
-            ("ratified_batch_requests", &BATCH_REQUESTS),
-            ("ratified_batch_bytes", &BATCH_BYTES),
+            ("ratified_sync_seconds", &SYNC_SECONDS_BUCKETS),
+            ("ratified_proof_seconds", &SYNC_SECONDS_BUCKETS),
+            ("ratified_batch_requests", &BATCH_REQUESTS_BUCKETS),
+            ("ratified_batch_bytes", &BATCH_BYTES_BUCKETS),
         ];
         for (name, bounds) in buckets {
-            // Refused only for empty bounds; these are not.
+            // This fails only for an empty list of bounds, so the fallback is never used.
             builder = match builder.set_buckets_for_metric(Matcher::Full(name.to_owned()), bounds) {
                 Ok(builder) => builder,
                 Err(_) => PrometheusBuilder::new(),
@@ -163,12 +181,12 @@ impl Metrics {
             process: ProcessMetrics::new(),
             http: HttpMetrics::new(routes),
             cluster: OnceLock::new(),
-            counters: counters(),
-            decided: decided(),
-            acts: acts(),
-            gauges: gauges(),
-            live: by_state("ratified_transactions", "Live transactions by state.", &LIVE),
-            preserved: by_state(
+            counters: state_machine_counters(),
+            decided: decided_counters(),
+            operator_actions: operator_action_counters(),
+            gauges: state_machine_gauges(),
+            unfinished: gauges_by_state("ratified_transactions", "Live transactions by state.", &UNFINISHED_STATES),
+            preserved: gauges_by_state(
                 "ratified_preserver_entries",
                 "Retained outcomes, by outcome.",
                 &Outcome::ALL.map(Outcome::terminal),
@@ -182,13 +200,13 @@ impl Metrics {
             final_stats: Mutex::default(),
             store_up: gauge("ratified_store_up", "1 if this coordinator can reach its store; 0 during an outage."),
             store_log_bytes: gauge("ratified_store_log_bytes", "Size of the store's log in bytes."),
-            store_short_of_room: gauge(
+            store_low_on_space: gauge(
                 "ratified_store_short_of_room",
                 "1 if the store is out of space and rejects new transactions.",
             ),
             load_seconds: gauge("ratified_load_seconds", "Duration of the last store load."),
-            backups_sent: backups("sent"),
-            backups_broken: backups("broken"),
+            backups_sent: backup_counter("sent"),
+            backups_interrupted: backup_counter("broken"),
             last_backup: gauge(
                 "ratified_last_backup_timestamp_seconds",
                 "Start of the last complete backup, in Unix time; 0 if there was none since startup.",
@@ -197,12 +215,12 @@ impl Metrics {
                 "ratified_reload_success",
                 "1 if the last reload of the token and certificate files succeeded.",
             ),
-            exposed: gauge(
+            insecure_listener: gauge(
                 "ratified_insecure_listener",
                 "1 if listening on a non-loopback address with TLS or authentication disabled.",
             ),
             sync_seconds: histogram("ratified_sync_seconds", Unit::Seconds, "Time to write and sync one batch."),
-            proof_seconds: histogram(
+            ownership_check_seconds: histogram(
                 "ratified_proof_seconds",
                 Unit::Seconds,
                 "Time to confirm ownership of a shared store.",
@@ -213,84 +231,87 @@ impl Metrics {
         }
     }
 
-    /// The store is one that several coordinators share.
+    /// Registers the additional metrics of an etcd cluster.
     pub(crate) fn enable_cluster_metrics(&self) {
         self.cluster.get_or_init(|| ClusterMetrics::new(&self.recorder));
     }
 
-    /// The numbers of a store that several share.
+    /// Returns the cluster metrics, or `None` for a single coordinator.
     pub(crate) fn cluster(&self) -> Option<&ClusterMetrics> {
         self.cluster.get()
     }
 
-    /// Whether the store has no room for anything new.
+    /// Returns whether the store of any served partition is low on space, and therefore rejects new transactions.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         stores.iter().filter_map(Weak::upgrade).any(|store| store.is_low_on_space())
     }
 
-    /// A batch was handed over to be synced.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn record_batch(&self, steps: usize, bytes: usize) {
-        self.batch_requests.record(steps as f64);
+    /// Records the size of a batch that was submitted to the store.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
+    pub(crate) fn record_batch(&self, requests: usize, bytes: usize) {
+        self.batch_requests.record(requests as f64);
         self.batch_bytes.record(bytes as f64);
     }
 
-    /// A batch is durable.
-    pub(crate) fn record_sync(&self, took: Duration) {
-        self.sync_seconds.record(took.as_secs_f64());
-        self.keep_up();
+    /// Records how long a batch took to be written and synced.
+    pub(crate) fn record_sync(&self, duration: Duration) {
+        self.sync_seconds.record(duration.as_secs_f64());
+        self.run_upkeep_if_due();
     }
 
-    /// The store was found to be ours, or it is unknown.
-    pub(crate) fn record_ownership_check(&self, took: Duration) {
-        self.proof_seconds.record(took.as_secs_f64());
-        self.keep_up();
+    /// Records how long it took to check that this coordinator still owns the store, even if the result is unknown.
+    pub(crate) fn record_ownership_check(&self, duration: Duration) {
+        self.ownership_check_seconds.record(duration.as_secs_f64());
+        self.run_upkeep_if_due();
     }
 
-    fn keep_up(&self) {
-        // What was recorded is kept one by one until it is folded: memory must stay bounded when nobody reads.
-        if self.syncs.fetch_add(1, Ordering::Relaxed).is_multiple_of(SYNCS_PER_UPKEEP) {
+    /// Periodically moves the histograms' samples into their buckets.
+    ///
+    /// The recorder keeps each sample until an upkeep or a scrape. Memory must stay bounded even without scrapes.
+    fn run_upkeep_if_due(&self) {
+        let syncs = self.syncs.fetch_add(1, Ordering::Relaxed);
+        if syncs.is_multiple_of(SYNCS_PER_UPKEEP) {
             self.handle.run_upkeep();
         }
     }
 
-    /// The store of a partition that is served now, which tells of itself.
+    /// Includes a newly served partition's store in the store metrics, until that store is dropped.
     pub(crate) fn track_store(&self, store: &Arc<StoreStatus>) {
         let mut stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         stores.retain(|store| store.strong_count() > 0);
         stores.push(Arc::downgrade(store));
     }
 
-    /// A partition is served no more; its state machine has counted this.
+    /// Keeps the final counters of a partition that has stopped.
     pub(crate) fn add_final_stats(&self, stats: &Stats) {
-        let mut ended = self.final_stats.lock().unwrap_or_else(PoisonError::into_inner);
-        *ended = ended.plus(stats);
+        let mut total = self.final_stats.lock().unwrap_or_else(PoisonError::into_inner);
+        *total = total.plus(stats);
     }
 
-    /// What was counted for partitions that are served no more.
+    /// Returns the summed counters of all partitions that have stopped.
     pub(crate) fn final_stats(&self) -> Stats {
         *self.final_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The load is done.
-    pub(crate) fn record_load(&self, took: Duration) {
-        self.load_seconds.set(took.as_secs_f64());
+    /// Records how long the store took to load.
+    pub(crate) fn record_load(&self, duration: Duration) {
+        self.load_seconds.set(duration.as_secs_f64());
     }
 
-    /// A backup has ended; when it was begun, if it was sent whole.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn record_backup(&self, began: Option<WallTime>) {
-        match began {
-            Some(began) => {
+    /// Counts a backup that has ended. `started_at` is its start time if it was complete, and `None` if it was not.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
+    pub(crate) fn record_backup(&self, started_at: Option<WallTime>) {
+        match started_at {
+            Some(started_at) => {
                 self.backups_sent.increment(1);
-                self.last_backup.set(began.as_unix_millis() as f64 / 1000.0);
+                self.last_backup.set(started_at.as_unix_millis() as f64 / 1000.0);
             }
-            None => self.backups_broken.increment(1),
+            None => self.backups_interrupted.increment(1),
         }
     }
 
-    /// The files that may change while it serves were looked at.
+    /// Records whether the last reload of the token and certificate files succeeded.
     pub(crate) fn record_reload(&self, is_success: bool) {
         self.reload_success.set(f64::from(is_success));
     }
@@ -300,59 +321,60 @@ impl Metrics {
         self.store_up.set(f64::from(is_up));
     }
 
-    /// Whether strangers can reach it.
+    /// Records whether the coordinator listens on a non-loopback address with TLS or authentication disabled.
     pub(crate) fn set_insecure_listener(&self, is_exposed: bool) {
-        self.exposed.set(f64::from(is_exposed));
+        self.insecure_listener.set(f64::from(is_exposed));
     }
 
-    /// When the certificate that callers are shown ends, in seconds since the Unix epoch.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn set_certificate_expiry(&self, at: u64) {
-        let about = "Expiry of the server certificate, in Unix time.";
-        self.set_optional_gauge("ratified_certificate_expires_timestamp_seconds", about, at as f64);
+    /// Records when the server's TLS certificate expires.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
+    pub(crate) fn set_certificate_expiry(&self, unix_seconds: u64) {
+        let help = "Expiry of the server certificate, in Unix time.";
+        self.set_optional_gauge("ratified_certificate_expires_timestamp_seconds", help, unix_seconds as f64);
     }
 
-    /// Tells a number that not every coordinator has.
-    fn set_optional_gauge(&self, name: &'static str, about: &'static str, value: f64) {
-        metrics::with_local_recorder(&*self.recorder, || gauge(name, about)).set(value);
+    /// Sets a gauge that is registered on first use, so that it is absent from coordinators to which it does not apply.
+    fn set_optional_gauge(&self, name: &'static str, help: &'static str, value: f64) {
+        metrics::with_local_recorder(&*self.recorder, || gauge(name, help)).set(value);
     }
 
-    /// An operator's act is durable.
-    pub(crate) fn record_operator_action(&self, act: OperatorActionKind) {
-        if let Some((counter, _)) = self.acts.iter().find(|(_, known)| *known == act) {
+    /// Counts an operator action that has become durable.
+    pub(crate) fn record_operator_action(&self, action: OperatorActionKind) {
+        if let Some((counter, _)) = self.operator_actions.iter().find(|(_, kind)| *kind == action) {
             counter.increment(1);
         }
     }
 
-    /// Takes over the state machine's numbers.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-    pub(crate) fn observe(&self, stats: &Stats, now: &Gauges, queue_length: usize) {
+    /// Copies the state machine's counters and gauges into the metrics. It is called before each scrape.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
+    pub(crate) fn observe(&self, stats: &Stats, gauges: &Gauges, queue_length: usize) {
         for (counter, read) in &self.counters {
             counter.absolute(read(stats));
         }
         for (counter, outcome, reason) in &self.decided {
-            counter.absolute(stats.decided.get(*outcome).and_then(|row| row.get(*reason)).copied().unwrap_or_default());
+            let count = stats.decided.get(*outcome).and_then(|by_reason| by_reason.get(*reason));
+            counter.absolute(count.copied().unwrap_or_default());
         }
         for (gauge, read) in &self.gauges {
-            gauge.set(read(stats, now));
+            gauge.set(read(stats, gauges));
         }
-        for (gauge, at) in &self.live {
-            gauge.set(now.live.get(*at).copied().unwrap_or_default() as f64);
+        for (gauge, index) in &self.unfinished {
+            gauge.set(gauges.live.get(*index).copied().unwrap_or_default() as f64);
         }
-        for (gauge, at) in &self.preserved {
-            gauge.set(now.preserved.get(*at).copied().unwrap_or_default() as f64);
+        for (gauge, index) in &self.preserved {
+            gauge.set(gauges.preserved.get(*index).copied().unwrap_or_default() as f64);
         }
         self.queue_length.set(queue_length as f64);
     }
 
-    /// Everything as Prometheus text.
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
+    /// Updates the store, HTTP, process and log metrics, and returns all metrics in the Prometheus text format.
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     pub(crate) fn render(&self) -> String {
         let stores = self.stores.lock().unwrap_or_else(PoisonError::into_inner);
         let stores: Vec<_> = stores.iter().filter_map(Weak::upgrade).collect();
         if !stores.is_empty() {
             self.store_log_bytes.set(stores.iter().map(|store| store.log_bytes()).sum::<u64>() as f64);
-            self.store_short_of_room.set(f64::from(stores.iter().any(|store| store.is_low_on_space())));
+            self.store_low_on_space.set(f64::from(stores.iter().any(|store| store.is_low_on_space())));
         }
         metrics::with_local_recorder(&*self.recorder, || self.http.publish());
         self.process.observe();
@@ -363,51 +385,56 @@ impl Metrics {
     }
 }
 
-fn gauge(name: &'static str, about: &'static str) -> Gauge {
-    metrics::describe_gauge!(name, about);
+// The functions below register metrics with the current recorder, so they must run inside `with_local_recorder`.
+
+fn gauge(name: &'static str, help: &'static str) -> Gauge {
+    metrics::describe_gauge!(name, help);
     metrics::gauge!(name)
 }
 
-fn counter(name: &'static str, about: &'static str) -> Counter {
-    metrics::describe_counter!(name, about);
+fn counter(name: &'static str, help: &'static str) -> Counter {
+    metrics::describe_counter!(name, help);
     metrics::counter!(name)
 }
 
-fn histogram(name: &'static str, unit: Unit, about: &'static str) -> Histogram {
-    metrics::describe_histogram!(name, unit, about);
+fn histogram(name: &'static str, unit: Unit, help: &'static str) -> Histogram {
+    metrics::describe_histogram!(name, unit, help);
     metrics::histogram!(name)
 }
 
-fn backups(result: &'static str) -> Counter {
-    metrics::describe_counter!(BACKUPS, "Backups by result: sent (complete) or broken (interrupted).");
-    metrics::counter!(BACKUPS, "result" => result)
+fn backup_counter(result: &'static str) -> Counter {
+    metrics::describe_counter!(BACKUPS_TOTAL, "Backups by result: sent (complete) or broken (interrupted).");
+    metrics::counter!(BACKUPS_TOTAL, "result" => result)
 }
 
-fn by_state(name: &'static str, about: &'static str, states: &[TxnState]) -> Vec<(Gauge, usize)> {
-    metrics::describe_gauge!(name, about);
-    states.iter().enumerate().map(|(at, state)| (metrics::gauge!(name, "state" => state.as_str()), at)).collect()
+/// Registers one gauge per state, and returns each with the index of its state.
+fn gauges_by_state(name: &'static str, help: &'static str, states: &[TxnState]) -> Vec<(Gauge, usize)> {
+    metrics::describe_gauge!(name, help);
+    states.iter().enumerate().map(|(index, state)| (metrics::gauge!(name, "state" => state.as_str()), index)).collect()
 }
 
-fn acts() -> Vec<(Counter, OperatorActionKind)> {
+fn operator_action_counters() -> Vec<(Counter, OperatorActionKind)> {
     let name = "ratified_operator_acts_total";
     metrics::describe_counter!(name, "Operator actions by kind; `ratify audit` has the details.");
-    OperatorActionKind::ALL.iter().map(|act| (metrics::counter!(name, "act" => act.as_str()), *act)).collect()
+    OperatorActionKind::ALL.iter().map(|kind| (metrics::counter!(name, "act" => kind.as_str()), *kind)).collect()
 }
 
-fn decided() -> Vec<(Counter, usize, usize)> {
+/// Registers one counter per outcome and reason, and returns each with the indexes of both.
+fn decided_counters() -> Vec<(Counter, usize, usize)> {
     let name = "ratified_transactions_decided_total";
     metrics::describe_counter!(name, "Decided transactions, by outcome and reason.");
     let mut rows = Vec::new();
-    for (o, outcome) in Outcome::ALL.iter().enumerate() {
-        for (r, reason) in EndReason::ALL.iter().enumerate() {
+    for (outcome_index, outcome) in Outcome::ALL.iter().enumerate() {
+        for (reason_index, reason) in EndReason::ALL.iter().enumerate() {
             let counter = metrics::counter!(name, "outcome" => outcome.as_str(), "reason" => reason.as_str());
-            rows.push((counter, o, r));
+            rows.push((counter, outcome_index, reason_index));
         }
     }
     rows
 }
 
-fn counters() -> Vec<CounterRow> {
+/// Registers the counters that mirror a field of the state machine's [`Stats`] (`s`).
+fn state_machine_counters() -> Vec<CounterRow> {
     let lookup = "ratified_outcome_lookups_total";
     metrics::describe_counter!(lookup, "Outcome lookups by result: hit, missed or expired.");
     let evicted = "ratified_outcomes_evicted_total";
@@ -440,8 +467,9 @@ fn counters() -> Vec<CounterRow> {
     ]
 }
 
-#[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
-fn gauges() -> Vec<GaugeRow> {
+/// Registers the gauges that are computed from the state machine's [`Stats`] (`s`) and [`Gauges`] (`g`).
+#[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
+fn state_machine_gauges() -> Vec<GaugeRow> {
     let memory = "ratified_memory_bytes";
     metrics::describe_gauge!(memory, "Memory use by kind; transactions and clients exclude their strings.");
     vec![

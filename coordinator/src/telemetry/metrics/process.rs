@@ -1,4 +1,4 @@
-//! The process under its usual names, as every Prometheus client library has them.
+//! The standard `process_*` metrics that Prometheus client libraries export, and `ratified_build_info`.
 
 use std::{sync::LazyLock, time::SystemTime};
 
@@ -6,11 +6,12 @@ use metrics::{Counter, Gauge};
 
 use super::{counter, gauge};
 
-/// When the first coordinator of the process began to count, a moment after the process. The operating system knows it too, but
-/// does not tell it to a service that may only see its own processes.
-static STARTED: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
+/// The time at which this process first registered its metrics, which approximates its start time.
+///
+/// The operating system has the exact time, but hides it from a sandboxed service that may see only its own processes.
+static START_TIME: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
 
-/// What the operating system says about the process.
+/// The process metrics that are read from the operating system at each scrape.
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux reports these values"))]
 pub(super) struct ProcessMetrics {
     cpu_seconds: Counter,
@@ -21,11 +22,12 @@ pub(super) struct ProcessMetrics {
 }
 
 impl ProcessMetrics {
+    /// Registers the metrics with the current recorder, and sets the two that never change.
     pub(super) fn new() -> Self {
         let build = "ratified_build_info";
         metrics::describe_gauge!(build, "Always 1; the label is the running version.");
         metrics::gauge!(build, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-        let started = STARTED.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let started = START_TIME.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         gauge("process_start_time_seconds", "Process start time, in Unix time.").set(started.as_secs_f64());
         Self {
             cpu_seconds: counter("process_cpu_seconds_total", "CPU time used, in whole seconds."),
@@ -36,15 +38,15 @@ impl ProcessMetrics {
         }
     }
 
-    /// Asks the operating system; what it does not say stays as it was. Only Linux is asked.
+    /// Updates the metrics from `/proc`. Does nothing on systems other than Linux.
     pub(super) fn observe(&self) {
         #[cfg(target_os = "linux")]
-        // Nothing can be done about a number that cannot be read, and the others are worth telling.
+        // A metric that cannot be read keeps its last value. The error must not fail the whole scrape.
         let _ = self.read_proc();
     }
 
     #[cfg(target_os = "linux")]
-    #[expect(clippy::cast_precision_loss, reason = "shown, not counted with")]
+    #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
     fn read_proc(&self) -> procfs::ProcResult<()> {
         use procfs::{WithCurrentSystemInfo, process::LimitValue};
 
