@@ -1,7 +1,8 @@
 //! Transactional topics over an append-only log. Readers see only complete, committed transactions.
 //!
-//! A [`Topic`] is a job sink ([`Topic::sink`]) and a job source ([`Topic::reader`]), and accepts messages without a transaction
-//! ([`Topic::publish`]). All state is in the log, so any process can commit a transaction that another one staged.
+//! A [`Topic`] is a job sink ([`Topic::sink`]) and a job source ([`Topic::reader`]). It also accepts messages without a
+//! transaction ([`Topic::publish`]). All state is in the log, so any process can commit a transaction that another one
+//! staged.
 //!
 //! ```
 //! use ratified::{Cause, CoordinatorApi, JobSinkBuilder, job::{Job, MemorySource, Read, Source}, topic::{LocalLog, Message, Topic}};
@@ -35,16 +36,17 @@
 //!
 //! # Claims
 //!
-//! A job keeps its claims in the topic. It therefore stops if a second copy writes, or if the log was restored or recreated.
-//! If the program names another directory or stream, the job reports the move and continues.
+//! A job keeps its *claims* in the topic: a few small records by which it detects a second copy of itself, or lost
+//! commits. It therefore stops if a second copy writes, or if the log was restored or recreated. If the program names
+//! another directory or stream, the job reports the move and continues.
 //!
 //! - A local log keeps them under `.claims/<client>/` in the topic's directory. Include that directory in copies.
 //! - NATS keeps them as frames in the lane `<client>~<checksum>~claims`. Readers skip them, and they need no further
 //!   permission.
 //! - A custom log has none, unless it implements `Log::claims`.
 
-// The rules are the state machines of the crate `ratified-topic`, and this module does their I/O. The log holds frames
-// (batches that are appended atomically), each in the lane of one client or named consumer.
+// The crate `ratified-topic` has the protocol as state machines, and this module does their I/O. The log holds frames:
+// batches that are appended atomically. Each frame belongs to a lane: the frames of one client or named consumer.
 //
 // The path of one transaction:
 //
@@ -100,6 +102,7 @@ pub struct Topic(Arc<Shared>);
 
 struct Shared {
     log: Arc<dyn Log>,
+    /// The transaction buffer of each lane that this topic has sent a request to.
     buffers: Mutex<BTreeMap<LaneName, BufferHandle>>,
 }
 
@@ -110,31 +113,33 @@ impl fmt::Debug for Topic {
 }
 
 impl Topic {
-    /// A topic over this log.
+    /// Creates a topic over this log.
     ///
     /// # Errors
     /// [`SinkError::Rejected`]: the log's frame size limit is below 64 KiB.
     pub fn new(log: impl Log) -> Result<Self, SinkError> {
-        let (takes, least) = (log.max_frame_bytes(), Limits::MIN_LOG_FRAME_BYTES);
-        if takes < least {
+        let limit = log.max_frame_bytes();
+        let required = Limits::MIN_LOG_FRAME_BYTES;
+        if limit < required {
             return Err(SinkError::rejected(format!(
-                "the log accepts frames of {takes} bytes; raise its limit (NATS: max_payload) to at least {least}"
+                "the log accepts frames of {limit} bytes; raise its limit (NATS: max_payload) to at least {required}"
             )));
         }
         Ok(Self(Arc::new(Shared { log: Arc::new(log), buffers: Mutex::default() })))
     }
 
-    /// The topic as a sink: a transaction's messages are read once it is committed.
+    /// Returns the topic as a sink. Readers see a transaction's messages once it is committed.
     pub fn sink(&self) -> TopicSink {
         TopicSink::new(self.clone())
     }
 
-    /// The topic as a source, in the order of the commits if no other is [set](TopicReader::order).
+    /// Returns the topic as a source. It reads in commit order, unless you [set another order](TopicReader::order).
     pub fn reader(&self) -> TopicReader {
         TopicReader::new(self.clone())
     }
 
-    /// Writes messages without a transaction, and returns when all are durable. Readers see them at once, with `client` as the sender.
+    /// Writes messages without a transaction, and returns when all are durable. Readers see them at once, with `client`
+    /// as the sender.
     ///
     /// # Errors
     /// Some messages may have been written, so a retry can duplicate them. Use a transaction where that matters.
@@ -144,9 +149,9 @@ impl Topic {
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<(), SinkError> {
         let batches = Batch::cut(messages, &self.limits()).map_err(SinkError::rejected)?;
-        let lane = self.buffer(LaneName::Client(client.clone()));
+        let buffer = self.buffer(LaneName::Client(client.clone()));
         for batch in batches {
-            lane.request(LaneRequest::Plain(batch)).await?;
+            buffer.request(LaneRequest::Plain(batch)).await?;
         }
         Ok(())
     }
@@ -159,14 +164,14 @@ impl Topic {
         &self.0.log
     }
 
-    /// Must be called in a runtime.
-    fn buffer(&self, name: LaneName) -> BufferHandle {
-        let mut lanes = self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lane) = lanes.get(&name).filter(|lane| !lane.is_closed()) {
-            return lane.clone();
+    /// Returns the lane's transaction buffer, and starts its task if none is running. Needs a Tokio runtime.
+    fn buffer(&self, lane: LaneName) -> BufferHandle {
+        let mut buffers = self.0.buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(buffer) = buffers.get(&lane).filter(|buffer| !buffer.is_closed()) {
+            return buffer.clone();
         }
-        let lane = BufferHandle::spawn(self.0.log.clone(), name.clone());
-        lanes.insert(name, lane.clone());
-        lane
+        let buffer = BufferHandle::spawn(self.0.log.clone(), lane.clone());
+        buffers.insert(lane, buffer.clone());
+        buffer
     }
 }

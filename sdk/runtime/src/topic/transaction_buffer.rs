@@ -1,6 +1,11 @@
-//! Runs the transaction [`Buffer`] of each lane that this process writes, in a task that executes its log commands.
+//! Runs a transaction buffer for each lane that this process writes. A lane is the frames of one client or consumer.
 //!
-//! A lane is the frames of one client or named consumer.
+//! [`Buffer`] is a state machine without I/O. One task owns it, and repeats these steps:
+//!
+//! 1. Pass the requests that have arrived through a [`BufferHandle`] to the buffer.
+//! 2. Execute the buffer's next command on the log: refresh the lane's last frame, read frames, or append a frame.
+//! 3. Pass the log's response to the buffer, and send the responses of the completed requests to their callers.
+//! 4. Back off if the buffer made no progress. After a permanent error, fail this and every later request.
 
 use std::{
     collections::BTreeMap,
@@ -21,243 +26,275 @@ use uuid::Uuid;
 use super::log::{AppendError, Log};
 use crate::{error::SinkError, span::traced};
 
-/// What is asked of a lane is settled within this time, or it is not known what has become of it.
-const SETTLED_WITHIN: Duration = Duration::from_secs(30);
-/// How many may wait for the next frame, and how many for that.
-const MAX_WAITING: usize = 1024;
+/// After this time a request fails with an indeterminate error, because its frame may still be appended.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The capacity of the buffer's queue, and also of the channel in front of it.
+const MAX_QUEUED_REQUESTS: usize = 1024;
 const READ_BYTES: usize = 1024 * 1024;
-/// A lane that cannot be loaded for this long has lost frames; a lagging replica or a trim passes sooner.
+/// A lane that cannot be loaded for this long has lost frames. A lagging replica or a running trim stalls it for less.
 const MAX_STALL: Duration = Duration::from_secs(10);
-const LEAST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-struct Asked {
-    intent: LaneRequest,
-    answer: oneshot::Sender<Result<LaneResponse, SinkError>>,
+type Responder = oneshot::Sender<Result<LaneResponse, SinkError>>;
+
+/// A request on its way from a handle to the task.
+struct Submission {
+    request: LaneRequest,
+    responder: Responder,
 }
 
-/// What went wrong last, for those whose patience ends.
-type Trouble = Arc<Mutex<Option<String>>>;
+/// The text of the log's most recent error. A request that times out reports it as the likely cause.
+type LastError = Arc<Mutex<Option<String>>>;
 
-/// Whoever has one may ask the lane; its task ends with the last one.
+/// Sends requests to a lane's task. The task ends once all handles are dropped and no caller awaits a response.
 #[derive(Debug, Clone)]
 pub(super) struct BufferHandle {
-    asked: mpsc::Sender<Asked>,
-    trouble: Trouble,
+    submissions: mpsc::Sender<Submission>,
+    last_error: LastError,
 }
 
-/// Something that was asked and is not settled yet. Asked also if nobody waits for it.
+/// The future response to a submitted request. Dropping it does not cancel the request.
 #[derive(Debug)]
 pub(super) struct PendingResponse {
-    answer: oneshot::Receiver<Result<LaneResponse, SinkError>>,
-    trouble: Trouble,
+    receiver: oneshot::Receiver<Result<LaneResponse, SinkError>>,
+    last_error: LastError,
 }
 
 impl BufferHandle {
-    /// Starts the lane's task in the runtime that calls.
-    pub(super) fn spawn(log: Arc<dyn Log>, name: LaneName) -> Self {
-        let (asked, waiting) = mpsc::channel(MAX_WAITING);
-        let trouble = Trouble::default();
+    /// Starts the lane's task on the current Tokio runtime.
+    pub(super) fn spawn(log: Arc<dyn Log>, lane: LaneName) -> Self {
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_REQUESTS);
+        let last_error = LastError::default();
         let limits = Limits::of_log(log.max_frame_bytes());
-        let buffer = Buffer::new(Uuid::new_v4(), limits);
-        let task = Task { log, name, buffer, waiting: BTreeMap::new(), tickets: 0, trouble: trouble.clone() };
-        tokio::spawn(traced(task.run(waiting)));
-        Self { asked, trouble }
+        let task = BufferTask {
+            log,
+            lane,
+            buffer: Buffer::new(Uuid::new_v4(), limits),
+            responders: BTreeMap::new(),
+            last_request_id: 0,
+            last_error: last_error.clone(),
+        };
+        tokio::spawn(traced(task.run(receiver)));
+        Self { submissions: sender, last_error }
     }
 
-    /// Whether its task has ended: with the runtime that it was started in.
+    /// Returns whether the task has ended, which happens when its Tokio runtime shuts down.
     pub(super) fn is_closed(&self) -> bool {
-        self.asked.is_closed()
+        self.submissions.is_closed()
     }
 
-    /// Asks; in the order of the calls.
-    pub(super) async fn submit(&self, intent: LaneRequest) -> PendingResponse {
-        let (answer, pending) = oneshot::channel();
-        // If the task is gone the answer will say so.
-        let _ = self.asked.send(Asked { intent, answer }).await;
-        PendingResponse { answer: pending, trouble: self.trouble.clone() }
+    /// Queues a request without waiting for its response. Requests reach the buffer in the order of these calls.
+    pub(super) async fn submit(&self, request: LaneRequest) -> PendingResponse {
+        let (responder, receiver) = oneshot::channel();
+        // If the task has ended, the responder is dropped, and waiting for the response reports that.
+        let _ = self.submissions.send(Submission { request, responder }).await;
+        PendingResponse { receiver, last_error: self.last_error.clone() }
     }
 
-    pub(super) async fn request(&self, intent: LaneRequest) -> Result<LaneResponse, SinkError> {
-        let asked = timeout(SETTLED_WITHIN, self.submit(intent)).await;
-        match asked {
+    /// Submits a request and waits for its response. A rejection is returned as an error.
+    pub(super) async fn request(&self, request: LaneRequest) -> Result<LaneResponse, SinkError> {
+        let submitted = timeout(REQUEST_TIMEOUT, self.submit(request)).await;
+        match submitted {
             Ok(pending) => pending.wait().await,
-            Err(_) => Err(unsettled(&self.trouble)),
+            Err(_) => Err(timeout_error(&self.last_error)),
         }
     }
 }
 
 impl PendingResponse {
-    /// What has become of it. Refusals are errors.
+    /// Waits for the response. A rejection is returned as an error.
     pub(super) async fn wait(self) -> Result<LaneResponse, SinkError> {
         match self.wait_allowing_rejection().await? {
-            LaneResponse::Refused(refusal) => Err(refused(refusal)),
-            settled => Ok(settled),
+            LaneResponse::Refused(rejection) => Err(rejection_error(rejection)),
+            response => Ok(response),
         }
     }
 
-    /// What has become of it.
+    /// Waits for the response. A rejection is returned as `Ok(LaneResponse::Refused(_))`.
     pub(super) async fn wait_allowing_rejection(self) -> Result<LaneResponse, SinkError> {
-        match timeout(SETTLED_WITHIN, self.answer).await {
-            Ok(Ok(answer)) => answer,
+        match timeout(REQUEST_TIMEOUT, self.receiver).await {
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(SinkError::indeterminate("the topic's Tokio runtime has shut down")),
-            Err(_) => Err(unsettled(&self.trouble)),
+            Err(_) => Err(timeout_error(&self.last_error)),
         }
     }
 }
 
-fn refused(refusal: Rejection) -> SinkError {
-    match refusal {
-        Rejection::Full(_) => SinkError::determinate(refusal),
-        Rejection::Unknown => SinkError::indeterminate(refusal),
-        Rejection::TooManyFrames => SinkError::capacity(refusal),
-        Rejection::Lost | Rejection::StagedElsewhere | Rejection::Aborted => SinkError::lost(refusal),
-        _ => SinkError::unusable(refusal),
+fn rejection_error(rejection: Rejection) -> SinkError {
+    match rejection {
+        Rejection::Full(_) => SinkError::determinate(rejection),
+        Rejection::Unknown => SinkError::indeterminate(rejection),
+        Rejection::TooManyFrames => SinkError::capacity(rejection),
+        Rejection::Lost | Rejection::StagedElsewhere | Rejection::Aborted => SinkError::lost(rejection),
+        _ => SinkError::unusable(rejection),
     }
 }
 
-fn unsettled(trouble: &Trouble) -> SinkError {
-    let trouble = trouble.lock().unwrap_or_else(PoisonError::into_inner);
-    let why = trouble.as_deref().unwrap_or("the log does not respond");
-    SinkError::indeterminate(format!("the topic operation timed out after {} s: {why}", SETTLED_WITHIN.as_secs()))
+fn timeout_error(last_error: &LastError) -> SinkError {
+    let last_error = last_error.lock().unwrap_or_else(PoisonError::into_inner);
+    let reason = last_error.as_deref().unwrap_or("the log does not respond");
+    SinkError::indeterminate(format!("the topic operation timed out after {} s: {reason}", REQUEST_TIMEOUT.as_secs()))
 }
 
-struct Task {
+/// Repeated reads of a lane that begin with the same frame, and keep finding a gap.
+#[derive(Clone, Copy)]
+struct Stall {
+    first_frame: Position,
+    since: Instant,
+}
+
+struct BufferTask {
     log: Arc<dyn Log>,
-    name: LaneName,
+    lane: LaneName,
     buffer: Buffer,
-    waiting: BTreeMap<RequestId, oneshot::Sender<Result<LaneResponse, SinkError>>>,
-    tickets: RequestId,
-    trouble: Trouble,
+    /// One for each request that the buffer has not completed yet.
+    responders: BTreeMap<RequestId, Responder>,
+    last_request_id: RequestId,
+    last_error: LastError,
 }
 
-impl Task {
-    async fn run(mut self, mut asked: mpsc::Receiver<Asked>) {
-        let mut pause = LEAST_PAUSE;
+impl BufferTask {
+    async fn run(mut self, mut submissions: mpsc::Receiver<Submission>) {
+        let mut backoff = MIN_BACKOFF;
         let mut stall = None;
         loop {
-            while self.buffer.waiting() < MAX_WAITING
-                && let Ok(asked) = asked.try_recv()
+            while self.buffer.waiting() < MAX_QUEUED_REQUESTS
+                && let Ok(submission) = submissions.try_recv()
             {
-                self.take(asked);
+                self.enqueue(submission);
             }
             let command = self.buffer.command();
-            // What needs no command is settled by now.
-            self.tell(None);
+            // Choosing the command has completed the requests that need no I/O.
+            self.send_responses(None);
+            // The buffer appends or goes idle only when it has finished reading, so any stall is over.
             if matches!(command, None | Some(Command::Append { .. })) {
                 stall = None;
             }
             let Some(command) = command else {
-                match asked.recv().await {
-                    Some(asked) => self.take(asked),
+                match submissions.recv().await {
+                    Some(submission) => self.enqueue(submission),
                     None => return,
                 }
                 continue;
             };
-            let mut refusal = None;
-            let heard = self.carry_out(command, &mut refusal).await;
-            let pace = heard.and_then(|heard| self.hear(heard, &mut stall));
-            self.tell(refusal.as_ref());
-            match pace {
-                Ok(Resume::Now) => pause = LEAST_PAUSE,
+            let mut append_error = None;
+            let response = self.execute(command, &mut append_error).await;
+            let resume = response.and_then(|response| self.handle_log_response(response, &mut stall));
+            self.send_responses(append_error.as_ref());
+            match resume {
+                Ok(Resume::Now) => backoff = MIN_BACKOFF,
                 Ok(Resume::Later) => {
-                    sleep(pause).await;
-                    pause = LONGEST_PAUSE.min(pause * 2);
+                    sleep(backoff).await;
+                    backoff = MAX_BACKOFF.min(backoff * 2);
                 }
-                Err(error) => return self.refuse_all(&error, asked).await,
+                Err(error) => return self.fail_all_requests(&error, submissions).await,
             }
-            if asked.is_closed() && asked.is_empty() && self.waiting.values().all(oneshot::Sender::is_closed) {
+            // Otherwise the task would retry an unreachable log for ever, after its topic was dropped.
+            let is_drained = submissions.is_closed() && submissions.is_empty();
+            if is_drained && self.responders.values().all(oneshot::Sender::is_closed) {
                 return;
             }
         }
     }
 
-    /// `stall` is the first frame of the reads that keep running into a gap, and the time of the first such read.
-    fn hear(&mut self, heard: LogResponse, stall: &mut Option<(Position, Instant)>) -> Result<Resume, SinkError> {
-        let first = if let LogResponse::Read(frames) = &heard { frames.first().map(|(at, _)| *at) } else { None };
-        let pace = self.buffer.handle_log_response(heard)?;
-        let Some(first) = first.filter(|_| pace == Resume::Later) else { return Ok(pace) };
-        let since = stall.filter(|(at, _)| *at == first).map_or_else(Instant::now, |(_, since)| since);
-        *stall = Some((first, since));
+    /// Passes the log's response to the buffer. Fails if the buffer's reads have stalled for [`MAX_STALL`].
+    fn handle_log_response(&mut self, response: LogResponse, stall: &mut Option<Stall>) -> Result<Resume, SinkError> {
+        let first_frame = match &response {
+            LogResponse::Read(frames) => frames.first().map(|(at, _)| *at),
+            _ => None,
+        };
+        let resume = self.buffer.handle_log_response(response)?;
+        // A read has stalled if it returned frames and the buffer still backs off.
+        let (Some(first_frame), Resume::Later) = (first_frame, resume) else { return Ok(resume) };
+        let since = match *stall {
+            Some(stall) if stall.first_frame == first_frame => stall.since,
+            _ => Instant::now(),
+        };
+        *stall = Some(Stall { first_frame, since });
         if since.elapsed() < MAX_STALL {
-            return Ok(pace);
+            return Ok(resume);
         }
         Err(SinkError::unusable(format!(
-            "frames of lane {} are missing near position {first}: the log was purged without Topic::trim; restore it, or \
-             write under a new client name",
-            self.name
+            "frames of lane {} are missing near position {first_frame}: the log was purged without Topic::trim; \
+             restore it, or write under a new client name",
+            self.lane
         )))
     }
 
-    fn take(&mut self, asked: Asked) {
-        self.tickets += 1;
-        self.waiting.insert(self.tickets, asked.answer);
-        self.buffer.submit(self.tickets, asked.intent);
+    fn enqueue(&mut self, submission: Submission) {
+        self.last_request_id += 1;
+        self.responders.insert(self.last_request_id, submission.responder);
+        self.buffer.submit(self.last_request_id, submission.request);
     }
 
-    /// `refusal`: what the log said if nothing was written.
-    fn tell(&mut self, refusal: Option<&SinkError>) {
-        for (ticket, settled) in self.buffer.take_responses() {
-            let Some(answer) = self.waiting.remove(&ticket) else { continue };
-            let settled = match (settled, refusal) {
-                (LaneResponse::NotWritten, Some(refusal)) => Err(refusal.clone()),
-                (settled, _) => Ok(settled),
+    /// Responds to the completed requests. Those whose frame the log has rejected get `append_error`.
+    fn send_responses(&mut self, append_error: Option<&SinkError>) {
+        for (request_id, response) in self.buffer.take_responses() {
+            let Some(responder) = self.responders.remove(&request_id) else { continue };
+            let result = match (response, append_error) {
+                (LaneResponse::NotWritten, Some(error)) => Err(error.clone()),
+                (response, _) => Ok(response),
             };
-            // Who asked may have given up.
-            let _ = answer.send(settled);
+            // The caller may have timed out or been cancelled.
+            let _ = responder.send(result);
         }
     }
 
-    /// An error: nothing more can be done with this log.
-    async fn carry_out(&self, command: Command, refusal: &mut Option<SinkError>) -> Result<LogResponse, SinkError> {
-        let heard = match command {
-            Command::Look => self.look().await,
+    /// Executes a command on the log. Only a permanent failure is an error: a temporary one becomes a response.
+    ///
+    /// If the log rejects a frame temporarily, for example because it is full, the reason is stored in `append_error`.
+    async fn execute(&self, command: Command, append_error: &mut Option<SinkError>) -> Result<LogResponse, SinkError> {
+        let result = match command {
+            Command::Look => self.read_lane_head().await,
             Command::Read(from) => {
-                let frames = self.log.read(from, Some(&self.name), READ_BYTES, Duration::ZERO).await;
+                let frames = self.log.read(from, Some(&self.lane), READ_BYTES, Duration::ZERO).await;
                 frames.map(|frames| LogResponse::Read(frames.into_iter().map(|(at, _, frame)| (at, frame)).collect()))
             }
-            Command::Append { after, frame } => match self.log.append(&self.name, after, frame).await {
+            Command::Append { after, frame } => match self.log.append(&self.lane, after, frame).await {
                 Ok(at) => Ok(LogResponse::Appended(at)),
                 Err(AppendError::Conflict) => Ok(LogResponse::Conflict),
                 Err(AppendError::Unknown(error)) => {
-                    self.note(&error);
+                    self.record_error(&error);
                     Ok(LogResponse::Unknown)
                 }
                 Err(AppendError::Failed(error @ SinkError::Rejected(_))) => Err(error),
                 Err(AppendError::Failed(error)) => {
-                    self.note(&error);
-                    *refusal = Some(error);
+                    self.record_error(&error);
+                    *append_error = Some(error);
                     Ok(LogResponse::NotAppended)
                 }
             },
         };
-        match heard {
+        match result {
             Err(error @ SinkError::Retry { .. }) => {
-                self.note(&error);
+                self.record_error(&error);
                 Ok(LogResponse::Unread)
             }
-            heard => heard,
+            result => result,
         }
     }
 
-    async fn look(&self) -> Result<LogResponse, SinkError> {
+    /// Reads the bounds of the log, and then the lane's last frame.
+    async fn read_lane_head(&self) -> Result<LogResponse, SinkError> {
         let bounds = self.log.bounds().await?;
-        let last = self.log.last(&self.name).await?;
+        let last = self.log.last(&self.lane).await?;
         Ok(LogResponse::Looked { first: bounds.first, next: bounds.next, last })
     }
 
-    fn note(&self, error: &SinkError) {
-        tracing::warn!(lane = %self.name, %error, "topic log operation failed; retrying");
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
+    fn record_error(&self, error: &SinkError) {
+        tracing::warn!(lane = %self.lane, %error, "topic log operation failed; retrying");
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
     }
 
-    async fn refuse_all(self, error: &SinkError, mut asked: mpsc::Receiver<Asked>) {
-        tracing::error!(lane = %self.name, %error, "topic rejects writes until it is reopened");
-        for answer in self.waiting.into_values() {
-            let _ = answer.send(Err(error.clone()));
+    /// Fails the pending requests, and then every new one until the last handle is dropped.
+    async fn fail_all_requests(self, error: &SinkError, mut submissions: mpsc::Receiver<Submission>) {
+        tracing::error!(lane = %self.lane, %error, "topic rejects writes until it is reopened");
+        for responder in self.responders.into_values() {
+            let _ = responder.send(Err(error.clone()));
         }
-        while let Some(asked) = asked.recv().await {
-            let _ = asked.answer.send(Err(error.clone()));
+        while let Some(submission) = submissions.recv().await {
+            let _ = submission.responder.send(Err(error.clone()));
         }
     }
 }

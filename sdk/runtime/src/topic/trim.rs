@@ -1,4 +1,11 @@
-//! Removes what nobody needs any more.
+//! Trims a topic's log, and records the progress of named consumers, which limits how far a trim may go.
+//!
+//! The log consists of lanes: the frames of one client or named consumer. [`Trim`] chooses the cut, in these steps:
+//!
+//! 1. Propose a cut to each lane. A lane rejects it if an ongoing transaction or its consumer needs earlier frames, and
+//!    the cut moves back. Otherwise the lane appends a snapshot, so that it can recover without the removed frames.
+//! 2. Read the commit markers that a consumer has not reached yet, and move the cut before their transactions.
+//! 3. Let the log remove the frames before the cut.
 
 use std::time::Duration;
 
@@ -9,8 +16,9 @@ use super::Topic;
 use crate::error::{Certainty, SinkError};
 
 const READ_BYTES: usize = 1024 * 1024;
-/// A cluster takes a moment to account for freed space.
-const FULL_ATTEMPTS: usize = 5;
+/// How often a trim of a full log is retried. A cluster takes a moment to account for freed space.
+const FULL_LOG_RETRIES: usize = 5;
+/// How long a read waits for a frame, and also the delay between the retries.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn no_retention_limit_error() -> SinkError {
@@ -19,36 +27,41 @@ pub(super) fn no_retention_limit_error() -> SinkError {
 
 impl Topic {
     /// Removes data that every named consumer has acknowledged and that lies before `keep_from`
-    /// ([`TopicPosition::at`](super::TopicPosition::at) of the slowest unnamed reader). Undecided transactions and unread commits are kept.
-    /// Any process may trim at any time, also when the storage is full. Returns the first position that is certainly kept.
+    /// ([`TopicPosition::at`](super::TopicPosition::at) of the slowest unnamed reader). Ongoing transactions and unread
+    /// commits are kept. Returns the first position that is certainly kept.
     ///
-    /// A local log deletes whole segments of 64 MiB. It reserves 4 MiB, so that readers can acknowledge and trim when the
-    /// disk is full.
+    /// Any process may trim at any time, also when the storage is full.
     ///
-    /// A writer that was suspended during a trim may have its transaction rejected; restart its job. If a trim of a full
-    /// NATS stream is interrupted, run it again before you start new readers.
+    /// A local log deletes whole segments of 64 MiB. It reserves 4 MiB, so that readers can acknowledge and trim when
+    /// the disk is full.
+    ///
+    /// A writer that was suspended during a trim may have its transaction rejected; restart its job. If a trim of a
+    /// full NATS stream is interrupted, run it again before you start new readers.
     ///
     /// # Errors
     /// [`SinkError::Rejected`] if there is neither a named consumer nor `keep_from`.
     pub async fn trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {
-        let mut trimmed = self.try_trim(keep_from).await;
-        for attempt in 0..FULL_ATTEMPTS {
-            let Err(SinkError::Retry { certainty: Certainty::Determinate, .. }) = trimmed else { break };
-            if attempt == 0 {
+        let mut result = self.try_trim(keep_from).await;
+        for retry in 0..FULL_LOG_RETRIES {
+            // A determinate error usually means that the log has no space for the snapshots.
+            let Err(SinkError::Retry { certainty: Certainty::Determinate, .. }) = result else { break };
+            if retry == 0 {
                 self.log().reclaim(keep_from).await?;
             } else {
                 tokio::time::sleep(READ_WAIT).await;
             }
-            trimmed = self.try_trim(keep_from).await;
+            result = self.try_trim(keep_from).await;
         }
-        trimmed
+        result
     }
 
     /// Records a consumer's progress, even in a full log: only that progress lets a trim free space.
     pub(super) async fn record_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<(), SinkError> {
-        let intent =
-            if let Consumed::UpTo(position) = consumed { LaneRequest::Seen(position) } else { LaneRequest::Gone };
-        match self.buffer(LaneName::Consumer(consumer.clone())).request(intent).await {
+        let request = match consumed {
+            Consumed::UpTo(position) => LaneRequest::Seen(position),
+            Consumed::Nothing | Consumed::Gone => LaneRequest::Gone,
+        };
+        match self.buffer(LaneName::Consumer(consumer.clone())).request(request).await {
             Err(full @ SinkError::Retry { certainty: Certainty::Determinate, .. }) => {
                 match self.log().defer_progress(consumer, consumed).await {
                     Ok(true) => Ok(()),
@@ -58,7 +71,7 @@ impl Topic {
                     }
                 }
             }
-            settled => settled.map(drop),
+            result => result.map(drop),
         }
     }
 
@@ -66,17 +79,17 @@ impl Topic {
         self.log().flush_progress().await?;
         let bounds = self.log().bounds().await?;
         let lanes = self.log().lanes().await?;
-        if keep_from.is_none() && !self.is_consumed(&lanes).await? {
+        if keep_from.is_none() && !self.has_named_consumer(&lanes).await? {
             return Err(no_retention_limit_error());
         }
         let mut trim = Trim::new(lanes, keep_from.unwrap_or(bounds.next).min(bounds.next));
         loop {
             match trim.step() {
-                TrimStep::Ask(lane, intent) => {
-                    let settled = self.buffer(lane).submit(intent).await.wait_allowing_rejection().await?;
-                    match settled {
+                TrimStep::Ask(lane, request) => {
+                    let response = self.buffer(lane).submit(request).await.wait_allowing_rejection().await?;
+                    match response {
                         LaneResponse::Trimmable(_) | LaneResponse::Refused(Rejection::NeededFrom(_)) => {
-                            trim.handle_response(&settled)
+                            trim.handle_response(&response)
                         }
                         other => {
                             return Err(SinkError::indeterminate(format!("the trim failed with {other:?}; retry it")));
@@ -98,12 +111,12 @@ impl Topic {
         }
     }
 
-    /// Whether anybody reads in a name.
-    async fn is_consumed(&self, lanes: &[LaneName]) -> Result<bool, SinkError> {
+    /// Returns whether any named consumer is still registered. An unregistered one keeps its lane.
+    async fn has_named_consumer(&self, lanes: &[LaneName]) -> Result<bool, SinkError> {
         for lane in lanes.iter().filter(|lane| matches!(lane, LaneName::Consumer(_))) {
-            if let Some((at, frame)) = self.log().last(lane).await?
-                && matches!(Frame::decode(&frame).map_err(|damaged| damaged.at(at))?.consumed(), Consumed::UpTo(_))
-            {
+            let Some((at, bytes)) = self.log().last(lane).await? else { continue };
+            let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
+            if matches!(frame.consumed(), Consumed::UpTo(_)) {
                 return Ok(true);
             }
         }
@@ -118,7 +131,8 @@ impl Topic {
         self.record_progress(consumer, Consumed::Gone).await
     }
 
-    /// Aborts an orphaned transaction that the coordinator no longer knows and that blocks trims. First make sure that it was not committed.
+    /// Aborts an orphaned transaction that the coordinator no longer knows and that blocks trims. First make sure that
+    /// it was not committed.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is safe to retry.

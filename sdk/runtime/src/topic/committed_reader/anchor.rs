@@ -1,4 +1,7 @@
 //! Detects a log that was restored or recreated under the same id, even after it has grown again.
+//!
+//! An *anchor* is the position and checksum of a frame (one atomic batch of the log) that the reader has read. The
+//! reader stores one with its position, and checks that the log still has that frame before it trusts new frames.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,18 +17,20 @@ const MAX_ANCHORS: usize = 100_000;
 /// A replica can serve a frame just before its leader counts it.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-/// A frame that was read. Frames contain a random writer id, so another history has another checksum at this position.
+/// A frame that was read. Frames contain a random writer id, so a frame that replaces it has another checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Anchor {
     at: Position,
     checksum: u32,
 }
 
+/// Returns the CRC-32 with which every frame ends.
 fn checksum(frame: &[u8]) -> u32 {
     frame.last_chunk().copied().map_or(0, u32::from_be_bytes)
 }
 
 impl Anchor {
+    /// Fails if the log ends before this frame, and still does after [`RECHECK_AFTER`].
     pub(super) async fn check_within_bounds(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.next {
             return Ok(());
@@ -34,6 +39,7 @@ impl Anchor {
         if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rollback_message(self.at))) }
     }
 
+    /// Fails if the log has another frame at this position. A trimmed frame cannot be checked, and passes.
     pub(super) async fn check_checksum(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.first {
             return Ok(());
@@ -50,7 +56,7 @@ pub(super) fn rollback_message(at: Position) -> String {
     format!("the topic no longer contains the data read at position {at}: it was restored or recreated")
 }
 
-/// The frames read at and after a reader's cursor.
+/// The checksums of the frames that were read, from the last one at or before the reader's cursor onwards.
 #[derive(Debug, Default)]
 pub(super) struct Anchors(BTreeMap<Position, u32>);
 
@@ -59,11 +65,13 @@ impl Anchors {
         Self(anchor.iter().map(|anchor| (anchor.at, anchor.checksum)).collect())
     }
 
+    /// Drops the anchors that the cursor no longer needs, and adds one for each frame.
     pub(super) fn add(&mut self, cursor: Position, frames: &[ReadFrame]) {
         if let Some(oldest) = self.newest_at_or_before(cursor) {
             self.0 = self.0.split_off(&oldest.at);
         }
         for (at, _, frame) in frames {
+            // When full, replace the newest anchor. The older ones are needed as the cursor reaches them.
             if self.0.len() >= MAX_ANCHORS {
                 self.0.pop_last();
             }

@@ -1,4 +1,7 @@
-//! Topic messages as dead letters. The content is the payload, and the rest of the message follows the reason.
+//! Converts a topic message to a dead letter, and back for the `redrive` command.
+//!
+//! The letter's content is the message's payload. The sender, transaction, key and headers are appended to the letter's
+//! reason as JSON, for example `too long; message {"client":"shop","key":"order-1"}`.
 
 use bytes::Bytes;
 use ratified_protocol::{ClientName, TxnId};
@@ -8,11 +11,12 @@ use serde_json::json;
 
 use crate::{error::Cause, job::DeadLetter};
 
-/// Cannot occur in the JSON after it, where a quote inside a string is escaped.
-const MARKER: &str = "; message {\"client\"";
-const LABEL: &str = "; message ";
+/// The separator and the start of the JSON. It cannot occur inside that JSON, because strings escape their quotes.
+const ENVELOPE_START: &str = "; message {\"client\"";
+/// Separates the reason from the JSON.
+const SEPARATOR: &str = "; message ";
 
-/// Bytes are encoded as a letter's content is.
+/// Everything of a message but its payload. The key and the header values use the encoding of a letter's content.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Envelope {
@@ -27,25 +31,26 @@ struct Envelope {
 
 pub(super) fn to_dead_letter(record: &Delivered, reason: &str) -> DeadLetter {
     let Delivered { message: Message { key, headers, payload }, client, txn_id } = record;
-    let text = |bytes: &Bytes| DeadLetter::new("", bytes, "").content;
-    let headers = headers.iter().map(|(name, value)| (name.clone(), text(value))).collect();
-    let envelope = Envelope { client: client.clone(), txn_id: *txn_id, key: key.as_ref().map(text), headers };
-    DeadLetter::new("", payload, format!("{reason}{LABEL}{}", serde_json::to_string(&envelope).unwrap_or_default()))
+    let encode = |bytes: &Bytes| DeadLetter::new("", bytes, "").content;
+    let headers = headers.iter().map(|(name, value)| (name.clone(), encode(value))).collect();
+    let envelope = Envelope { client: client.clone(), txn_id: *txn_id, key: key.as_ref().map(encode), headers };
+    let json = serde_json::to_string(&envelope).unwrap_or_default();
+    DeadLetter::new("", payload, format!("{reason}{SEPARATOR}{json}"))
 }
 
 pub(super) fn from_dead_letter(letter: &DeadLetter) -> Result<Delivered, Cause> {
     let cause = letter.cause();
-    let text = cause.rfind(MARKER).and_then(|at| cause.get(at + LABEL.len()..));
+    let text = cause.rfind(ENVELOPE_START).and_then(|at| cause.get(at + SEPARATOR.len()..));
     let Some(Envelope { client, txn_id, key, headers }) = text.and_then(|text| serde_json::from_str(text).ok()) else {
         return Err(Cause::new(format!(
             "the dead letter at {:?} does not record the message's sender, key and headers; end its reason with \
-             `{LABEL}{}`",
+             `{SEPARATOR}{}`",
             letter.position,
             json!({"client": "SENDER", "key": "KEY"})
         )));
     };
-    let bytes = |content| DeadLetter { content, ..DeadLetter::new("", "", "") }.bytes().map(Bytes::from);
-    let headers = headers.into_iter().map(|(name, value)| Ok((name, bytes(value)?))).collect::<Result<_, Cause>>()?;
-    let message = Message { key: key.map(bytes).transpose()?, headers, payload: letter.bytes()?.into() };
+    let decode = |content| DeadLetter { content, ..DeadLetter::new("", "", "") }.bytes().map(Bytes::from);
+    let headers = headers.into_iter().map(|(name, value)| Ok((name, decode(value)?))).collect::<Result<_, Cause>>()?;
+    let message = Message { key: key.map(decode).transpose()?, headers, payload: letter.bytes()?.into() };
     Ok(Delivered { message, client, txn_id })
 }

@@ -1,4 +1,6 @@
-//! The lag of a topic reader, measured from its job's last commit.
+//! Measures the lag of a topic reader: the number of committed messages after its job's last commit.
+//!
+//! The log does not count messages, so the probe reads the frames (the log's atomic batches) after that position.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::{
     topic::Topic,
 };
 
-/// A longer backlog is estimated from this much, so that the probe does not read the topic a second time.
+/// A longer backlog is estimated from this many bytes, so that the probe does not read the whole topic a second time.
 const SAMPLE_BYTES: usize = 4 * READ_BYTES;
 
 pub(super) struct TopicLag {
@@ -23,23 +25,26 @@ pub(super) struct TopicLag {
 impl TopicLag {
     async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
         let log = self.topic.log().as_ref();
-        let (bounds, gaps) = (log.bounds().await?, committed.map(|position| position.gaps.clone()).unwrap_or_default());
+        let bounds = log.bounds().await?;
+        let gaps = committed.map(|position| position.gaps.clone()).unwrap_or_default();
         let cursor = committed.map(TopicPosition::cursor).unwrap_or(Cursor::before(bounds.first));
         let decode = |at: Position, bytes: &[u8]| Frame::decode(bytes).map_err(|damaged| damaged.at(at));
-        let (mut backlog, mut sampled) = (Backlog::new(self.order, cursor), 0);
-        while backlog.next() < bounds.next && sampled < SAMPLE_BYTES {
+        let mut backlog = Backlog::new(self.order, cursor);
+        let mut sampled_bytes = 0;
+        while backlog.next() < bounds.next && sampled_bytes < SAMPLE_BYTES {
             let frames = read_past_gaps(log, &gaps, backlog.next(), Duration::ZERO).await?;
             if frames.is_empty() {
                 break;
             }
             for (at, _, bytes) in frames {
-                sampled += bytes.len();
-                for (txn_id, list) in backlog.count_frame(at, &decode(at, &bytes)?) {
-                    if gaps.end_of(list.at).is_none()
-                        && let Some(bytes) = log.get(list.at).await?
+                sampled_bytes += bytes.len();
+                // For a commit whose transaction began before the cursor, the count is in its prepare record.
+                for (txn_id, prepare_record) in backlog.count_frame(at, &decode(at, &bytes)?) {
+                    if gaps.end_of(prepare_record.at).is_none()
+                        && let Some(bytes) = log.get(prepare_record.at).await?
                     {
-                        sampled += bytes.len();
-                        backlog.count_prepared(txn_id, list, &decode(list.at, &bytes)?)?;
+                        sampled_bytes += bytes.len();
+                        backlog.count_prepared(txn_id, prepare_record, &decode(prepare_record.at, &bytes)?)?;
                     }
                 }
             }

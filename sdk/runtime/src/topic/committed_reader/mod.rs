@@ -1,4 +1,7 @@
-//! A topic as the source of a job: it fetches the frames that a [`Reader`] needs, and delivers committed messages.
+//! A topic as the source of a job: it delivers the messages of committed transactions, and skips aborted ones.
+//!
+//! [`Reader`] is the state machine that turns frames (the log's atomic batches) into messages. This file fetches the
+//! frames that it needs, and records a named consumer's progress in the log, so that trims keep its unread messages.
 //!
 //! - `position.rs`: the position that a job stores with each commit.
 //! - `anchor.rs`: detects a log that was restored or recreated.
@@ -41,36 +44,37 @@ use crate::{
     },
 };
 
-/// How long a read waits for something new.
+/// How long a read of the log waits for a new frame.
 const READ_WAIT: Duration = Duration::from_millis(20);
 const READ_BYTES: usize = 1024 * 1024;
-/// How long a reader goes over what it does not tell before the job gets its turn.
-const LONGEST_READ: Duration = Duration::from_millis(500);
-/// That a transaction keeps a reader waiting is told after so long, and again each time.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// A named consumer says how far it is at most so often.
-const TOLD_EVERY: Duration = Duration::from_secs(10);
-/// The same while it has nothing to read.
-const TOLD_EVERY_IDLE: Duration = Duration::from_secs(1);
-/// Large reads this close together skip the check for a replaced log, which fetches a frame again.
-const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
+/// How long `read` may scan frames that yield no messages before it returns to the job.
+const MAX_SCAN_TIME: Duration = Duration::from_millis(500);
+/// The interval between warnings that an ongoing transaction blocks the reader.
+const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// A named consumer records its progress at most this often while it has a backlog.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// A named consumer records its progress at most this often when a read finds no messages.
+const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// A read within this time after a large read skips the check for a replaced log, which costs an additional fetch.
+const SKIP_CHECKSUM_WITHIN: Duration = Duration::from_millis(100);
 
-/// Reads committed messages in commit order or [log order](Self::order). A gap, or a replaced or restored log, is an error.
+/// Reads committed messages in commit order or [log order](Self::order). A gap, or a replaced or restored log, is an
+/// error.
 ///
-/// A new reader starts at the oldest remaining message. A job commits that start before it reads, so a later trim cannot
-/// move it unnoticed. A stored position is valid only for its topic and order.
+/// A new reader starts at the oldest remaining message. A job commits that start before it reads, so a later trim
+/// cannot move it unnoticed. A stored position is valid only for its topic and order.
 ///
-/// Outside a job, store `position()` in the same transaction as your results, and then `acknowledge` it. After a restart,
-/// `seek` to it.
+/// Outside a job, store `position()` in the same transaction as your results, and then `acknowledge` it. After a
+/// restart, `seek` to it.
 ///
 /// # Missing data
 ///
 /// | Cause | Where the command `accept` continues | Outside a job |
 /// |---|---|---|
 /// | Unread messages were trimmed | At the oldest remaining message | `seek(None)`, and name the reader |
-/// | Messages were purged inside a stream | At the same position, passing every gap | Skip the range with `accept_gap` |
+/// | Messages were purged inside a stream | At the same position, passing every gap | Skip them with `accept_gap` |
 /// | The log was deleted and recreated | At the start of the new log | `seek(None)` |
-/// | The log was restored from an older copy | At the same frame, or at the end of a shorter log | Restore the newest copy |
+/// | An older copy was restored | At the same frame, or at the end of a shorter log | Restore the newest copy |
 ///
 /// After a restore, `accept` skips the messages that were published since then but lie before that frame. Use
 /// `seek --to start` if you prefer duplicates.
@@ -78,11 +82,11 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(100);
 /// # Commands and lag
 ///
 /// - `seek --to` takes `start`, `end` or a frame number, as `status` prints it. Messages have no timestamps.
-/// - A dead letter's content is the payload. Its reason ends with the sender, key and headers as JSON, which `redrive` reads
-///   back.
+/// - A dead letter's content is the payload. Its reason ends with the sender, key and headers as JSON, which `redrive`
+///   reads back.
 /// - `reset` unregisters a named reader.
-/// - `ratified_sdk_source_lag_records` counts the committed messages after the job's last commit. A backlog above 4 MiB is
-///   estimated from its first 4 MiB.
+/// - `ratified_sdk_source_lag_records` counts the committed messages after the job's last commit. A backlog above 4 MiB
+///   is estimated from its first 4 MiB.
 #[derive(Debug)]
 pub struct TopicReader {
     topic: Topic,
@@ -92,20 +96,24 @@ pub struct TopicReader {
     /// The last `seek` had no position, so it chose the oldest message.
     chose_start: bool,
     reader: Reader,
-    /// Where it ends, once it was opened.
+    /// For a bounded reader, the end of the log at the last `seek`.
     end: Option<Position>,
     progress: Progress,
     anchors: Anchors,
+    /// When the last read of the log completed, if it was large. The reader is then working through a backlog.
     last_large_read: Option<Instant>,
-    /// What it waits for, and since when that was not told.
-    waits: Option<(TxnId, Instant)>,
+    /// The ongoing transaction that blocks the reader, and when it began to block or was last logged.
+    blocked_by: Option<(TxnId, Instant)>,
 }
 
-/// How far a named consumer is, and how much of that the topic knows.
+/// A named consumer's progress, and how much of it is recorded in the log.
 #[derive(Debug, Default)]
 struct Progress {
+    /// The position after the last frame from which messages were delivered.
     delivered: Position,
+    /// The position that the caller acknowledged last.
     acknowledged: Position,
+    /// The position that was last recorded in the log, and the time of the last attempt to record one.
     recorded: Option<(Position, Instant)>,
     /// The last read returned no messages.
     is_caught_up: bool,
@@ -126,12 +134,12 @@ impl TopicReader {
             progress: Progress::default(),
             anchors: Anchors::default(),
             last_large_read: None,
-            waits: None,
+            blocked_by: None,
         }
     }
 
-    /// Sets the order. With [`Order::Position`], an undecided transaction blocks everything after its first message. A stored
-    /// position is valid only in its own order.
+    /// Sets the order. With [`Order::Position`], an ongoing transaction blocks everything after its first message. A
+    /// stored position is valid only in its own order.
     ///
     /// A transaction that blocks the reader is logged every minute.
     #[must_use]
@@ -141,8 +149,8 @@ impl TopicReader {
         self
     }
 
-    /// Registers a consumer name: [`Topic::trim`] keeps its unacknowledged messages until [`Topic::forget`]. Use each name in one
-    /// process at a time.
+    /// Registers a consumer name: [`Topic::trim`] keeps its unacknowledged messages until [`Topic::forget`]. Use each
+    /// name in one process at a time.
     ///
     /// The reader records its progress every 10 seconds, and when it has caught up.
     #[must_use]
@@ -151,109 +159,130 @@ impl TopicReader {
         self
     }
 
-    /// Ends at the end of the topic as of `seek`. With [`Order::Position`] it ends before the first undecided message.
+    /// Stops at the end of the topic as of `seek`. With [`Order::Position`] it stops at the max read position: before
+    /// the first message of an ongoing transaction.
     #[must_use]
     pub const fn until_end(mut self) -> Self {
         self.is_bounded = true;
         self
     }
 
-    async fn tell(&mut self, seen: Position) -> Result<(), SinkError> {
+    /// Records in the log that a named consumer needs no frame before `position`. Does nothing for an unnamed reader.
+    async fn record_position(&mut self, position: Position) -> Result<(), SinkError> {
         if let Some(consumer) = &self.consumer {
-            self.topic.record_progress(consumer, Consumed::UpTo(seen)).await?;
-            self.progress.recorded = Some((seen, Instant::now()));
+            self.topic.record_progress(consumer, Consumed::UpTo(position)).await?;
+            self.progress.recorded = Some((position, Instant::now()));
         }
         Ok(())
     }
 
-    /// Records acknowledged progress over messages, unless that was done within `interval`. Progress over other frames does
-    /// not count: each record is such a frame, so an idle topic would grow for ever.
-    async fn record_progress(&mut self, interval: Duration) -> Result<(), Cause> {
+    /// Records the acknowledged position, unless that was last attempted within `interval`.
+    ///
+    /// Only progress past messages counts. Recording progress appends a frame itself, so if progress past any frame
+    /// counted, an idle topic would grow for ever.
+    async fn record_progress_if_due(&mut self, interval: Duration) -> Result<(), Cause> {
         let Progress { delivered, acknowledged, recorded, .. } = self.progress;
-        if recorded.is_some_and(|(at, when)| at >= acknowledged.min(delivered) || when.elapsed() < interval)
-            || acknowledged == Position::default()
-        {
+        if let Some((position, last_attempt)) = recorded {
+            let is_up_to_date = position >= acknowledged.min(delivered);
+            if is_up_to_date || last_attempt.elapsed() < interval {
+                return Ok(());
+            }
+        }
+        // The caller has not acknowledged anything yet.
+        if acknowledged == Position::default() {
             return Ok(());
         }
-        match self.tell(acknowledged).await {
+        match self.record_position(acknowledged).await {
             Err(error @ SinkError::Retry { .. }) => {
                 tracing::warn!(%error, "cannot record the consumer's progress; trimming is delayed");
-                self.progress.recorded = recorded.map(|(at, _)| (at, Instant::now()));
+                self.progress.recorded = recorded.map(|(position, _)| (position, Instant::now()));
                 Ok(())
             }
-            recorded => recorded.map_err(into_source_cause),
+            result => result.map_err(into_source_cause),
         }
     }
 
+    /// Reads consecutive frames, checks that the log was not replaced, and passes the frames to the state machine.
     async fn read_frames(&mut self, from: Position) -> Result<Resume, SinkError> {
         let log = self.topic.log().as_ref();
         let frames = read_past_gaps(log, self.reader.gaps(), from, READ_WAIT).await;
-        // After the read, so that a trim or a replacement during it is noticed.
-        let (bounds, frames) = (log.bounds().await?, frames?);
+        // The bounds are fetched after the read, so that a trim or a replacement during it is noticed. Their error
+        // takes precedence over that of the read.
+        let bounds = log.bounds().await?;
+        let frames = frames?;
         if let Some(anchor) = self.anchors.newest() {
             anchor.check_within_bounds(log, bounds).await?;
-            if !frames.is_empty() && self.last_large_read.is_none_or(|at| at.elapsed() >= BACKLOG_PAUSE) {
+            let is_in_backlog = self.last_large_read.is_some_and(|at| at.elapsed() < SKIP_CHECKSUM_WITHIN);
+            if !frames.is_empty() && !is_in_backlog {
                 anchor.check_checksum(log, bounds).await?;
             }
         }
         let bytes: usize = frames.iter().map(|(_, _, frame)| frame.len()).sum();
         self.last_large_read = (bytes >= READ_BYTES / 2).then(Instant::now);
+        // The placeholder for a gap is not in the log, so it cannot be an anchor.
         if self.reader.gaps().end_of(from).is_none() {
             self.anchors.add(self.reader.cursor().at, &frames);
         }
-        self.reader.read(bounds.first, frames).map_err(unreadable)
+        self.reader.read(bounds.first, frames).map_err(from_reader_error)
     }
 
-    /// Says which transaction keeps the reader waiting, if one does for long.
-    fn note_waiting(&mut self) {
-        self.waits = self.reader.waits_for().map(|(client, txn_id)| match self.waits {
-            Some((of, since)) if of == txn_id && since.elapsed() < PATIENCE => (of, since),
-            Some((of, _)) if of == txn_id => {
-                tracing::warn!(%client, %txn_id, "topic reader is blocked by an undecided transaction");
-                (txn_id, Instant::now())
+    /// Logs a warning at each [`BLOCKED_WARNING_INTERVAL`] for which the same transaction has blocked the reader.
+    fn warn_if_blocked(&mut self) {
+        let Some((client, txn_id)) = self.reader.waits_for() else {
+            self.blocked_by = None;
+            return;
+        };
+        if let Some((blocking_txn, since)) = self.blocked_by
+            && blocking_txn == txn_id
+        {
+            if since.elapsed() < BLOCKED_WARNING_INTERVAL {
+                return;
             }
-            _ => (txn_id, Instant::now()),
-        });
+            tracing::warn!(%client, %txn_id, "topic reader is blocked by an undecided transaction");
+        }
+        self.blocked_by = Some((txn_id, Instant::now()));
     }
 
-    /// Gets what the reader needs next. Whether it came. A log that is away for now is no reason to end.
+    /// Fetches the frames that the state machine needs next. Returns [`Resume::Later`] if they are not available yet,
+    /// also after a temporary error: an outage of the log must not stop the job.
     async fn fetch(&mut self, next: &Next) -> Result<Resume, Cause> {
-        match self.try_to_fetch(next).await {
+        match self.try_fetch(next).await {
             Err(SinkError::Retry { cause, .. }) => {
                 tracing::warn!(error = %cause, "topic read failed; retrying");
                 tokio::time::sleep(READ_WAIT).await;
                 Ok(Resume::Later)
             }
             Err(SinkError::Rejected(cause)) => Err(cause),
-            Ok(pace) => Ok(pace),
+            Ok(resume) => Ok(resume),
         }
     }
 
-    async fn try_to_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
+    async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
             Next::Tell(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
-            Next::Get(wanted) => {
-                let mut pace = Resume::Now;
-                let frames = futures_util::future::join_all(wanted.iter().map(|at| log.get(*at))).await;
-                for (at, frame) in wanted.iter().zip(frames) {
-                    let first = match frame {
+            Next::Get(positions) => {
+                let mut resume = Resume::Now;
+                let frames = futures_util::future::join_all(positions.iter().map(|at| log.get(*at))).await;
+                for (at, frame) in positions.iter().zip(frames) {
+                    // The start of the log matters only for a missing frame, which may have been trimmed.
+                    let log_start = match frame {
                         Ok(Some(_)) => Position::default(),
                         _ => log.bounds().await?.first,
                     };
                     let frame = frame?;
-                    if self.reader.supply_frame(*at, frame, first).map_err(unreadable)? == Resume::Later {
-                        pace = Resume::Later;
+                    if self.reader.supply_frame(*at, frame, log_start).map_err(from_reader_error)? == Resume::Later {
+                        resume = Resume::Later;
                     }
                 }
-                Ok(pace)
+                Ok(resume)
             }
         }
     }
 }
 
-/// Consecutive frames, or one without messages in place of an accepted gap.
+/// Reads consecutive frames. If `from` is in an accepted gap, returns one placeholder at the gap's last position.
 async fn read_past_gaps(
     log: &dyn Log,
     gaps: &Gaps,
@@ -266,11 +295,11 @@ async fn read_past_gaps(
     }
 }
 
-fn unreadable(error: ReaderError) -> SinkError {
+fn from_reader_error(error: ReaderError) -> SinkError {
     if matches!(error, ReaderError::Trimmed { .. }) { SinkError::lost(error) } else { SinkError::rejected(error) }
 }
 
-/// Drops the error's mention of a sink.
+/// Converts the error to its cause, so that the text of a reader's error does not mention a sink.
 fn into_source_cause(error: SinkError) -> Cause {
     match error {
         SinkError::Retry { cause, .. } => Cause::temporary(cause),
@@ -292,9 +321,11 @@ impl Source for TopicReader {
                 return Err(Cause::lost(format!("the position belongs to topic {}, not {id}", position.log_id)));
             }
             Some(position) if position.order != self.order => {
-                let (was, is) = (position.order, self.order);
-                let told = format!("cannot resume with Order::{is:?}; use Order::{was:?}, which stored the position");
-                return Err(Cause::new(told));
+                return Err(Cause::new(format!(
+                    "cannot resume with Order::{current:?}; use Order::{stored:?}, which stored the position",
+                    current = self.order,
+                    stored = position.order
+                )));
             }
             Some(position) if position.at > bounds.next => {
                 return Err(Cause::lost(rollback_message(position.at)));
@@ -303,46 +334,52 @@ impl Source for TopicReader {
         };
         self.anchors = Anchors::starting_with(position.and_then(|position| position.anchor));
         self.last_large_read = None;
-        // The first read repeats a check that fails temporarily.
+        // A temporary failure of this check is ignored, because the first read repeats it.
         if let Some(anchor) = self.anchors.newest()
             && let Err(SinkError::Rejected(cause)) = anchor.check_checksum(self.topic.log().as_ref(), bounds).await
         {
             return Err(cause);
         }
-        // A job that rereads input seeks between uncommitted positions. Those must not allow a trim.
-        let is_resuming = self.progress.recorded.is_none_or(|(recorded, _)| cursor.at < recorded)
-            || (self.progress.is_caught_up && cursor == self.reader.cursor());
+        // A job that rereads input seeks between uncommitted positions, which must not allow a trim. The position is
+        // therefore recorded only at the first seek, when it moves back, or when a caught-up reader stays in place.
+        let is_first_or_earlier = self.progress.recorded.is_none_or(|(recorded, _)| cursor.at < recorded);
+        let stays_caught_up = self.progress.is_caught_up && cursor == self.reader.cursor();
         self.progress.is_caught_up = false;
         self.progress.acknowledged = self.progress.acknowledged.min(cursor.at);
         let gaps = position.map_or_else(|| Gaps::below(bounds.first), |position| position.gaps.clone());
         self.reader = Reader::new(self.order, cursor).skipping(gaps);
         self.chose_start = position.is_none();
-        // Says at once if something was trimmed that it needs.
-        self.reader.read(bounds.first, Vec::new()).map_err(unreadable).map_err(into_source_cause)?;
+        // Supplying no frames makes the seek itself fail if the position was trimmed.
+        self.reader.read(bounds.first, Vec::new()).map_err(from_reader_error).map_err(into_source_cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
-        if is_resuming { self.tell(cursor.at).await.map_err(into_source_cause) } else { Ok(()) }
+        if is_first_or_earlier || stays_caught_up {
+            self.record_position(cursor.at).await.map_err(into_source_cause)?;
+        }
+        Ok(())
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Delivered>, Cause> {
-        let since = Instant::now();
+        let started = Instant::now();
         loop {
             if self.end.is_some_and(|end| self.reader.has_delivered_until(end)) {
                 self.progress.is_caught_up = true;
-                self.record_progress(Duration::ZERO).await?;
+                self.record_progress_if_due(Duration::ZERO).await?;
                 return Ok(Read::End);
             }
             match self.reader.next(max_records.max(1)).map_err(Cause::new)? {
-                Next::Tell(told) => {
+                Next::Tell(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
-                    self.progress.delivered = if (item, skip) == (0, 0) { at } else { at.next() };
+                    let is_between_frames = (item, skip) == (0, 0);
+                    self.progress.delivered = if is_between_frames { at } else { at.next() };
                     self.progress.is_caught_up = false;
-                    return Ok(Read::Records(told));
+                    return Ok(Read::Records(messages));
                 }
                 next => {
-                    if self.fetch(&next).await? == Resume::Later || since.elapsed() >= LONGEST_READ {
-                        self.note_waiting();
+                    let resume = self.fetch(&next).await?;
+                    if resume == Resume::Later || started.elapsed() >= MAX_SCAN_TIME {
+                        self.warn_if_blocked();
                         self.progress.is_caught_up = true;
-                        self.record_progress(TOLD_EVERY_IDLE).await?;
+                        self.record_progress_if_due(IDLE_PROGRESS_INTERVAL).await?;
                         return Ok(Read::Idle);
                     }
                 }
@@ -357,15 +394,14 @@ impl Source for TopicReader {
 
     fn position(&self) -> TopicPosition {
         let Cursor { at, item, skip } = self.reader.cursor();
-        let (log_id, anchor) = (self.topic.log().id().to_owned(), self.anchors.newest_at_or_before(at));
         TopicPosition {
             version: Version,
-            log_id,
+            log_id: self.topic.log().id().to_owned(),
             order: self.order,
             at,
             item,
             skip,
-            anchor,
+            anchor: self.anchors.newest_at_or_before(at),
             gaps: self.reader.gaps().clone(),
         }
     }
@@ -376,7 +412,8 @@ impl Source for TopicReader {
 
     async fn acknowledge(&mut self, position: &TopicPosition) -> Result<(), Cause> {
         self.progress.acknowledged = position.at;
-        self.record_progress(if self.progress.is_caught_up { Duration::ZERO } else { TOLD_EVERY }).await
+        let interval = if self.progress.is_caught_up { Duration::ZERO } else { PROGRESS_INTERVAL };
+        self.record_progress_if_due(interval).await
     }
 
     fn lag_probe(&self) -> Option<Arc<dyn LagProbe<TopicPosition>>> {
@@ -402,6 +439,7 @@ impl Source for TopicReader {
     async fn release(&mut self, _: Option<&Self::Position>) -> Result<(), Cause> {
         let Some(consumer) = &self.consumer else { return Ok(()) };
         let lanes = self.topic.log().lanes().await.map_err(into_source_cause)?;
+        // Unregistering appends a frame, which a consumer that was never registered does not need.
         if lanes.contains(&LaneName::Consumer(consumer.clone())) {
             self.topic.forget(consumer).await.map_err(into_source_cause)?;
         }

@@ -1,4 +1,7 @@
 //! The position that a topic reader stores with each commit.
+//!
+//! The log is a sequence of frames (atomic batches), a frame has items, and an item delivers messages. A position
+//! therefore has three numbers.
 
 use ratified_topic::{Cursor, Gaps, Order, Position};
 use serde::{Deserialize, Serialize};
@@ -13,15 +16,19 @@ pub struct TopicPosition {
     #[serde(default)]
     pub(super) version: Version<1>,
     pub(super) log_id: String,
-    /// A place in one order says nothing of what was told in the other.
+    /// A position in one order does not determine which messages were delivered in the other.
     #[serde(default)]
     pub(super) order: Order,
+    /// Everything before this frame was delivered.
     pub(super) at: Position,
+    /// The number of that frame's items that were delivered.
     pub(super) item: u32,
+    /// The number of messages that were delivered from the next item.
     pub(super) skip: u64,
+    /// The checksum of a frame that was read, by which the reader detects a restored log.
     #[serde(default)]
     pub(super) anchor: Option<Anchor>,
-    /// What was trimmed before the reader began, and the losses that an operator has accepted.
+    /// The ranges to skip: the part that was trimmed before the reader began, and the losses that an operator accepted.
     #[serde(default)]
     pub(super) gaps: Gaps,
 }
@@ -29,23 +36,27 @@ pub struct TopicPosition {
 /// Ignores the anchor, which depends on how far the reader had read ahead.
 impl PartialEq for TopicPosition {
     fn eq(&self, other: &Self) -> bool {
-        (&self.log_id, self.order, self.cursor(), &self.gaps)
-            == (&other.log_id, other.order, other.cursor(), &other.gaps)
+        self.log_id == other.log_id
+            && self.order == other.order
+            && self.cursor() == other.cursor()
+            && self.gaps == other.gaps
     }
 }
 
 impl TopicPosition {
-    /// The first log position that this reader needs. Pass it to [`Topic::trim`](crate::topic::Topic::trim).
+    /// Returns the first log position that this reader needs. Pass it to [`Topic::trim`](crate::topic::Topic::trim).
     pub const fn at(&self) -> Position {
         self.at
     }
 
-    /// The start of a log that begins at `first`.
+    /// Returns the position at the start of a log that begins at `first`.
     pub(super) fn at_log_start(log_id: &str, order: Order, first: Position) -> Self {
-        let (log_id, gaps) = (log_id.to_owned(), Gaps::below(first));
+        let log_id = log_id.to_owned();
+        let gaps = Gaps::below(first);
         Self { version: Version, log_id, order, at: first, item: 0, skip: 0, anchor: None, gaps }
     }
 
+    /// Moves the position to the start of the frame at `at`. It keeps its gaps, and drops its anchor.
     pub(super) fn moved_to(self, at: Position) -> Self {
         Self { at, item: 0, skip: 0, anchor: None, ..self }
     }

@@ -1,4 +1,8 @@
-//! The positions for a job's `seek` and `accept` commands.
+//! Computes a topic reader's new position for two operator commands of a job.
+//!
+//! - `seek` moves the reader to the start, the end or a given frame (one atomic batch of the log).
+//! - `accept` moves it past lost data: a recreated or restored log, or frames that were trimmed or purged unread. The
+//!   position stores the missing ranges as *gaps*, which the reader then skips without an error.
 
 use std::time::Duration;
 
@@ -16,19 +20,21 @@ use crate::{
 const MAX_GAPS: usize = 1000;
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-type Moved = Result<Option<Relocation<TopicPosition>>, SinkError>;
+/// The new position and a description of its effect, or `None` if the reader stays where it is.
+type RelocateResult = Result<Option<Relocation<TopicPosition>>, SinkError>;
 
+/// Computes the position for `request`. `committed` is the position of the job's last commit, if it has one.
 pub(super) async fn relocate(
     log: &dyn Log,
     order: Order,
     request: &Relocate,
     committed: Option<&TopicPosition>,
-) -> Moved {
+) -> RelocateResult {
     let bounds = log.bounds().await?;
     let at = match request {
         Relocate::Start => bounds.first,
         Relocate::End => bounds.next,
-        Relocate::At(text) => parse(text, bounds)?,
+        Relocate::At(text) => parse_position(text, bounds)?,
         Relocate::PastLoss => {
             let Some(committed) = committed.filter(|committed| committed.order == order) else { return Ok(None) };
             return past_loss(log, bounds, committed).await;
@@ -39,9 +45,11 @@ pub(super) async fn relocate(
         }
     };
     let mut position = TopicPosition::at_log_start(log.id(), order, bounds.first).moved_to(at);
-    let from = match committed.filter(|committed| committed.log_id == log.id()) {
+    let old_cursor = match committed.filter(|committed| committed.log_id == log.id()) {
         Some(committed) => {
-            committed.gaps.ranges().iter().for_each(|(from, next)| position.gaps.add(*from, *next));
+            for (from, next) in committed.gaps.ranges() {
+                position.gaps.add(*from, *next);
+            }
             committed.cursor()
         }
         None => Cursor::before(bounds.first),
@@ -49,16 +57,19 @@ pub(super) async fn relocate(
     if committed == Some(&position) {
         return Ok(None);
     }
-    // A position in the other order does not tell which transactions were delivered.
-    Ok(Some(if position.cursor() < from || committed.is_some_and(|committed| committed.order != order) {
-        Relocation::back(position, format!("repeats the messages from frame {at} to frame {}", from.at))
-    } else if position.cursor() == from {
+    // A position in the other order does not determine which transactions were delivered, so any of them may repeat.
+    let changes_order = committed.is_some_and(|committed| committed.order != order);
+    let relocation = if position.cursor() < old_cursor || changes_order {
+        Relocation::back(position, format!("repeats the messages from frame {at} to frame {}", old_cursor.at))
+    } else if position.cursor() == old_cursor {
         Relocation::forward(position, format!("starts at frame {at} of topic {}", log.id()))
     } else {
-        Relocation::forward(position, format!("skips the messages from frame {} to frame {at}", from.at))
-    }))
+        Relocation::forward(position, format!("skips the messages from frame {} to frame {at}", old_cursor.at))
+    };
+    Ok(Some(relocation))
 }
 
+/// Checks whether the log still covers the range between two positions. `from: None` means the log's original start.
 pub(super) async fn can_replay(
     log: &dyn Log,
     from: Option<&TopicPosition>,
@@ -77,31 +88,38 @@ pub(super) async fn can_replay(
     })
 }
 
-fn parse(text: &str, Bounds { first, next }: Bounds) -> Result<Position, SinkError> {
+fn parse_position(text: &str, Bounds { first, next }: Bounds) -> Result<Position, SinkError> {
     let at = text.trim().parse().ok().map(Position::new).filter(|at| (first..=next).contains(at));
     at.ok_or_else(|| {
         SinkError::rejected(format!("invalid position {text:?}; use a frame number from {first} to {next}"))
     })
 }
 
-async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> Moved {
+/// Computes the position for `accept`. It handles a recreated log, then a restored log, and then missing frames.
+async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> RelocateResult {
     let start = TopicPosition::at_log_start(log.id(), committed.order, bounds.first);
     if committed.log_id != log.id() {
-        let (was, is) = (&committed.log_id, log.id());
-        let effect = format!("skips the unread messages of topic {was}, and reads topic {is} from its start");
+        let old_id = &committed.log_id;
+        let new_id = log.id();
+        let effect = format!("skips the unread messages of topic {old_id}, and reads topic {new_id} from its start");
         return Ok(Some(Relocation::forward(start, effect)));
     }
     let mut position = committed.clone();
     let mut is_restored = committed.at() > bounds.next;
+    // The anchor is a frame that the reader has read. If the log has another frame there, or none yet, it was restored.
     if let Some(anchor) = committed.anchor {
-        let checked = match anchor.check_within_bounds(log, bounds).await {
-            Ok(()) => anchor.check_checksum(log, bounds).await,
-            failed => failed,
-        };
-        match checked {
-            Err(error) if add_gap(&mut position.gaps, &error) => position.anchor = None,
-            Err(error) if error.is_lost() => is_restored = true,
-            checked => checked?,
+        let mut result = anchor.check_within_bounds(log, bounds).await;
+        if result.is_ok() {
+            result = anchor.check_checksum(log, bounds).await;
+        }
+        if let Err(error) = result {
+            if add_gap_if_purged(&mut position.gaps, &error) {
+                position.anchor = None;
+            } else if error.is_lost() {
+                is_restored = true;
+            } else {
+                return Err(error);
+            }
         }
     }
     if is_restored {
@@ -112,28 +130,31 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
         );
         return Ok(Some(Relocation::forward(start.moved_to(at), effect)));
     }
+    // Unread frames were trimmed.
     if position.at() < bounds.first {
         position = position.moved_to(bounds.first);
         position.gaps.add(Position::new(1), bounds.first);
     }
     find_gaps(log, bounds, &mut position).await?;
+    // If the cursor's own frame is gone, the offset within that frame and the anchor no longer apply.
     if position.gaps.end_of(position.at()).is_some() {
         let at = position.at();
         position = position.moved_to(at);
     }
     let is_new = |gap: &&(Position, Position)| !committed.gaps.ranges().contains(gap);
-    let new: Vec<_> = position.gaps.ranges().iter().filter(is_new).collect();
-    let (Some((from, _)), Some((_, next))) = (new.first(), new.last()) else { return Ok(None) };
+    let new_gaps: Vec<_> = position.gaps.ranges().iter().filter(is_new).collect();
+    let (Some((from, _)), Some((_, next))) = (new_gaps.first(), new_gaps.last()) else { return Ok(None) };
     let effect = format!(
         "skips the unread messages and transactions in {} missing ranges between frame {from} and frame {next}",
-        new.len()
+        new_gaps.len()
     );
     Ok(Some(Relocation::forward(position, effect)))
 }
 
 /// Adds every gap that the reader would meet before the end, so that one `accept` covers them all.
 async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) -> Result<(), SinkError> {
-    let (cursor, gaps) = (position.cursor(), &mut position.gaps);
+    let cursor = position.cursor();
+    let gaps = &mut position.gaps;
     let mut from = cursor.at;
     while from < bounds.next {
         if gaps.ranges().len() > MAX_GAPS {
@@ -143,26 +164,34 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
             )));
         }
         let frames = match read_past_gaps(log, gaps, from, READ_WAIT).await {
-            Err(error) if add_gap(gaps, &error) => continue,
+            Err(error) if add_gap_if_purged(gaps, &error) => continue,
             frames => frames?,
         };
         let Some((last, ..)) = frames.last() else {
             return Err(SinkError::determinate(format!("the frame at {from} is not readable yet")));
         };
         from = last.next();
-        for (at, _, bytes) in frames.iter().filter(|_| position.order == Order::Commit) {
+        if position.order != Order::Commit {
+            continue;
+        }
+        // In commit order, a commit marker after the cursor makes the reader fetch frames before the cursor. Those may
+        // be missing too.
+        for (at, _, bytes) in &frames {
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
-            // A commit after the cursor needs frames before it.
-            for item in frame.items.iter().skip(if *at == cursor.at { cursor.item as usize } else { 0 }) {
-                let Item::End(end) = item else { continue };
-                let is_needed = |first: &Position| end.outcome == Outcome::Committed && *first < cursor.at;
-                match end.first.filter(is_needed).filter(|_| !gaps.has_lost_frames_of(end)) {
-                    Some(first) if first < bounds.first => gaps.add(Position::new(1), bounds.first),
-                    Some(first) => match log.get(first).await {
-                        Err(error) if !add_gap(gaps, &error) => return Err(error),
-                        _ => {}
-                    },
-                    None => {}
+            let delivered_items = if *at == cursor.at { cursor.item as usize } else { 0 };
+            for item in frame.items.iter().skip(delivered_items) {
+                let Item::End(marker) = item else { continue };
+                let Some(first_frame) = marker.first else { continue };
+                let needs_earlier_frames = marker.outcome == Outcome::Committed && first_frame < cursor.at;
+                if !needs_earlier_frames || gaps.has_lost_frames_of(marker) {
+                    continue;
+                }
+                if first_frame < bounds.first {
+                    gaps.add(Position::new(1), bounds.first);
+                } else if let Err(error) = log.get(first_frame).await
+                    && !add_gap_if_purged(gaps, &error)
+                {
+                    return Err(error);
                 }
             }
         }
@@ -170,8 +199,8 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
     Ok(())
 }
 
-/// Returns whether the error reports a gap.
-fn add_gap(gaps: &mut Gaps, error: &SinkError) -> bool {
+/// If the error reports a purged range, adds that range to `gaps` and returns `true`.
+fn add_gap_if_purged(gaps: &mut Gaps, error: &SinkError) -> bool {
     let SinkError::Rejected(cause) = error else { return false };
     let Some(PurgedRange { first, last, .. }) = cause.as_error().downcast_ref::<PurgedRange>() else { return false };
     gaps.add(*first, (*last).max(*first).next());

@@ -1,4 +1,8 @@
-//! The storage interface of a topic.
+//! The storage interface of a topic: an append-only log with conditional appends.
+//!
+//! A log stores *frames*: opaque batches that are appended atomically, each at its own position. Every frame belongs to
+//! a *lane*: the frames of one client or named consumer. An append succeeds only if the lane's last frame is the one
+//! that the writer expects, so a delayed or resent frame is stored at most once.
 
 // The two logs are `local/`, in a directory, and `nats/`, in a JetStream stream.
 
@@ -25,14 +29,14 @@ use crate::{connector::Claims, error::SinkError};
 /// A frame's position, lane and bytes.
 pub type ReadFrame = (Position, LaneName, Bytes);
 
-/// A frame without messages, which moves readers past a position.
+/// Builds a frame without messages, which moves readers past an accepted gap or another publisher's message.
 pub(super) fn placeholder_frame(at: Position) -> Result<ReadFrame, SinkError> {
     let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
     let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
     Ok((at, lane, Frame { id, after: None, checkpoint: None, items: vec![Item::Plain(Vec::new())] }.encode()))
 }
 
-/// Frames that are missing inside a log.
+/// The error for frames that are missing inside a log, from `first` to `last` inclusive.
 #[derive(Debug, Error)]
 #[error(
     "sequences {first} to {last} are missing from {place}. If a trim was interrupted, run it again. Otherwise they were \
@@ -68,53 +72,54 @@ pub struct Bounds {
 
 /// A log with conditional appends. Each call must have its own timeout.
 ///
-/// Positions ascend across all lanes, are never reused, and may skip numbers. `last`, `get` and `read` may return stale results;
-/// `lanes` and `bounds` must not.
+/// Positions ascend across all lanes, are never reused, and may skip numbers. `last`, `get` and `read` may return stale
+/// results; `lanes` and `bounds` must not.
 #[async_trait]
 pub trait Log: Send + Sync + 'static {
-    /// A unique id that is stable for the life of the log.
+    /// Returns a unique id that is stable for the life of the log.
     fn id(&self) -> &str;
 
-    /// Where the log is, as operators name it. Another id at the same location is a recreated log, and another
+    /// Returns where the log is, as operators name it. Another id at the same location is a recreated log, and another
     /// location is a move. With the default, `None`, every change of the id stops a job.
     fn location(&self) -> Option<String> {
         None
     }
 
-    /// The directory that holds the log, if it is local.
+    /// Returns the directory that holds the log, if it is local.
     fn local_directory(&self) -> Option<&std::path::Path> {
         None
     }
 
-    /// Storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
+    /// Returns the storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         let _ = client;
         None
     }
 
-    /// The size of the largest frame that the log accepts.
+    /// Returns the size of the largest frame that the log accepts.
     fn max_frame_bytes(&self) -> usize;
 
-    /// Appends atomically and durably if the lane's last frame is at `after`, or if the lane is empty and `after` is `None`.
+    /// Appends a frame atomically and durably, and returns its position. The condition is that the lane's last frame is
+    /// at `after`, or that the lane is empty and `after` is `None`.
     ///
     /// # Errors
     /// See [`AppendError`].
     async fn append(&self, lane: &LaneName, after: Option<Position>, frame: Bytes) -> Result<Position, AppendError>;
 
-    /// The last frame of a lane.
+    /// Returns the position and bytes of a lane's last frame, or `None` if the lane is empty.
     ///
     /// # Errors
     /// [`SinkError::Retry`] is retried.
     async fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError>;
 
-    /// The frame at this position, if it is readable.
+    /// Returns the frame at this position, if it is readable.
     ///
     /// # Errors
     /// As `last`.
     async fn get(&self, at: Position) -> Result<Option<Bytes>, SinkError>;
 
-    /// Consecutive frames of one lane or of all, starting at `from`. Returns about `max_bytes`, but at least one frame if any is
-    /// readable within `wait`.
+    /// Reads consecutive frames starting at `from`, of one lane or, with `None`, of all lanes. Returns about
+    /// `max_bytes`, but at least one frame if any is readable within `wait`.
     ///
     /// # Errors
     /// As `last`.
@@ -126,26 +131,26 @@ pub trait Log: Send + Sync + 'static {
         wait: Duration,
     ) -> Result<Vec<ReadFrame>, SinkError>;
 
-    /// The lanes that have frames.
+    /// Returns the lanes that have frames.
     ///
     /// # Errors
     /// As `last`.
     async fn lanes(&self) -> Result<Vec<LaneName>, SinkError>;
 
-    /// Where the log begins and ends.
+    /// Returns where the log begins and ends.
     ///
     /// # Errors
     /// As `last`.
     async fn bounds(&self) -> Result<Bounds, SinkError>;
 
-    /// Frames before this position may be removed; the log may keep some.
+    /// Removes frames before this position. The log may keep some of them.
     ///
     /// # Errors
     /// As `last`.
     async fn trim(&self, below: Position) -> Result<(), SinkError>;
 
-    /// Stores a consumer's progress outside the log, after an append failed for lack of space. Returns whether it did; the
-    /// default does not.
+    /// Stores a consumer's progress outside the log, after an append failed for lack of space. Returns whether the
+    /// progress was stored. The default stores nothing.
     ///
     /// # Errors
     /// As `last`.
@@ -162,7 +167,7 @@ pub trait Log: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Frees space when a trim cannot append its checkpoints. It must keep everything that
+    /// Frees space when a trim cannot append its snapshots of the lanes. It must keep everything that
     /// [`Topic::trim`](super::Topic::trim) keeps. The default does nothing.
     ///
     /// # Errors

@@ -1,4 +1,7 @@
-//! A client's claims: the log stores the records, and the client's lane stores its epoch.
+//! The claim store of a topic. Claims are the records by which a job detects a second copy of itself, or lost commits.
+//!
+//! The log stores the records. But the client's fence (the epoch below which writers are rejected) is stored with the
+//! client's frames, in its lane. This wrapper therefore sends `forget_epoch` to the lane, and all else to the log.
 
 use std::sync::Arc;
 
@@ -12,6 +15,7 @@ use crate::{
     topic::Topic,
 };
 
+/// Wraps the log's claim store, so that it can also reset the client's fence.
 pub(super) fn with_fence(records: Claims, topic: &Topic, client: &ClientName) -> Claims {
     let store = TopicClaims { records: records.store, topic: topic.clone(), lane: LaneName::Client(client.clone()) };
     Claims::new(records.place, store)

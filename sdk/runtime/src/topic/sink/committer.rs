@@ -1,4 +1,8 @@
 //! Appends commit and abort markers, fences old owners, and verifies that an earlier commit is still in the log.
+//!
+//! The runtime calls the committer after the coordinator has decided. The handle, which the writer has filled in, names
+//! the log and the position of the transaction's prepare record. Each request goes to the transaction buffer of the
+//! client's lane: the frames that this client has appended.
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
@@ -11,25 +15,26 @@ use crate::{
     topic::Topic,
 };
 
-/// Writes outcomes. Any process may commit what another one staged.
+/// Appends commit and abort markers to a topic. Any process may commit a transaction that another one staged.
 #[derive(Debug, Clone)]
 pub struct TopicCommitter {
     pub(super) topic: Topic,
 }
 
 impl TopicCommitter {
-    async fn settle(&self, client: &ClientName, intent: LaneRequest) -> Result<LaneResponse, SinkError> {
-        self.topic.buffer(LaneName::Client(client.clone())).request(intent).await
+    async fn send(&self, client: &ClientName, request: LaneRequest) -> Result<LaneResponse, SinkError> {
+        self.topic.buffer(LaneName::Client(client.clone())).request(request).await
     }
 
-    fn is_of_this_log(&self, handle: &TopicHandle) -> bool {
+    fn belongs_to_this_log(&self, handle: &TopicHandle) -> bool {
         handle.log == self.topic.log().id()
     }
 
-    /// Whether the program now names another topic than the one that the handle was written to.
+    /// Returns whether the job was moved to another topic since it wrote the handle. Another log at the same location
+    /// is not a move: that log was recreated.
     fn has_moved(&self, handle: &TopicHandle) -> bool {
         let locations = handle.location.as_ref().zip(self.topic.log().location());
-        !self.is_of_this_log(handle) && locations.is_some_and(|(was, is)| *was != is)
+        !self.belongs_to_this_log(handle) && locations.is_some_and(|(stored, current)| *stored != current)
     }
 }
 
@@ -38,13 +43,15 @@ impl SinkCommitter for TopicCommitter {
     type Handle = TopicHandle;
 
     async fn commit(&self, txn: &TxnContext, handle: &TopicHandle) -> Result<Committed, SinkError> {
-        if !self.is_of_this_log(handle) {
-            let (was, is) = (&handle.log, self.topic.log().id());
-            return Err(SinkError::lost(format!("the transaction belongs to topic {was}, not {is}")));
+        if !self.belongs_to_this_log(handle) {
+            let stored = &handle.log;
+            let current = self.topic.log().id();
+            return Err(SinkError::lost(format!("the transaction belongs to topic {stored}, not {current}")));
         }
+        // A transaction without messages has written nothing, and needs no marker.
         let Some(Staged { first, prepared, item }) = handle.staged else { return Ok(Committed::Now) };
         let staged = StagedAt { first, prepared: Place { at: prepared, item } };
-        match self.settle(&txn.client, LaneRequest::Commit(txn.txn_id, staged)).await? {
+        match self.send(&txn.client, LaneRequest::Commit(txn.txn_id, staged)).await? {
             LaneResponse::CommittedNow => Ok(Committed::Now),
             LaneResponse::CommittedBefore => Ok(Committed::Already),
             other => Err(unexpected_response(&other)),
@@ -58,13 +65,15 @@ impl SinkCommitter for TopicCommitter {
         }
         let log = self.topic.log();
         let bounds = log.bounds().await?;
-        let mut is_present = self.is_of_this_log(handle) && *prepared < bounds.next;
+        let mut is_present = self.belongs_to_this_log(handle) && *prepared < bounds.next;
+        // A restored log may have grown past the position again, so check the frame there, unless it was trimmed.
         if is_present
             && *prepared >= bounds.first
-            && let Some(frame) = log.get(*prepared).await?
+            && let Some(bytes) = log.get(*prepared).await?
         {
-            let is_its_list = |item: &Item| matches!(item, Item::Prepared(list) if list.txn_id == txn.txn_id);
-            is_present = Frame::decode(&frame).map_err(|damaged| damaged.at(*prepared))?.items.iter().any(is_its_list);
+            let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(*prepared))?;
+            let is_prepare_record = |item: &Item| matches!(item, Item::Prepared(record) if record.txn_id == txn.txn_id);
+            is_present = frame.items.iter().any(is_prepare_record);
         }
         if !is_present {
             return Err(SinkError::lost(format!(
@@ -72,12 +81,12 @@ impl SinkCommitter for TopicCommitter {
                 txn.txn_id, txn.client
             )));
         }
-        // Repairs a copy that was taken between the prepare and the commit.
+        // A backup that was taken between the prepare and the commit lacks the marker. Committing again appends it.
         self.commit(txn, handle).await.map(drop)
     }
 
     async fn abort(&self, txn: &TxnContext, handle: Option<&TopicHandle>) -> Result<(), SinkError> {
-        if let Some(TopicHandle { log, .. }) = handle.filter(|handle| !self.is_of_this_log(handle)) {
+        if let Some(TopicHandle { log, .. }) = handle.filter(|handle| !self.belongs_to_this_log(handle)) {
             tracing::warn!(
                 topic = %log,
                 txn_id = %txn.txn_id,
@@ -85,22 +94,26 @@ impl SinkCommitter for TopicCommitter {
             );
             return Ok(());
         }
-        self.settle(&txn.client, LaneRequest::Abort(txn.txn_id)).await.map(drop)
+        self.send(&txn.client, LaneRequest::Abort(txn.txn_id)).await.map(drop)
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        match self.settle(client, LaneRequest::List).await? {
+        match self.send(client, LaneRequest::List).await? {
             LaneResponse::Staged(staged) => Ok(staged),
             other => Err(unexpected_response(&other)),
         }
     }
 
     async fn fence(&self, client: &ClientName, epoch: Epoch) -> Result<(), SinkError> {
-        self.settle(client, LaneRequest::Fence(epoch)).await?;
-        self.settle(client, LaneRequest::CheckFence(epoch)).await.map(drop)
+        self.send(client, LaneRequest::Fence(epoch)).await?;
+        // The first request only raises the fence. This one fails if a newer owner has raised it further.
+        self.send(client, LaneRequest::CheckFence(epoch)).await.map(drop)
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
-        self.topic.log().claims(client).map(|records| with_fence(records, &self.topic, client)).into_iter().collect()
+        match self.topic.log().claims(client) {
+            Some(records) => vec![with_fence(records, &self.topic, client)],
+            None => Vec::new(),
+        }
     }
 }

@@ -29,19 +29,24 @@ pub struct TopicSink {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicHandle {
     version: Version<1>,
+    /// The id of the log that the transaction was written to.
     log: String,
-    /// Distinguishes a recreated log from another one. Earlier releases did not store it.
+    /// The log's directory or stream, which distinguishes a recreated log from a move. Older handles lack it.
     #[serde(default)]
     location: Option<String>,
-    /// `None`: it has no messages, or is not prepared.
+    /// `None` if the transaction has no messages, or is not prepared yet.
     staged: Option<Staged>,
     messages: u64,
 }
 
+/// The location of a prepared transaction: the stored form of [`StagedAt`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Staged {
+    /// The frame with the transaction's first messages.
     first: Position,
+    /// The frame with its prepare record.
     prepared: Position,
+    /// The index of the prepare record among the items of that frame.
     item: u32,
 }
 
@@ -64,7 +69,10 @@ impl TwoPhaseSink for TopicSink {
         let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
         let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
         let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
-        log.local_directory().into_iter().fold(capabilities, Capabilities::local_dir)
+        match log.local_directory() {
+            Some(dir) => capabilities.local_dir(dir),
+            None => capabilities,
+        }
     }
 
     crate::deprecated_flags!(sink);
@@ -84,6 +92,6 @@ impl From<StagedAt> for Staged {
     }
 }
 
-fn unexpected_response(settled: &LaneResponse) -> SinkError {
-    SinkError::indeterminate(format!("unexpected response from the topic: {settled:?}"))
+fn unexpected_response(response: &LaneResponse) -> SinkError {
+    SinkError::indeterminate(format!("unexpected response from the topic: {response:?}"))
 }

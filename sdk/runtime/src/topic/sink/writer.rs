@@ -1,4 +1,9 @@
-//! Writes a transaction's messages to its client's lane in chunks, and then appends the prepare record that lists them.
+//! Stages and prepares a transaction in its client's lane: the frames that this client has appended to the log.
+//!
+//! 1. `begin` registers the transaction with the lane's transaction buffer.
+//! 2. `write` collects messages into chunks, and submits each full chunk. Several chunks are in flight at once.
+//! 3. `pre_commit` submits the last chunk and the prepare record, which lists the frames that hold the chunks. It waits
+//!    until all are durable, and stores the record's position in the handle, from which any process can commit.
 
 use std::collections::VecDeque;
 
@@ -15,21 +20,30 @@ use crate::{
     topic::{Topic, transaction_buffer::PendingResponse},
 };
 
-/// How many parts of a transaction may be on their way to the log.
-const MAX_UNDERWAY: usize = 8;
+/// How many chunks may await their response before the writer waits for the oldest.
+const MAX_CHUNKS_IN_FLIGHT: usize = 8;
 
-/// Stages the messages of one transaction after the other.
+/// Stages messages in a topic, for one transaction at a time.
 #[derive(Debug)]
 pub struct TopicWriter {
     topic: Topic,
-    current: Current<Writing, (Option<Staged>, u64)>,
+    current: Current<OpenTxn, PreparedTxn>,
     staged_bytes: u64,
 }
 
 #[derive(Debug)]
-struct Writing {
+struct OpenTxn {
     chunks: Chunks,
-    underway: VecDeque<PendingResponse>,
+    /// The responses for the submitted chunks, oldest first.
+    in_flight: VecDeque<PendingResponse>,
+}
+
+/// The result of a prepare. The writer keeps it, so that a repeated `pre_commit` fills in the same handle.
+#[derive(Debug)]
+struct PreparedTxn {
+    /// `None` if the transaction has no messages.
+    staged: Option<Staged>,
+    messages: u64,
 }
 
 #[async_trait]
@@ -39,10 +53,10 @@ impl SinkWriter for TopicWriter {
 
     async fn begin(&mut self, txn: &TxnContext) -> Result<TopicHandle, SinkError> {
         self.current.clear();
-        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        lane.request(LaneRequest::Begin(txn.txn_id, txn.epoch)).await?;
+        let buffer = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        buffer.request(LaneRequest::Begin(txn.txn_id, txn.epoch)).await?;
         let chunks = Chunks::new(txn.txn_id, txn.epoch, self.topic.limits());
-        self.current.begin(txn, Writing { chunks, underway: VecDeque::new() });
+        self.current.begin(txn, OpenTxn { chunks, in_flight: VecDeque::new() });
         let log = self.topic.log();
         Ok(TopicHandle {
             version: Version,
@@ -72,18 +86,19 @@ impl SinkWriter for TopicWriter {
         _: &mut TopicHandle,
         records: &mut Vec<Message>,
     ) -> Result<(), SinkError> {
-        let mut writing = self.current.take_open(txn)?;
-        let written = self.stage(txn, &mut writing, records).await;
-        self.current.put(written.map_err(ends_the_writer).map(|()| Stage::Open(writing)))
+        let mut open_txn = self.current.take_open(txn)?;
+        let written = self.stage(txn, &mut open_txn, records).await;
+        self.current.put(written.map_err(fail_transaction).map(|()| Stage::Open(open_txn)))
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut TopicHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
-            Stage::Open(writing) => self.prepare(txn, writing).await.map_err(ends_the_writer),
+            Stage::Open(open_txn) => self.prepare(txn, open_txn).await.map_err(fail_transaction),
             Stage::Prepared(prepared) => Ok(prepared),
         };
-        if let Ok((staged, messages)) = &prepared {
-            (handle.staged, handle.messages) = (*staged, *messages);
+        if let Ok(prepared) = &prepared {
+            handle.staged = prepared.staged;
+            handle.messages = prepared.messages;
         }
         self.current.put(prepared.map(Stage::Prepared))
     }
@@ -93,8 +108,9 @@ impl SinkWriter for TopicWriter {
     }
 }
 
-/// A part that was not written leaves a gap: asking again would not fill it.
-fn ends_the_writer(error: SinkError) -> SinkError {
+/// Converts an error so that the caller does not retry the call. A chunk that was not written leaves a gap in the
+/// transaction, which a retry would not fill.
+fn fail_transaction(error: SinkError) -> SinkError {
     match error {
         SinkError::Retry { after, certainty: Certainty::Determinate, cause } => {
             SinkError::Retry { after, certainty: Certainty::Indeterminate, cause }
@@ -108,47 +124,49 @@ impl TopicWriter {
         Self { topic, current: Current::default(), staged_bytes: 0 }
     }
 
-    async fn stage(&mut self, txn: &TxnContext, writing: &mut Writing, records: &[Message]) -> Result<(), SinkError> {
+    async fn stage(&mut self, txn: &TxnContext, open_txn: &mut OpenTxn, records: &[Message]) -> Result<(), SinkError> {
         for (index, message) in records.iter().enumerate() {
-            let full = writing.chunks.push(message.clone());
-            if let Some(chunk) = full.map_err(|error| SinkError::invalid_record(error).at_record(index))? {
-                self.send(txn, &mut writing.underway, chunk).await?;
+            let pushed = open_txn.chunks.push(message.clone());
+            let full_chunk = pushed.map_err(|error| SinkError::invalid_record(error).at_record(index))?;
+            if let Some(chunk) = full_chunk {
+                self.submit_chunk(txn, &mut open_txn.in_flight, chunk).await?;
             }
         }
         Ok(())
     }
 
-    async fn send(
+    async fn submit_chunk(
         &mut self,
         txn: &TxnContext,
-        underway: &mut VecDeque<PendingResponse>,
+        in_flight: &mut VecDeque<PendingResponse>,
         chunk: Chunk,
     ) -> Result<(), SinkError> {
         self.staged_bytes = self.staged_bytes.saturating_add(chunk.bytes() as u64);
-        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        underway.push_back(lane.submit(LaneRequest::Data(chunk)).await);
-        if underway.len() > MAX_UNDERWAY
-            && let Some(oldest) = underway.pop_front()
+        let buffer = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        in_flight.push_back(buffer.submit(LaneRequest::Data(chunk)).await);
+        if in_flight.len() > MAX_CHUNKS_IN_FLIGHT
+            && let Some(oldest) = in_flight.pop_front()
         {
             oldest.wait().await?;
         }
         Ok(())
     }
 
-    /// What is left and the list of all of it go together into one frame, if they fit.
-    async fn prepare(&mut self, txn: &TxnContext, writing: Writing) -> Result<(Option<Staged>, u64), SinkError> {
-        let Writing { mut chunks, mut underway } = writing;
+    /// Submits the last chunk and the prepare record before it waits for them, so that they share a frame if they fit.
+    async fn prepare(&mut self, txn: &TxnContext, open_txn: OpenTxn) -> Result<PreparedTxn, SinkError> {
+        let OpenTxn { mut chunks, mut in_flight } = open_txn;
         if let Some(chunk) = chunks.take() {
-            self.send(txn, &mut underway, chunk).await?;
+            self.submit_chunk(txn, &mut in_flight, chunk).await?;
         }
-        let (txn_id, epoch, messages) = (txn.txn_id, txn.epoch, chunks.messages());
-        let lane = self.topic.buffer(LaneName::Client(txn.client.clone()));
-        let prepared = lane.submit(LaneRequest::Prepare { txn_id, epoch, chunks: chunks.chunks(), messages }).await;
-        for part in underway {
-            part.wait().await?;
+        let messages = chunks.messages();
+        let buffer = self.topic.buffer(LaneName::Client(txn.client.clone()));
+        let request = LaneRequest::Prepare { txn_id: txn.txn_id, epoch: txn.epoch, chunks: chunks.chunks(), messages };
+        let pending_prepare = buffer.submit(request).await;
+        for pending_chunk in in_flight {
+            pending_chunk.wait().await?;
         }
-        match prepared.wait().await? {
-            LaneResponse::Prepared(staged) => Ok((staged.map(Staged::from), messages)),
+        match pending_prepare.wait().await? {
+            LaneResponse::Prepared(staged) => Ok(PreparedTxn { staged: staged.map(Staged::from), messages }),
             other => Err(unexpected_response(&other)),
         }
     }

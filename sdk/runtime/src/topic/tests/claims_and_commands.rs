@@ -1,4 +1,5 @@
-//! Claims, losses and the hooks of a job's commands.
+//! Tests a topic's claims (the records by which a job detects a second copy of itself), its lag, and its support for a
+//! job's operator commands: `accept` after data loss, `seek`, `redrive` and `reset`.
 
 use std::fs;
 
@@ -16,10 +17,13 @@ pub(super) async fn log_end(topic: &Topic) -> Position {
     topic.log().bounds().await.unwrap().next
 }
 
-/// Two processes share the records, readers never see them, and a trim keeps them.
+/// Asserts that two instances of a topic share their claims, that readers never see them, and that a trim keeps them.
 pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
-    let (ours, theirs, large) = (claims(topic).await, claims(other).await, vec![7; 100 << 10]);
-    let (ours, theirs) = (ours.store(), theirs.store());
+    let our_claims = claims(topic).await;
+    let their_claims = claims(other).await;
+    let ours = our_claims.store();
+    let theirs = their_claims.store();
+    let large = vec![7; 100 << 10];
     ours.delete("a").await.unwrap();
     assert_eq!((ours.list().await.unwrap(), ours.get("a").await.unwrap()), (vec![], None));
     assert_eq!(log_end(topic).await, Position::new(1), "only a put writes");
@@ -43,7 +47,7 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     }
 }
 
-/// Follows the reader's error as the `accept` command does, and returns the messages after the loss.
+/// Reads until the reader reports a loss, passes it as the `accept` command does, and returns the messages after it.
 pub(super) async fn accept_and_read(topic: &Topic, order: Order, committed: &TopicPosition) -> Vec<String> {
     let mut reader = topic.reader().order(order).until_end();
     let mut result = reader.seek(Some(committed)).await;
@@ -64,7 +68,7 @@ async fn a_local_log_keeps_claims() {
 }
 
 #[tokio::test]
-async fn the_epoch_of_another_coordinator_fences_until_it_is_forgotten() {
+async fn the_epoch_of_another_coordinator_fences_until_the_fence_is_reset() {
     let dir = TempDir::new().unwrap();
     let fence = async |epoch| open(&dir).await.sink().committer().await?.fence(&client(), Epoch::new(epoch)).await;
     fence(7).await.unwrap();
@@ -80,13 +84,14 @@ async fn the_epoch_of_another_coordinator_fences_until_it_is_forgotten() {
 
 #[tokio::test]
 async fn a_recreated_topic_is_a_loss_and_another_topic_is_a_move() {
-    let (dir, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let other_dir = TempDir::new().unwrap();
     let old = open(&dir).await;
     let handle = stage(&old, &txn(1), &["old"]).await;
     assert_eq!(commit(&old, &txn(1), &handle).await, Committed::Now);
     let position = reader_after(&old, 1).await.position();
     let verify = async |topic: &Topic| topic.sink().committer().await?.verify_committed(&txn(1), Some(&handle)).await;
-    verify(&open(&elsewhere).await).await.unwrap();
+    verify(&open(&other_dir).await).await.unwrap();
     fs::remove_dir_all(dir.path().join("topic")).unwrap();
     let new = open(&dir).await;
     assert!(verify(&old).await.unwrap_err().is_lost() && verify(&new).await.unwrap_err().is_lost());
@@ -103,7 +108,9 @@ async fn a_reader_of_a_restored_log_continues_after_an_accept() {
     let backup = files.map(|file| (fs::read(&file).unwrap(), file));
     publish(&old, "lost", 1).await;
     let position = reader_after(&old, 2).await.position();
-    backup.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
+    for (bytes, file) in &backup {
+        fs::write(file, bytes).unwrap();
+    }
     let new = open(&dir).await;
     publish(&new, "same", 1).await;
     publish(&new, "later", 1).await;
@@ -111,13 +118,14 @@ async fn a_reader_of_a_restored_log_continues_after_an_accept() {
 }
 
 #[tokio::test]
-async fn seek_moves_a_reader_and_says_whether_it_repeats() {
+async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     for text in ["a", "b", "c"] {
         publish(&topic, text, 1).await;
     }
-    let (first, second) = (reader_after(&topic, 1).await.position(), reader_after(&topic, 2).await.position());
+    let first = reader_after(&topic, 1).await.position();
+    let second = reader_after(&topic, 2).await.position();
     let mut reader = topic.reader().until_end();
     let after_first = Relocate::At(first.at().to_string());
     for (request, repeats, rest) in
@@ -127,8 +135,8 @@ async fn seek_moves_a_reader_and_says_whether_it_repeats() {
         reader.seek(moved.position.as_ref()).await.unwrap();
         assert_eq!((moved.repeats, read(&mut reader).await.concat().as_str()), (repeats, rest));
     }
-    for wrong in [Relocate::At("999999".into()), Relocate::Time(std::time::SystemTime::now())] {
-        assert!(reader.relocate(&wrong, Some(&second)).await.is_err());
+    for invalid in [Relocate::At("999999".into()), Relocate::Time(std::time::SystemTime::now())] {
+        assert!(reader.relocate(&invalid, Some(&second)).await.is_err());
     }
     assert!(!reader.capabilities().commits_start);
     reader.seek(None).await.unwrap();
@@ -147,9 +155,9 @@ async fn lag_counts_the_committed_messages_after_a_position() {
         let mut reader = topic.reader().order(order);
         let probe = reader.lag_probe().unwrap();
         reader.seek(None).await.unwrap();
-        for left in (0..5).rev() {
+        for remaining in (0..5).rev() {
             while reader.read(1).await.unwrap() == Read::Idle {}
-            assert_eq!(probe.lag(Some(&reader.position())).await.unwrap().lag_records, Some(left), "{order:?}");
+            assert_eq!(probe.lag(Some(&reader.position())).await.unwrap().lag_records, Some(remaining), "{order:?}");
         }
     }
     topic.publish(&client(), vec![Message::new(vec![0; 10_000]); 1000]).await.unwrap();

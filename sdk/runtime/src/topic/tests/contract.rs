@@ -1,20 +1,20 @@
-//! A topic keeps the contract of a two-phase sink, whatever log it is over.
+//! Runs the testkit's checks of the two-phase sink contract on a topic. `nats/mod.rs` reuses the harness for NATS.
 
 use async_trait::async_trait;
 
 use super::*;
 use crate::testkit::{HarnessError, SinkHarness, run_all};
 
-/// A kind of log.
+/// Creates topics over one kind of log.
 #[async_trait]
 pub(super) trait LogFactory: Send + Sync {
-    type Place: Send + Sync;
+    type Location: Send + Sync;
 
-    /// A place for one.
-    async fn place(&self) -> Result<Self::Place, HarnessError>;
+    /// Returns an unused location for a log.
+    async fn new_location(&self) -> Result<Self::Location, HarnessError>;
 
-    /// The topic there, as another process would open it.
-    async fn topic(&self, at: &Self::Place) -> Result<Topic, HarnessError>;
+    /// Opens a new instance of the topic at this location, as another process would.
+    async fn topic(&self, location: &Self::Location) -> Result<Topic, HarnessError>;
 }
 
 struct Harness<L>(L);
@@ -22,28 +22,29 @@ struct Harness<L>(L);
 #[async_trait]
 impl<L: LogFactory> SinkHarness for Harness<L> {
     type Sink = TopicSink;
-    type Location = L::Place;
+    type Location = L::Location;
 
-    async fn fresh(&self) -> Result<L::Place, HarnessError> {
-        self.0.place().await
+    async fn fresh(&self) -> Result<L::Location, HarnessError> {
+        self.0.new_location().await
     }
 
-    async fn instance(&self, at: &L::Place) -> Result<TopicSink, HarnessError> {
-        Ok(self.0.topic(at).await?.sink())
+    async fn instance(&self, location: &L::Location) -> Result<TopicSink, HarnessError> {
+        Ok(self.0.topic(location).await?.sink())
     }
 
     fn record(&self, number: u64) -> Message {
         Message::new(number.to_string())
     }
 
-    async fn visible(&self, at: &L::Place) -> Result<Vec<u64>, HarnessError> {
-        let mut reader = self.0.topic(at).await?.reader().until_end();
+    async fn visible(&self, location: &L::Location) -> Result<Vec<u64>, HarnessError> {
+        let mut reader = self.0.topic(location).await?.reader().until_end();
         reader.seek(None).await.map_err(|cause| cause.to_string())?;
         Ok(read(&mut reader).await.iter().map(|text| text.parse()).collect::<Result<_, _>>()?)
     }
 }
 
-/// Runs all checks but two: a topic does not tell what is visible, and its logs cannot be broken for staging alone.
+/// Runs all checks but two: a topic cannot list its visible transactions, and the harness cannot make only the staging
+/// writes fail.
 pub(super) async fn assert_sink_contract(logs: impl LogFactory) {
     let report = run_all(&Harness(logs)).await;
     report.assert();
@@ -54,14 +55,14 @@ struct Directories;
 
 #[async_trait]
 impl LogFactory for Directories {
-    type Place = TempDir;
+    type Location = TempDir;
 
-    async fn place(&self) -> Result<TempDir, HarnessError> {
+    async fn new_location(&self) -> Result<TempDir, HarnessError> {
         Ok(TempDir::new()?)
     }
 
-    async fn topic(&self, at: &TempDir) -> Result<Topic, HarnessError> {
-        Ok(open(at).await)
+    async fn topic(&self, location: &TempDir) -> Result<Topic, HarnessError> {
+        Ok(open(location).await)
     }
 }
 

@@ -1,4 +1,6 @@
-//! A topic in a directory, by several instances that share nothing in memory, as processes do.
+//! Tests a topic over a local log, and has the helpers of the other topic tests.
+//!
+//! Each `open` returns an instance that shares only the directory with the others, as a separate process would.
 
 mod claims_and_commands;
 #[cfg(feature = "testkit")]
@@ -29,6 +31,7 @@ fn txn(number: u8) -> TxnContext {
     TxnContext::new(client(), id, Epoch::FIRST)
 }
 
+/// Writes and prepares a transaction, and leaves it ongoing.
 async fn stage(topic: &Topic, txn: &TxnContext, texts: &[&'static str]) -> TopicHandle {
     let mut writer = topic.sink().writer().await.unwrap();
     let mut handle = writer.begin(txn).await.unwrap();
@@ -42,25 +45,28 @@ async fn commit(topic: &Topic, txn: &TxnContext, handle: &TopicHandle) -> Commit
     topic.sink().committer().await.unwrap().commit(txn, handle).await.unwrap()
 }
 
-/// Everything from where the reader is to the end.
+/// Reads the payloads from a bounded reader's position to its end.
 pub(super) async fn read(reader: &mut TopicReader) -> Vec<String> {
     let mut texts = Vec::new();
     loop {
         match reader.read(3).await.unwrap() {
             Read::End => return texts,
             Read::Idle => {}
-            Read::Records(read) => {
-                texts.extend(read.into_iter().map(|read| String::from_utf8(read.message.payload.to_vec()).unwrap()));
+            Read::Records(records) => {
+                for record in records {
+                    texts.push(String::from_utf8(record.message.payload.to_vec()).unwrap());
+                }
             }
         }
     }
 }
 
 #[tokio::test]
-async fn commits_are_read_in_their_order_and_one_that_waits_delays_nobody() {
+async fn in_commit_order_an_ongoing_transaction_blocks_no_later_commit() {
     let dir = TempDir::new().unwrap();
-    let (topic, other) = (open(&dir).await, open(&dir).await);
-    let waits = stage(&topic, &txn(1), &["late 1", "late 2"]).await;
+    let topic = open(&dir).await;
+    let other = open(&dir).await;
+    let ongoing = stage(&topic, &txn(1), &["late 1", "late 2"]).await;
     let early = stage(&topic, &txn(2), &["early"]).await;
     topic.publish(&client(), [Message::new("plain")]).await.unwrap();
     assert_eq!(commit(&other, &txn(2), &early).await, Committed::Now);
@@ -68,19 +74,20 @@ async fn commits_are_read_in_their_order_and_one_that_waits_delays_nobody() {
     reader.seek(None).await.unwrap();
     assert_eq!(read(&mut reader).await, ["plain", "early"]);
 
-    assert_eq!(commit(&other, &txn(1), &waits).await, Committed::Now);
-    assert_eq!(commit(&topic, &txn(1), &waits).await, Committed::Already);
+    assert_eq!(commit(&other, &txn(1), &ongoing).await, Committed::Now);
+    assert_eq!(commit(&topic, &txn(1), &ongoing).await, Committed::Already);
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["late 1", "late 2"]);
 }
 
 #[tokio::test]
-async fn by_position_nothing_is_read_behind_a_message_without_outcome() {
+async fn in_log_order_a_reader_stops_at_the_max_read_position() {
     let dir = TempDir::new().unwrap();
-    let (topic, other) = (open(&dir).await, open(&dir).await);
+    let topic = open(&dir).await;
+    let other = open(&dir).await;
     topic.publish(&client(), [Message::new("plain 1")]).await.unwrap();
-    let waits = stage(&topic, &txn(1), &["first 1", "first 2"]).await;
+    let ongoing = stage(&topic, &txn(1), &["first 1", "first 2"]).await;
     let early = stage(&topic, &txn(2), &["second"]).await;
     topic.publish(&client(), [Message::new("plain 2")]).await.unwrap();
     assert_eq!(commit(&other, &txn(2), &early).await, Committed::Now);
@@ -88,49 +95,52 @@ async fn by_position_nothing_is_read_behind_a_message_without_outcome() {
     reader.seek(None).await.unwrap();
     assert_eq!(read(&mut reader).await, ["plain 1"]);
 
-    assert_eq!(commit(&topic, &txn(1), &waits).await, Committed::Now);
+    assert_eq!(commit(&topic, &txn(1), &ongoing).await, Committed::Now);
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["first 1", "first 2", "second", "plain 2"]);
 
-    let refused = topic.reader().seek(Some(&position)).await.unwrap_err().to_string();
-    assert_eq!(refused, "cannot resume with Order::Commit; use Order::Position, which stored the position");
+    let error = topic.reader().seek(Some(&position)).await.unwrap_err().to_string();
+    assert_eq!(error, "cannot resume with Order::Commit; use Order::Position, which stored the position");
 }
 
 #[tokio::test]
-async fn a_position_or_a_handle_of_another_topic_is_refused() {
-    let (dir, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (topic, other) = (open(&dir).await, open(&elsewhere).await);
+async fn a_position_or_a_handle_of_another_topic_is_rejected() {
+    let dir = TempDir::new().unwrap();
+    let other_dir = TempDir::new().unwrap();
+    let topic = open(&dir).await;
+    let other = open(&other_dir).await;
     let handle = stage(&topic, &txn(1), &["x"]).await;
-    let refused = other.sink().committer().await.unwrap().commit(&txn(1), &handle).await.unwrap_err();
-    assert!(refused.to_string().contains("the transaction belongs to topic "), "{refused}");
+    let error = other.sink().committer().await.unwrap().commit(&txn(1), &handle).await.unwrap_err();
+    assert!(error.to_string().contains("the transaction belongs to topic "), "{error}");
     let position = topic.reader().position();
-    let refused = other.reader().seek(Some(&position)).await.unwrap_err();
-    assert!(refused.to_string().starts_with("the position belongs to topic "), "{refused}");
+    let error = other.reader().seek(Some(&position)).await.unwrap_err();
+    assert!(error.to_string().starts_with("the position belongs to topic "), "{error}");
 }
 
 #[tokio::test]
-async fn a_message_that_is_too_large_ends_the_writer_and_leaves_the_topic_alone() {
+async fn an_oversized_message_fails_only_its_own_transaction() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let mut writer = topic.sink().writer().await.unwrap();
     let mut handle = writer.begin(&txn(1)).await.unwrap();
-    let refused = writer.write(&txn(1), &mut handle, vec![Message::new(vec![0; 300_000])]).await.unwrap_err();
-    let told = refused.to_string();
-    assert!(told.contains("300011 bytes") && told.contains("limit of 262080"), "{told}");
-    assert_eq!((refused.scope(), refused.record_index()), (crate::ErrorScope::Record, Some(0)));
+    let error = writer.write(&txn(1), &mut handle, vec![Message::new(vec![0; 300_000])]).await.unwrap_err();
+    let error_text = error.to_string();
+    assert!(error_text.contains("300011 bytes") && error_text.contains("limit of 262080"), "{error_text}");
+    assert_eq!((error.scope(), error.record_index()), (crate::ErrorScope::Record, Some(0)));
     assert!(writer.check_record(&Message::new(vec![0; 300_000])).is_err());
-    assert_eq!(writer.pre_commit(&txn(1), &mut handle).await.unwrap_err().to_string(), told);
+    assert_eq!(writer.pre_commit(&txn(1), &mut handle).await.unwrap_err().to_string(), error_text);
     let handle = stage(&topic, &txn(2), &["x"]).await;
     assert_eq!(commit(&topic, &txn(2), &handle).await, Committed::Now);
 }
 
 #[tokio::test]
-async fn a_trim_leaves_what_a_named_consumer_has_not_read() {
+async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     let dir = TempDir::new().unwrap();
-    let (topic, other) = (open(&dir).await, open(&dir).await);
-    let refused = topic.trim(None).await.unwrap_err().to_string();
-    assert!(refused.contains("pass keep_from"), "{refused}");
+    let topic = open(&dir).await;
+    let other = open(&dir).await;
+    let error = topic.trim(None).await.unwrap_err().to_string();
+    assert!(error.contains("pass keep_from"), "{error}");
     let old = stage(&topic, &txn(1), &["old"]).await;
     let billing: ClientName = "billing".parse().unwrap();
     let mut reader = topic.reader().named(billing.clone()).until_end();
@@ -139,7 +149,7 @@ async fn a_trim_leaves_what_a_named_consumer_has_not_read() {
     assert_eq!(commit(&other, &txn(1), &old).await, Committed::Now);
 
     let kept = other.trim(None).await.unwrap();
-    assert_eq!(kept, Position::new(1), "it has read nothing");
+    assert_eq!(kept, Position::new(1), "the consumer has read nothing yet");
     reader.seek(None).await.unwrap();
     assert_eq!(read(&mut reader).await, ["plain", "old"]);
     let position = reader.position();
@@ -147,26 +157,26 @@ async fn a_trim_leaves_what_a_named_consumer_has_not_read() {
     let kept = other.trim(None).await.unwrap();
     assert_eq!(kept, position.at());
 
-    // Given up, it keeps nothing any more; a transaction without outcome does.
-    let open = stage(&topic, &txn(2), &["open"]).await;
+    // An unregistered consumer no longer limits the trim, but an ongoing transaction does.
+    let ongoing = stage(&topic, &txn(2), &["open"]).await;
     topic.forget(&billing).await.unwrap();
     assert!(other.trim(None).await.is_err());
     let end = topic.log().bounds().await.unwrap().next;
     let kept = other.trim(Some(end)).await.unwrap();
     assert!(kept > position.at() && kept < end, "{kept}");
-    assert_eq!(commit(&other, &txn(2), &open).await, Committed::Now);
+    assert_eq!(commit(&other, &txn(2), &ongoing).await, Committed::Now);
     assert_eq!(commit(&topic, &txn(1), &old).await, Committed::Already);
 }
 
 #[tokio::test]
-async fn a_topic_that_is_damaged_takes_nothing_and_says_why() {
+async fn a_damaged_topic_rejects_every_commit_with_the_reason() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let handle = stage(&topic, &txn(1), &["x"]).await;
     std::fs::write(dir.path().join("topic/00000000000000000000.log"), "").unwrap();
     let committer = topic.sink().committer().await.unwrap();
     for _ in 0..2 {
-        let refused = committer.commit(&txn(1), &handle).await.unwrap_err().to_string();
-        assert!(refused.contains("00000000000000000000.log is damaged: it has 0 bytes, not "), "{refused}");
+        let error = committer.commit(&txn(1), &handle).await.unwrap_err().to_string();
+        assert!(error.contains("00000000000000000000.log is damaged: it has 0 bytes, not "), "{error}");
     }
 }

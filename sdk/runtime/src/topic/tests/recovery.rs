@@ -1,4 +1,5 @@
-//! Replaced, restored and full logs, replayed commits, and consumer progress.
+//! Tests a topic with recreated, restored and full logs, repeated commits, and the progress of named consumers.
+//! The tests of the local log and of NATS share the helpers.
 
 use std::fs;
 
@@ -18,7 +19,7 @@ pub(super) async fn read_all(topic: &Topic) -> Vec<String> {
     read(&mut reader).await
 }
 
-/// A following reader after this many messages.
+/// Returns an unbounded reader that has read this many messages.
 pub(super) async fn reader_after(topic: &Topic, count: usize) -> TopicReader {
     let mut reader = topic.reader();
     reader.seek(None).await.unwrap();
@@ -28,6 +29,7 @@ pub(super) async fn reader_after(topic: &Topic, count: usize) -> TopicReader {
     reader
 }
 
+/// Asserts that the reader delivers no further message, and fails with an error that contains `expected`.
 pub(super) async fn assert_stops(reader: &mut TopicReader, expected: &str) {
     loop {
         match reader.read(100).await {
@@ -48,6 +50,7 @@ pub(super) async fn fill(topic: &Topic) -> usize {
     count
 }
 
+/// Fills the storage, and asserts that a named consumer can still acknowledge, and that a trim then frees space.
 pub(in crate::topic) async fn fill_consume_and_trim(topic: &Topic) {
     let count = fill(topic).await;
     let mut reader = topic.reader().named("billing.consumer.number.0".parse().unwrap()).until_end();
@@ -92,12 +95,15 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     let verify = async || open(&dir).await.sink().committer().await?.verify_committed(&txn(1), Some(&lost)).await;
     verify().await.unwrap();
     let mut reader = reader_after(&old, 1).await;
-    backup.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
+    for (bytes, file) in &backup {
+        fs::write(file, bytes).unwrap();
+    }
     let new = open(&dir).await;
     for number in 2..5 {
         assert!(verify().await.unwrap_err().to_string().contains(&txn(1).txn_id.to_string()));
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
-        // At exactly the old length there is nothing to read, and so nothing to skip.
+        // In this round the log has exactly its old length. The reader finds no new frame, so it does not check the
+        // log, and cannot skip anything either.
         if number != 3 {
             assert_stops(&mut reader, "restored or recreated").await;
         }
@@ -107,7 +113,7 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
 }
 
 #[tokio::test]
-async fn a_thousand_commits_in_flight_are_proven_after_a_restart_and_a_trim() {
+async fn a_thousand_repeated_commits_are_recognized_after_a_restart_and_a_trim() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let id = |number| format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap();
@@ -145,9 +151,9 @@ async fn only_acknowledged_messages_move_a_named_consumer() {
 }
 
 #[test]
-fn positions_tolerate_additions_and_reject_a_newer_version() {
+fn positions_tolerate_unknown_fields_and_reject_a_newer_version() {
     let parse =
-        |more| serde_json::from_str::<TopicPosition>(&format!(r#"{{{more}"logId":"a","at":7,"item":0,"skip":0}}"#));
+        |extra| serde_json::from_str::<TopicPosition>(&format!(r#"{{{extra}"logId":"a","at":7,"item":0,"skip":0}}"#));
     assert_eq!(parse("").unwrap(), parse(r#""version":1,"added":true,"#).unwrap());
     assert!(parse(r#""version":2,"#).unwrap_err().to_string().contains("version 2"));
 }

@@ -1,4 +1,6 @@
-//! Creates a log's directory and checks its format.
+//! Creates the files of a new local log, and checks the format version of an existing one.
+//!
+//! A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique id).
 
 use std::{
     fs::{self, File},
@@ -18,8 +20,8 @@ use crate::{
     error::SinkError,
 };
 
-/// The first line of `FORMAT` is the version of records, `END` and heads. Without the file it is 1. Further lines and
-/// unknown files are compatible additions.
+/// Rejects a log in a newer format. The first line of `FORMAT` is the version of the records, `END` and the `.heads`
+/// files. Without that file the version is 1. Further lines and unknown files are compatible additions.
 pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
     let path = dir.join("FORMAT");
     let text = match fs::read_to_string(&path) {
@@ -35,26 +37,29 @@ pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
     }
 }
 
-/// Makes an empty log. Its id comes last: without one nothing was ever appended.
+/// Creates an empty log and returns its id. `ID` is written last, so an interrupted creation can simply be repeated.
 pub(super) fn create_empty_log(dir: &Path, id_path: &Path) -> Result<String, SinkError> {
-    let first = segment_path(dir, 0);
-    if fs::metadata(&first).is_ok_and(|first| first.len() > 0) || list_base_offsets(dir)?.iter().any(|base| *base > 0) {
+    let first_segment = segment_path(dir, 0);
+    // Appends begin only after `ID` exists, so a log with records has lost that file.
+    let has_records = fs::metadata(&first_segment).is_ok_and(|metadata| metadata.len() > 0)
+        || list_base_offsets(dir)?.iter().any(|base| *base > 0);
+    if has_records {
         return Err(damaged_error(id_path, "it is missing, and the topic is not empty"));
     }
     let end_path = dir.join("END");
-    let end = open_or_create(&end_path)?;
-    open_or_create(&first)?;
-    LogOffsets::default().write(&end).map_err(at("write", &end_path))?;
-    end.sync_all().map_err(at("sync", &end_path))?;
+    let end_file = open_or_create(&end_path)?;
+    open_or_create(&first_segment)?;
+    LogOffsets::default().write(&end_file).map_err(at("write", &end_path))?;
+    end_file.sync_all().map_err(at("sync", &end_path))?;
     let id = Uuid::new_v4().to_string();
-    let other = dir.join("ID.new");
-    fs::write(&other, format!("{id}\n")).map_err(at("write", &other))?;
-    File::open(&other).and_then(|file| file.sync_all()).map_err(at("sync", &other))?;
-    fs::rename(&other, id_path).map_err(at("create", id_path))?;
+    let temporary = dir.join("ID.new");
+    fs::write(&temporary, format!("{id}\n")).map_err(at("write", &temporary))?;
+    File::open(&temporary).and_then(|file| file.sync_all()).map_err(at("sync", &temporary))?;
+    fs::rename(&temporary, id_path).map_err(at("create", id_path))?;
     sync_dir(dir)?;
     Ok(id)
 }
 
-pub(super) fn damaged_error(path: &Path, why: &str) -> SinkError {
-    SinkError::rejected(format!("{} is damaged: {why}; restore the topic from a backup", path.display()))
+pub(super) fn damaged_error(path: &Path, reason: &str) -> SinkError {
+    SinkError::rejected(format!("{} is damaged: {reason}; restore the topic from a backup", path.display()))
 }

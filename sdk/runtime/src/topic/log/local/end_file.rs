@@ -1,59 +1,65 @@
-//! Where a log begins and ends: a few bytes, written in place.
+//! The file `END`, which publishes where a local log begins and ends. A writer overwrites it in place after each synced
+//! append. Readers take no lock, and rely on its checksum.
 //!
 //! ```text
-//! END   first u64  active u64  end u64  CRC-32 u32    (big-endian)
+//! END   first_base u64  active_base u64  synced_end u64  CRC-32 u32    (big-endian)
 //! ```
 
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 
-const BYTES: usize = 28;
+const FILE_BYTES: usize = 28;
+/// The bytes that the checksum covers.
 const CHECKED_BYTES: usize = 24;
-/// A read may meet a write: then the checksum is wrong, once.
+/// A read that overlaps a write sees a wrong checksum, so only this many failures in a row count as damage.
 const MAX_READS: usize = 100;
 
-/// Offsets in the log.
+/// Byte offsets in the log, counted across all of its segment files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct LogOffsets {
-    /// Where the first file begins.
+    /// The start of the first segment that was not trimmed.
     pub(super) first_base: u64,
-    /// Where the file begins that is appended to.
+    /// The start of the active segment, which receives the appends.
     pub(super) active_base: u64,
-    /// Everything before was synced; nobody reads beyond.
+    /// All bytes before this offset are synced. Readers never read beyond it.
     pub(super) synced_end: u64,
 }
 
 impl LogOffsets {
+    /// Overwrites the file, without syncing it.
     pub(super) fn write(self, file: &File) -> io::Result<()> {
-        let mut bytes = [0; BYTES];
-        let numbers = [self.first_base, self.active_base, self.synced_end].into_iter().flat_map(u64::to_be_bytes);
-        bytes.iter_mut().zip(numbers).for_each(|(place, byte)| *place = byte);
+        let mut bytes = [0; FILE_BYTES];
+        let encoded = [self.first_base, self.active_base, self.synced_end].into_iter().flat_map(u64::to_be_bytes);
+        for (slot, byte) in bytes.iter_mut().zip(encoded) {
+            *slot = byte;
+        }
         if let Some((checked, checksum)) = bytes.split_last_chunk_mut::<4>() {
             *checksum = crc32fast::hash(checked).to_be_bytes();
         }
         file.write_all_at(&bytes, 0)
     }
 
-    /// `None`: it is damaged.
+    /// Reads the file. Returns `None` if it is damaged.
     pub(super) fn read(file: &File) -> io::Result<Option<Self>> {
-        let mut bytes = [0; BYTES];
+        let mut bytes = [0; FILE_BYTES];
         for _ in 0..MAX_READS {
             match file.read_exact_at(&mut bytes, 0) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
                 read => read?,
             }
-            if let Some(end) = Self::decode(&bytes) {
-                return Ok(Some(end));
+            if let Some(offsets) = Self::decode(&bytes) {
+                return Ok(Some(offsets));
             }
             std::thread::yield_now();
         }
         Ok(None)
     }
 
-    fn decode(bytes: &[u8; BYTES]) -> Option<Self> {
-        let (numbers, checksum) = bytes.split_at_checked(CHECKED_BYTES)?;
-        let mut eights = numbers.as_chunks::<8>().0.iter().map(|eight| u64::from_be_bytes(*eight));
-        let end = Self { first_base: eights.next()?, active_base: eights.next()?, synced_end: eights.next()? };
-        let is_whole = crc32fast::hash(numbers).to_be_bytes() == checksum;
-        (is_whole && end.first_base <= end.active_base && end.active_base <= end.synced_end).then_some(end)
+    fn decode(bytes: &[u8; FILE_BYTES]) -> Option<Self> {
+        let (checked, checksum) = bytes.split_at_checked(CHECKED_BYTES)?;
+        let mut fields = checked.as_chunks::<8>().0.iter().map(|field| u64::from_be_bytes(*field));
+        let offsets = Self { first_base: fields.next()?, active_base: fields.next()?, synced_end: fields.next()? };
+        let is_intact = crc32fast::hash(checked).to_be_bytes() == checksum;
+        let is_ordered = offsets.first_base <= offsets.active_base && offsets.active_base <= offsets.synced_end;
+        (is_intact && is_ordered).then_some(offsets)
     }
 }

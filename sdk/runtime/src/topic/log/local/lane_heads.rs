@@ -1,4 +1,7 @@
-//! The last position of each lane, kept beside a file for everything before it: nobody reads a log from its beginning.
+//! Stores the *head* of each lane: the position of the last frame that a client or named consumer has appended.
+//!
+//! Each new segment gets a `.heads` file with the heads as of its start, so that opening a log needs to scan only the
+//! active segment. The first line is a CRC-32 in hex, and each further line is `<position> <lane>`.
 
 use std::{
     collections::BTreeMap,
@@ -12,28 +15,28 @@ use ratified_topic::{LaneName, Position};
 
 pub(super) type LaneHeads = BTreeMap<LaneName, Position>;
 
-/// Writes them whole. They can be found out again: nothing is synced.
+/// Replaces the file atomically. It is not synced, because a scan of the log can rebuild the heads.
 pub(super) fn write(path: &Path, heads: &LaneHeads) -> io::Result<()> {
     let mut text = String::new();
     for (lane, at) in heads {
         let _ = writeln!(text, "{at} {lane}");
     }
-    let other = path.with_extension("heads.new");
-    let mut file = File::create(&other)?;
+    let temporary = path.with_extension("heads.new");
+    let mut file = File::create(&temporary)?;
     file.write_all(format!("{:08x}\n{text}", crc32fast::hash(text.as_bytes())).as_bytes())?;
-    fs::rename(other, path)
+    fs::rename(temporary, path)
 }
 
-/// `None`: there are none, or not whole.
+/// Reads the file. Returns `None` if it is missing or damaged.
 pub(super) fn read(path: &Path) -> Option<LaneHeads> {
     let text = fs::read_to_string(path).ok()?;
     let (checksum, lines) = text.split_once('\n')?;
     if u32::from_str_radix(checksum, 16).ok()? != crc32fast::hash(lines.as_bytes()) {
         return None;
     }
-    let head = |line: &str| {
+    let parse_head = |line: &str| {
         let (at, lane) = line.split_once(' ')?;
         Some((lane.parse().ok()?, Position::new(at.parse().ok()?)))
     };
-    lines.lines().map(head).collect()
+    lines.lines().map(parse_head).collect()
 }

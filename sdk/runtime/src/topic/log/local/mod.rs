@@ -1,6 +1,6 @@
 //! A log in a directory, for the processes of one machine.
 //!
-//! An append (`store.rs`) has these steps:
+//! The log stores frames: batches that are appended atomically. An append (`store.rs`) has these steps:
 //!
 //! 1. Take the directory's file lock, and read the records that other processes have appended.
 //! 2. Check that the last frame of the lane, that is of this client or consumer, is the expected one (`lane_heads.rs`).
@@ -41,15 +41,15 @@ use crate::{
     error::SinkError,
 };
 
-/// How long a file gets before the next one is begun. Only whole files are trimmed.
+/// The size at which a new segment file is started. A trim deletes only whole segments.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
-/// Between two looks at a log that says nothing new.
-const POLL: Duration = Duration::from_millis(5);
+/// How often a waiting read checks for new frames.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A log in a directory on a local disk, shared by the processes of one machine.
 ///
-/// Appends take a file lock, and are synced before they return or become readable. After a kill, a complete last record is kept
-/// and a torn one is truncated. Other damage is an error that names the file and offset.
+/// Appends take a file lock, and are synced before they return or become readable. After a kill, a complete last record
+/// is kept and a torn one is truncated. Other damage is an error that names the file and offset.
 #[derive(Clone)]
 pub struct LocalLog {
     dir: Arc<Path>,
@@ -81,7 +81,8 @@ impl LocalLog {
         .await
     }
 
-    async fn with<T: Send + 'static>(
+    /// Runs a blocking operation of the store on Tokio's blocking pool.
+    async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, SinkError> + Send + 'static,
     ) -> Result<T, SinkError> {
@@ -114,16 +115,18 @@ impl Log for LocalLog {
 
     async fn append(&self, lane: &LaneName, after: Option<Position>, frame: Bytes) -> Result<Position, AppendError> {
         let lane = lane.clone();
-        self.with(move |store| Ok(store.append(&lane, after, &frame))).await.map_err(AppendError::Unknown)?
+        let task_result = self.with_store(move |store| Ok(store.append(&lane, after, &frame))).await;
+        // If the blocking task itself failed, it may have written the frame first.
+        task_result.map_err(AppendError::Unknown)?
     }
 
     async fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError> {
         let lane = lane.clone();
-        self.with(move |store| store.last(&lane)).await
+        self.with_store(move |store| store.last(&lane)).await
     }
 
     async fn get(&self, at: Position) -> Result<Option<Bytes>, SinkError> {
-        self.with(move |store| store.get(at)).await
+        self.with_store(move |store| store.get(at)).await
     }
 
     async fn read(
@@ -133,30 +136,30 @@ impl Log for LocalLog {
         max_bytes: usize,
         wait: Duration,
     ) -> Result<Vec<ReadFrame>, SinkError> {
-        let since = Instant::now();
+        let started = Instant::now();
         loop {
             let lane = lane.cloned();
-            let frames = self.with(move |store| match lane {
+            let read = self.with_store(move |store| match lane {
                 Some(lane) => store.read_lane(&lane, from, max_bytes),
                 None => store.read(from, max_bytes),
             });
-            let frames = frames.await?;
-            if !frames.is_empty() || since.elapsed() >= wait {
+            let frames = read.await?;
+            if !frames.is_empty() || started.elapsed() >= wait {
                 return Ok(frames);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        self.with(Store::lanes).await
+        self.with_store(Store::lanes).await
     }
 
     async fn bounds(&self) -> Result<Bounds, SinkError> {
-        self.with(Store::bounds).await
+        self.with_store(Store::bounds).await
     }
 
     async fn trim(&self, below: Position) -> Result<(), SinkError> {
-        self.with(move |store| store.trim(below)).await
+        self.with_store(move |store| store.trim(below)).await
     }
 }

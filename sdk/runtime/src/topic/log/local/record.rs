@@ -1,38 +1,40 @@
-//! Records: a frame with its lane, as it stands in a file.
+//! The format of a segment file's records. A record holds one frame (a batch that is appended atomically) and the name
+//! of its lane (the client or named consumer that appended it).
 //!
 //! ```text
 //! record  length u32  lane length u16  lane  frame  after u64  CRC-32 u32  length u32    (big-endian)
 //! ```
 //!
-//! The length, of the whole record, stands at both ends: a position is the offset of a record's end, so that the position behind a
-//! frame is where the next one begins. `after` is the position of the lane's record before this one.
+//! A frame's position is the offset of its record's *end*, which is also where the next record begins. The length of
+//! the whole record is stored at both ends, so that it can be read from either one. `after` is the position of the
+//! lane's previous record, or 0 for its first.
 
 use bytes::Bytes;
 use ratified_topic::{LaneName, Position};
 
 const LENGTH_BYTES: usize = 4;
-const LANE_AT: usize = 6;
-/// `after`, the checksum and the length.
+const LANE_OFFSET: usize = 6;
+/// The size of `after`, the checksum and the second length.
 pub(super) const TRAILER_BYTES: usize = 16;
-const LEAST_BYTES: usize = LANE_AT + TRAILER_BYTES;
-/// Longest frame.
+/// The size of a record without its lane name and frame.
+const OVERHEAD_BYTES: usize = LANE_OFFSET + TRAILER_BYTES;
 pub(super) const MAX_FRAME_BYTES: usize = 1024 * 1024;
-/// Longest record: no name of a lane is as long.
+/// The margin covers the overhead and the longest lane name.
 pub(super) const MAX_RECORD_BYTES: usize = MAX_FRAME_BYTES + 1024;
 
-/// A record that was read.
+/// A decoded record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) lane: LaneName,
     pub(super) frame: Bytes,
-    /// How long the record is.
+    /// The size of the whole record in the file.
     pub(super) encoded_len: usize,
 }
 
 pub(super) fn encode(lane: &LaneName, frame: &[u8], after: Option<Position>) -> Vec<u8> {
     let lane = lane.to_string();
-    let length = u32::try_from(LEAST_BYTES + lane.len() + frame.len()).unwrap_or(u32::MAX).to_be_bytes();
-    let mut bytes = Vec::with_capacity(LEAST_BYTES + lane.len() + frame.len());
+    let length = u32::try_from(OVERHEAD_BYTES + lane.len() + frame.len()).unwrap_or(u32::MAX).to_be_bytes();
+    let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + lane.len() + frame.len());
     bytes.extend_from_slice(&length);
     bytes.extend_from_slice(&u16::try_from(lane.len()).unwrap_or(u16::MAX).to_be_bytes());
     bytes.extend_from_slice(lane.as_bytes());
@@ -44,14 +46,14 @@ pub(super) fn encode(lane: &LaneName, frame: &[u8], after: Option<Position>) -> 
     bytes
 }
 
-/// How long the record is that begins or ends with these bytes; `None` if none does.
+/// Decodes the length field at the start of `bytes`. Returns `None` if no record can have that length.
 pub(super) fn decode_length(bytes: &[u8]) -> Option<usize> {
     let (length, _) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    (LEAST_BYTES..=MAX_RECORD_BYTES).contains(&length).then_some(length)
+    (OVERHEAD_BYTES..=MAX_RECORD_BYTES).contains(&length).then_some(length)
 }
 
-/// What stands at the end of a record: how long it is, and the lane's position before it.
+/// Decodes the end of a record into the record's length and the position of the lane's previous record.
 pub(super) fn decode_trailer(bytes: &[u8; TRAILER_BYTES]) -> Option<(usize, Option<Position>)> {
     let (after, rest) = bytes.split_first_chunk::<8>()?;
     let length = decode_length(rest.get(LENGTH_BYTES..)?)?;
@@ -59,20 +61,20 @@ pub(super) fn decode_trailer(bytes: &[u8; TRAILER_BYTES]) -> Option<(usize, Opti
     Some((length, Some(after).filter(|after| after.as_u64() > 0)))
 }
 
-/// The whole record at the beginning of these bytes, if one is.
+/// Decodes the record at the start of `bytes`. Returns `None` if it is incomplete or damaged.
 pub(super) fn decode(bytes: &Bytes) -> Option<Record> {
     let length = decode_length(bytes)?;
     let record = bytes.get(..length)?;
-    let (body, end) = record.split_last_chunk::<LENGTH_BYTES>()?;
+    let (body, trailing_length) = record.split_last_chunk::<LENGTH_BYTES>()?;
     let (body, checksum) = body.split_last_chunk::<4>()?;
-    if *end != record.get(..LENGTH_BYTES)? || crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
+    if *trailing_length != record.get(..LENGTH_BYTES)? || crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
         return None;
     }
-    let lane_bytes = usize::from(u16::from_be_bytes(body.get(LENGTH_BYTES..LANE_AT)?.try_into().ok()?));
-    let frame_at = LANE_AT + lane_bytes;
-    let lane = std::str::from_utf8(body.get(LANE_AT..frame_at)?).ok()?.parse().ok()?;
+    let lane_bytes = usize::from(u16::from_be_bytes(body.get(LENGTH_BYTES..LANE_OFFSET)?.try_into().ok()?));
+    let frame_start = LANE_OFFSET + lane_bytes;
+    let lane = std::str::from_utf8(body.get(LANE_OFFSET..frame_start)?).ok()?.parse().ok()?;
     let frame_end = length - TRAILER_BYTES;
-    (frame_at <= frame_end).then(|| Record { lane, frame: bytes.slice(frame_at..frame_end), encoded_len: length })
+    (frame_start <= frame_end).then(|| Record { lane, frame: bytes.slice(frame_start..frame_end), encoded_len: length })
 }
 
 #[cfg(test)]
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_written_as_ever_and_read_back_from_both_ends() {
+    fn a_record_keeps_its_stored_format_and_decodes_from_both_ends() {
         let lane = LaneName::Client("a".parse().unwrap());
         let bytes = Bytes::from(encode(&lane, b"frame", Some(Position::new(258))));
         let golden = b"\0\0\0\x1e\0\x03l.aframe\0\0\0\0\0\0\x01\x02";
@@ -90,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_is_cut_or_changed_is_none() {
+    fn a_truncated_or_changed_record_does_not_decode() {
         let bytes = encode(&LaneName::Consumer("a".parse().unwrap()), b"frame", None);
         for length in 0..bytes.len() {
             assert_eq!(decode(&Bytes::from(bytes[..length].to_vec())), None, "{length}");
         }
-        for place in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut changed = bytes.clone();
-            changed[place] ^= 1;
-            assert_eq!(decode(&changed.into()), None, "{place}");
+            changed[index] ^= 1;
+            assert_eq!(decode(&changed.into()), None, "{index}");
         }
     }
 }

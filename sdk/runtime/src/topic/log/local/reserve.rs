@@ -1,21 +1,24 @@
-//! Disk space set aside for the frames that a trim must write before it can delete anything.
+//! Reserves disk space in a filler file, so that a local log can be trimmed when the disk is full.
+//!
+//! Before a trim can delete anything, consumers must append their progress, and the trim must append snapshots. If such
+//! an append fails, the store shrinks the file `RESERVE` and retries.
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
 use ratified_topic::{Frame, frame::Item};
 
-const NAME: &str = "RESERVE";
+const FILE_NAME: &str = "RESERVE";
 /// Allows for block rounding and a new segment's files.
 const SLACK_BYTES: u64 = 16 * 1024;
 
-const fn size(segment_bytes: u64) -> u64 {
+const fn reserve_bytes(segment_bytes: u64) -> u64 {
     segment_bytes / 16
 }
 
-/// Best effort: the log works without a reserve until the disk is full.
+/// Grows the reserve to its full size. A failure is only logged: the log needs no reserve until the disk is full.
 pub(super) fn fill(dir: &Path, segment_bytes: u64) {
-    let filled = OpenOptions::new().append(true).create(true).open(dir.join(NAME)).and_then(|mut file| {
-        let missing = size(segment_bytes).saturating_sub(file.metadata()?.len());
+    let filled = OpenOptions::new().append(true).create(true).open(dir.join(FILE_NAME)).and_then(|mut file| {
+        let missing = reserve_bytes(segment_bytes).saturating_sub(file.metadata()?.len());
         file.write_all(&vec![0xa5; usize::try_from(missing).unwrap_or(0)])
     });
     if let Err(error) = filled {
@@ -23,14 +26,19 @@ pub(super) fn fill(dir: &Path, segment_bytes: u64) {
     }
 }
 
-/// Frees space for a checkpoint or a consumer's progress, and returns whether it did. Consumers get only half of it.
+/// Frees space for a frame that holds only snapshots or consumer progress. Returns whether it freed any.
+///
+/// Progress may use only half of the reserve, so that the rest remains for the trim's snapshots.
 pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool {
     let is_control = |item: &Item| matches!(item, Item::Checkpoint(_) | Item::Seen(_) | Item::Gone);
     let Some(decoded) = Frame::decode(frame).ok().filter(|frame| frame.items.iter().all(is_control)) else {
         return false;
     };
-    let kept = if decoded.leading_snapshot().is_some() { 0 } else { size(segment_bytes) / 2 };
-    let Ok(file) = OpenOptions::new().write(true).open(dir.join(NAME)) else { return false };
+    let protected_bytes = if decoded.leading_snapshot().is_some() { 0 } else { reserve_bytes(segment_bytes) / 2 };
+    let Ok(file) = OpenOptions::new().write(true).open(dir.join(FILE_NAME)) else { return false };
     let length = file.metadata().map_or(0, |metadata| metadata.len());
-    length > kept && file.set_len(length.saturating_sub(frame.len() as u64 + SLACK_BYTES)).is_ok()
+    if length <= protected_bytes {
+        return false;
+    }
+    file.set_len(length.saturating_sub(frame.len() as u64 + SLACK_BYTES)).is_ok()
 }

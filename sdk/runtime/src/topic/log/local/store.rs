@@ -1,4 +1,10 @@
-//! The files of a log, shared by processes: who appends holds the lock, who reads believes `END`. Blocks.
+//! The blocking file operations of a local log, which several processes may have open at once.
+//!
+//! The log is a sequence of records in segment files. Each record holds one frame, whose position is the offset of the
+//! record's end. A *lane* is the frames of one client or named consumer, and its *head* is the position of the last.
+//!
+//! A process that appends or trims holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
+//! publishes the new end in the file `END`. Readers take no file lock, and never read beyond that end.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -27,42 +33,43 @@ use crate::{
     topic::log::{AppendError, Bounds, ReadFrame},
 };
 
-/// How much is read at once to find out what others have appended.
+/// How many bytes a scan of a segment reads at once.
 const READ_BYTES: usize = 1024 * 1024;
-/// An append takes milliseconds; who holds the lock longer is stopped, or waits for a disk that hangs.
-const MAX_LOCK_WAIT: Duration = Duration::from_secs(20);
-const LOCK_WAIT: Duration = Duration::from_millis(1);
+/// An append takes milliseconds. A process that holds the lock this long is suspended, or its disk hangs.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct Store {
     dir: PathBuf,
     id: String,
     segment_bytes: u64,
-    lock: File,
-    end: File,
-    failed: FailedSync,
-    known: Mutex<Known>,
+    lock_file: File,
+    end_file: File,
+    /// Once a sync has failed, this store rejects all appends.
+    failed_sync: FailedSync,
+    view: Mutex<LogView>,
 }
 
-/// What this process has read of the log.
+/// The state of the log as this process last read it. Other processes may have appended or trimmed since.
 #[derive(Default)]
-struct Known {
-    end: LogOffsets,
+struct LogView {
+    offsets: LogOffsets,
     heads: LaneHeads,
 }
 
-/// Ends with whoever holds it, and with its process.
-struct Locked<'a>(&'a File);
+/// Holds the exclusive file lock until it is dropped, or the process dies.
+struct FileLock<'a>(&'a File);
 
-impl<'a> Locked<'a> {
-    fn take(lock: &'a File, path: &Path) -> Result<Self, FileError> {
-        let since = Instant::now();
+impl<'a> FileLock<'a> {
+    fn acquire(lock: &'a File, path: &Path) -> Result<Self, FileError> {
+        let started = Instant::now();
         loop {
             match lock.try_lock() {
                 Ok(()) => return Ok(Self(lock)),
-                Err(TryLockError::WouldBlock) if since.elapsed() < MAX_LOCK_WAIT => thread::sleep(LOCK_WAIT),
+                Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_POLL_INTERVAL),
                 Err(TryLockError::WouldBlock) => {
-                    let held = "another process holds the lock; check for a suspended process";
-                    return Err(at("lock", path)(io::Error::new(io::ErrorKind::TimedOut, held)));
+                    let reason = "another process holds the lock; check for a suspended process";
+                    return Err(at("lock", path)(io::Error::new(io::ErrorKind::TimedOut, reason)));
                 }
                 Err(TryLockError::Error(error)) => return Err(at("lock", path)(error)),
             }
@@ -70,9 +77,9 @@ impl<'a> Locked<'a> {
     }
 }
 
-impl Drop for Locked<'_> {
+impl Drop for FileLock<'_> {
     fn drop(&mut self) {
-        // It ends with the file at the latest.
+        // If this fails, closing the file releases the lock.
         let _ = self.0.unlock();
     }
 }
@@ -81,22 +88,26 @@ pub(super) fn open_or_create(path: &Path) -> Result<File, FileError> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(at("open", path))
 }
 
+/// Returns whether the directory has entries that a new topic's directory may not have.
+fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
+    // A job that was running when the directory was deleted may have written a claim since.
+    let is_allowed = |entry: fs::DirEntry| ["lost+found", ".claims"].iter().any(|name| entry.file_name() == *name);
+    Ok(fs::read_dir(dir).map_err(at("list", dir))?.any(|entry| !entry.is_ok_and(is_allowed)))
+}
+
 impl Store {
+    /// Opens or creates the log, and recovers the records that a crash has left after its published end.
     pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, SinkError> {
         check_local(dir).map_err(at("create", dir)).map_err(SinkError::unusable)?;
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         check_format(dir)?;
         let lock_path = dir.join("LOCK");
-        let is_new = |path: &Path| !path.exists();
-        // A job that was running when the directory was deleted may have written a claim since.
-        let is_own = |entry: fs::DirEntry| ["lost+found", ".claims"].iter().any(|name| entry.file_name() == *name);
-        let is_foreign = |entry: io::Result<fs::DirEntry>| !entry.is_ok_and(is_own);
-        // Another process may make the topic just now.
-        if is_new(&lock_path) && fs::read_dir(dir).map_err(at("list", dir))?.any(is_foreign) && is_new(&lock_path) {
+        // `LOCK` is a topic's first file. Check for it twice: another process may create the topic during the listing.
+        if !lock_path.exists() && has_foreign_entries(dir)? && !lock_path.exists() {
             return Err(SinkError::rejected(format!("{} is not a topic; use an empty directory", dir.display())));
         }
-        let lock = open_or_create(&lock_path)?;
-        let locked = Locked::take(&lock, &lock_path)?;
+        let lock_file = open_or_create(&lock_path)?;
+        let locked = FileLock::acquire(&lock_file, &lock_path)?;
         let id_path = dir.join("ID");
         let id = match fs::read_to_string(&id_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => create_empty_log(dir, &id_path)?,
@@ -106,18 +117,28 @@ impl Store {
             return Err(damaged_error(&id_path, "it holds no id"));
         }
         let end_path = dir.join("END");
-        let end = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
+        let end_file = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
+        // A log with only one segment has nothing that a trim could delete, and so needs no reserve.
         if list_base_offsets(dir)?.len() > 1 {
             reserve::fill(dir, segment_bytes);
         }
         drop(locked);
-        let known = Mutex::default();
-        let store = Self { dir: dir.to_owned(), id, segment_bytes, lock, end, failed: FailedSync::default(), known };
-        store.refresh(&mut store.known())?;
+        let store = Self {
+            dir: dir.to_owned(),
+            id,
+            segment_bytes,
+            lock_file,
+            end_file,
+            failed_sync: FailedSync::default(),
+            view: Mutex::default(),
+        };
+        // The first scan can be long, so it runs without the file lock.
+        store.refresh(&mut store.view())?;
         // `END` is not synced with each append. After a power failure it can lag, which would look like a restored log.
-        let locked = Locked::take(&store.lock, &lock_path)?;
-        store.refresh(&mut store.known())?;
-        store.active(&mut store.known())?;
+        // Opening the active segment moves it forward again.
+        let locked = FileLock::acquire(&store.lock_file, &lock_path)?;
+        store.refresh(&mut store.view())?;
+        store.open_active_segment(&mut store.view())?;
         drop(locked);
         Ok(store)
     }
@@ -126,37 +147,40 @@ impl Store {
         &self.id
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn view(&self) -> MutexGuard<'_, LogView> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read_end(&self) -> Result<LogOffsets, SinkError> {
+    /// Reads the offsets from `END`. Fails if that file is no longer the one that this store opened.
+    fn read_offsets(&self) -> Result<LogOffsets, SinkError> {
         let path = self.dir.join("END");
-        let opened = self.end.metadata().map_err(at("stat", &path))?.ino();
-        let current = match fs::metadata(&path) {
+        let opened_inode = self.end_file.metadata().map_err(at("stat", &path))?.ino();
+        let current_inode = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            current => Some(current.map_err(at("stat", &path))?.ino()),
+            metadata => Some(metadata.map_err(at("stat", &path))?.ino()),
         };
-        if current != Some(opened) {
+        if current_inode != Some(opened_inode) {
             return Err(SinkError::lost(format!("topic {} was deleted or recreated while open", self.dir.display())));
         }
-        LogOffsets::read(&self.end)
+        LogOffsets::read(&self.end_file)
             .map_err(at("read", &path))?
             .ok_or_else(|| damaged_error(&path, "its checksum is wrong"))
     }
 
-    /// The segment with this offset. `None` if it was trimmed; an error if it was removed or truncated otherwise.
-    fn segment(&self, offset: u64, end: LogOffsets) -> Result<Option<Segment>, SinkError> {
-        let Some(segment) = Segment::open_containing(&self.dir, offset, end)? else {
-            let is_trimmed = offset < self.read_end()?.first_base;
+    /// Opens the segment that contains this offset. Returns `None` if it was trimmed, and an error if its file was
+    /// deleted or truncated in another way.
+    fn open_segment(&self, offset: u64, offsets: LogOffsets) -> Result<Option<Segment>, SinkError> {
+        let Some(segment) = Segment::open_containing(&self.dir, offset, offsets)? else {
+            // Read `END` again, because the trim may be newer than `offsets`.
+            let is_trimmed = offset < self.read_offsets()?.first_base;
             return if is_trimmed {
                 Ok(None)
             } else {
                 Err(damaged_error(&self.dir, &format!("offset {offset} is in no file")))
             };
         };
-        let (length, expected) =
-            (segment.file.metadata().map_err(at("stat", &segment.path))?.len(), segment.end - segment.base);
+        let length = segment.file.metadata().map_err(at("stat", &segment.path))?.len();
+        let expected = segment.end - segment.base;
         if length < expected {
             return Err(damaged_error(
                 &segment.path,
@@ -166,37 +190,44 @@ impl Store {
         Ok(Some(segment))
     }
 
-    /// Reads what others have appended.
-    fn refresh(&self, known: &mut Known) -> Result<(), SinkError> {
-        let end = self.read_end()?;
-        if end.synced_end < known.end.synced_end {
-            let (dir, was, is) = (self.dir.display(), known.end.synced_end, end.synced_end);
-            return Err(SinkError::lost(format!("topic {dir} was restored: its end moved back from {was} to {is}")));
+    /// Brings the view up to date with the appends and trims of other processes.
+    fn refresh(&self, view: &mut LogView) -> Result<(), SinkError> {
+        let offsets = self.read_offsets()?;
+        if offsets.synced_end < view.offsets.synced_end {
+            return Err(SinkError::lost(format!(
+                "topic {} was restored: its end moved back from {} to {}",
+                self.dir.display(),
+                view.offsets.synced_end,
+                offsets.synced_end
+            )));
         }
-        let mut from = known.end.synced_end;
-        if known.end == LogOffsets::default() {
-            // What was before the last file stands beside it; if not, all of it is read.
-            let kept = lane_heads::read(&segment_path(&self.dir, end.active_base).with_extension("heads"));
-            from = if kept.is_some() { end.active_base } else { end.first_base };
-            known.heads = kept.unwrap_or_default();
+        let mut from = view.offsets.synced_end;
+        if view.offsets == LogOffsets::default() {
+            // The first scan starts from the heads that were stored with the active segment. If they are missing or
+            // damaged, it reads the whole log.
+            let stored_heads = lane_heads::read(&segment_path(&self.dir, offsets.active_base).with_extension("heads"));
+            from = if stored_heads.is_some() { offsets.active_base } else { offsets.first_base };
+            view.heads = stored_heads.unwrap_or_default();
         }
-        while from < end.synced_end {
-            // Another process has trimmed what was not read here.
-            from = from.max(end.first_base);
-            let segment = self.segment(from, end)?;
+        while from < offsets.synced_end {
+            // Another process may have trimmed records that this one has not read.
+            from = from.max(offsets.first_base);
+            let segment = self.open_segment(from, offsets)?;
             let segment = segment.ok_or_else(|| damaged_error(&segment_path(&self.dir, from), "it is missing"))?;
             let records = segment.read_records(from, READ_BYTES)?;
-            let Some((last, _)) = records.last() else {
+            let Some((last_end, _)) = records.last() else {
                 return Err(damaged_error(&segment.path, &format!("no record begins at {}", from - segment.base)));
             };
-            from = *last;
-            known.heads.extend(records.into_iter().map(|(end, record)| (record.lane, Position::new(end))));
+            from = *last_end;
+            view.heads.extend(records.into_iter().map(|(end, record)| (record.lane, Position::new(end))));
         }
-        known.heads.retain(|_, at| at.as_u64() > end.first_base);
-        known.end = end;
+        // A lane whose last frame was trimmed is empty.
+        view.heads.retain(|_, head| head.as_u64() > offsets.first_base);
+        view.offsets = offsets;
         Ok(())
     }
 
+    /// Appends a frame if the lane's head is `after`. A frame that a trim needs may use the disk space reserve.
     pub(super) fn append(
         &self,
         lane: &LaneName,
@@ -214,228 +245,244 @@ impl Store {
     }
 
     fn try_append(&self, lane: &LaneName, after: Option<Position>, frame: &[u8]) -> Result<Position, AppendError> {
-        let failed = |error: SinkError| AppendError::Failed(error);
         if frame.len() > record::MAX_FRAME_BYTES {
-            let told = format!("a frame of {} bytes is longer than {}", frame.len(), record::MAX_FRAME_BYTES);
-            return Err(failed(SinkError::rejected(told)));
+            let reason = format!("a frame of {} bytes is longer than {}", frame.len(), record::MAX_FRAME_BYTES);
+            return Err(AppendError::Failed(SinkError::rejected(reason)));
         }
-        self.failed.check().map_err(failed)?;
-        let mut known = self.known();
-        let _locked =
-            Locked::take(&self.lock, &self.dir.join("LOCK")).map_err(|error| failed(SinkError::determinate(error)))?;
-        self.refresh(&mut known).map_err(failed)?;
-        let (mut file, mut file_path) = self.active(&mut known).map_err(failed)?;
-        if known.heads.get(lane).copied() != after {
+        self.failed_sync.check().map_err(AppendError::Failed)?;
+        let mut view = self.view();
+        let _locked = FileLock::acquire(&self.lock_file, &self.dir.join("LOCK"))
+            .map_err(|error| AppendError::Failed(SinkError::determinate(error)))?;
+        self.refresh(&mut view).map_err(AppendError::Failed)?;
+        // This may recover records and move the lane's head, so it comes before the check of the condition.
+        let (mut file, mut path) = self.open_active_segment(&mut view).map_err(AppendError::Failed)?;
+        if view.heads.get(lane).copied() != after {
             return Err(AppendError::Conflict);
         }
-        if known.end.synced_end - known.end.active_base >= self.segment_bytes {
-            (file, file_path) = self.roll(&mut known).map_err(failed)?;
+        if view.offsets.synced_end - view.offsets.active_base >= self.segment_bytes {
+            (file, path) = self.roll_segment(&mut view).map_err(AppendError::Failed)?;
         }
         let record = record::encode(lane, frame, after);
-        let written = file.write_all_at(&record, known.end.synced_end - known.end.active_base);
-        // What was written in part is no record, and the next one stands in its place.
-        written.map_err(|error| failed(SinkError::determinate(at("write to", &file_path)(error))))?;
-        self.sync(&file, &file_path).map_err(AppendError::Unknown)?;
-        let end = LogOffsets { synced_end: known.end.synced_end + record.len() as u64, ..known.end };
-        self.tell_end(end).map_err(AppendError::Unknown)?;
-        let at = Position::new(end.synced_end);
-        known.end = end;
-        known.heads.insert(lane.clone(), at);
-        Ok(at)
+        let written = file.write_all_at(&record, view.offsets.synced_end - view.offsets.active_base);
+        // A failed write is a definite failure: a partial record is invalid, and the next append replaces it.
+        written.map_err(|error| AppendError::Failed(SinkError::determinate(at("write to", &path)(error))))?;
+        // From here on the record is complete, and a later recovery may keep it. A failure leaves the result unknown.
+        self.sync(&file, &path).map_err(AppendError::Unknown)?;
+        let offsets = LogOffsets { synced_end: view.offsets.synced_end + record.len() as u64, ..view.offsets };
+        self.publish_offsets(offsets).map_err(AppendError::Unknown)?;
+        let position = Position::new(offsets.synced_end);
+        view.offsets = offsets;
+        view.heads.insert(lane.clone(), position);
+        Ok(position)
     }
 
-    /// The file that is appended to. A process that died, or whose sync failed, may have left something behind the end: what is whole
-    /// is written again, since nobody knows whether it was synced, and then counts.
-    fn active(&self, known: &mut Known) -> Result<(File, PathBuf), SinkError> {
-        let LogOffsets { active_base: active, synced_end: end, .. } = known.end;
-        let path = segment_path(&self.dir, active);
+    /// Opens the active segment for appending, and recovers its tail. The caller must hold the file lock.
+    ///
+    /// A process that died, or whose sync failed, may have left bytes after the published end. Complete records among
+    /// them become part of the log, and the rest is truncated.
+    fn open_active_segment(&self, view: &mut LogView) -> Result<(File, PathBuf), SinkError> {
+        let LogOffsets { active_base, synced_end, .. } = view.offsets;
+        let path = segment_path(&self.dir, active_base);
         let file = OpenOptions::new().read(true).write(true).open(&path).map_err(at("open", &path))?;
         let length = file.metadata().map_err(at("stat", &path))?.len();
-        if length < end - active {
-            return Err(damaged_error(&path, &format!("it has {length} bytes, not {}", end - active)));
+        let published_length = synced_end - active_base;
+        if length < published_length {
+            return Err(damaged_error(&path, &format!("it has {length} bytes, not {published_length}")));
         }
-        if length > end - active {
-            let segment = Segment { base: active, end: active + length, file, path };
-            let mut whole = end;
-            loop {
-                let records = segment.read_records(whole, READ_BYTES)?;
-                let Some((last, _)) = records.last() else { break };
-                for (record_end, record) in &records {
-                    let after = known.heads.insert(record.lane.clone(), Position::new(*record_end));
-                    let bytes = record::encode(&record.lane, &record.frame, after);
-                    let offset = record_end - active - record.encoded_len as u64;
-                    segment.file.write_all_at(&bytes, offset).map_err(at("write to", &segment.path))?;
-                }
-                whole = *last;
+        if length == published_length {
+            return Ok((file, path));
+        }
+        let segment = Segment { base: active_base, end: active_base + length, file, path };
+        let mut valid_end = synced_end;
+        loop {
+            let records = segment.read_records(valid_end, READ_BYTES)?;
+            let Some((last_end, _)) = records.last() else { break };
+            // Write each record again. After a failed sync the kernel treats its pages as clean, so another sync alone
+            // would not make them durable.
+            for (record_end, record) in &records {
+                let after = view.heads.insert(record.lane.clone(), Position::new(*record_end));
+                let bytes = record::encode(&record.lane, &record.frame, after);
+                let file_offset = record_end - active_base - record.encoded_len as u64;
+                segment.file.write_all_at(&bytes, file_offset).map_err(at("write to", &segment.path))?;
             }
-            segment.file.set_len(whole - active).map_err(at("truncate", &segment.path))?;
-            self.sync(&segment.file, &segment.path)?;
-            known.end.synced_end = whole;
-            self.tell_end(known.end)?;
-            return Ok((segment.file, segment.path));
+            valid_end = *last_end;
         }
-        Ok((file, path))
+        segment.file.set_len(valid_end - active_base).map_err(at("truncate", &segment.path))?;
+        self.sync(&segment.file, &segment.path)?;
+        view.offsets.synced_end = valid_end;
+        self.publish_offsets(view.offsets)?;
+        Ok((segment.file, segment.path))
     }
 
-    /// Begins a new file.
-    fn roll(&self, known: &mut Known) -> Result<(File, PathBuf), SinkError> {
-        let end = LogOffsets { active_base: known.end.synced_end, ..known.end };
-        let path = segment_path(&self.dir, end.active_base);
-        let heads = path.with_extension("heads");
-        lane_heads::write(&heads, &known.heads).map_err(at("write", &heads))?;
+    /// Starts a new active segment at the end of the log. The caller must hold the file lock.
+    fn roll_segment(&self, view: &mut LogView) -> Result<(File, PathBuf), SinkError> {
+        let offsets = LogOffsets { active_base: view.offsets.synced_end, ..view.offsets };
+        let path = segment_path(&self.dir, offsets.active_base);
+        let heads_path = path.with_extension("heads");
+        lane_heads::write(&heads_path, &view.heads).map_err(at("write", &heads_path))?;
         let file = open_or_create(&path)?;
         sync_dir(&self.dir)?;
-        self.tell_end(end)?;
-        // It is never older than the file that is appended to.
-        self.sync(&self.end, &self.dir.join("END"))?;
+        self.publish_offsets(offsets)?;
+        // Recovery scans only the segment that `END` names as active, so `END` must be durable before the first append.
+        self.sync(&self.end_file, &self.dir.join("END"))?;
         reserve::fill(&self.dir, self.segment_bytes);
-        known.end = end;
+        view.offsets = offsets;
         Ok((file, path))
     }
 
-    fn tell_end(&self, end: LogOffsets) -> Result<(), SinkError> {
-        end.write(&self.end).map_err(at("write", &self.dir.join("END")))?;
+    /// Writes `END`, which makes the offsets visible to all processes. Does not sync it.
+    fn publish_offsets(&self, offsets: LogOffsets) -> Result<(), SinkError> {
+        offsets.write(&self.end_file).map_err(at("write", &self.dir.join("END")))?;
         Ok(())
     }
 
     fn sync(&self, file: &File, path: &Path) -> Result<(), SinkError> {
-        file.sync_data().or_else(|error| self.failed.note(at("sync", path)(error)))
+        file.sync_data().or_else(|error| self.failed_sync.note(at("sync", path)(error)))
     }
 
     pub(super) fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError> {
         let head = {
-            let mut known = self.known();
-            self.refresh(&mut known)?;
-            known.heads.get(lane).copied()
+            let mut view = self.view();
+            self.refresh(&mut view)?;
+            view.heads.get(lane).copied()
         };
         let Some(head) = head else { return Ok(None) };
         Ok(self.get(head)?.map(|frame| (head, frame)))
     }
 
+    /// Reads the frame whose record ends at this position. Returns `None` if it was trimmed or is not published yet.
     pub(super) fn get(&self, position: Position) -> Result<Option<Bytes>, SinkError> {
-        let end = self.read_end()?;
-        if position.as_u64() <= end.first_base || position.as_u64() > end.synced_end {
+        let offsets = self.read_offsets()?;
+        let record_end = position.as_u64();
+        if record_end <= offsets.first_base || record_end > offsets.synced_end {
             return Ok(None);
         }
-        let Some(segment) = self.segment(position.as_u64() - 1, end)? else { return Ok(None) };
-        let length = segment.read_trailer(position.as_u64())?.map(|(length, _)| length as u64);
-        let start =
-            length.and_then(|length| position.as_u64().checked_sub(length)).filter(|start| *start >= segment.base);
+        let Some(segment) = self.open_segment(record_end - 1, offsets)? else { return Ok(None) };
+        let length = segment.read_trailer(record_end)?.map(|(length, _)| length as u64);
+        let start = length.and_then(|length| record_end.checked_sub(length)).filter(|start| *start >= segment.base);
         let record = match start {
             Some(start) => segment.read_record(start)?,
             None => None,
         };
         match record {
             Some(record) => Ok(Some(record.frame)),
-            None => {
-                Err(damaged_error(&segment.path, &format!("no record ends at {}", position.as_u64() - segment.base)))
-            }
+            None => Err(damaged_error(&segment.path, &format!("no record ends at {}", record_end - segment.base))),
         }
     }
 
+    /// Reads consecutive frames of all lanes, from one segment.
     pub(super) fn read(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
-        let end = self.read_end()?;
-        let mut offset = from.as_u64().saturating_sub(1).max(end.first_base);
-        if offset >= end.synced_end {
+        let offsets = self.read_offsets()?;
+        let mut offset = from.as_u64().saturating_sub(1).max(offsets.first_base);
+        if offset >= offsets.synced_end {
             return Ok(Vec::new());
         }
-        let Some(segment) = self.segment(offset, end)? else { return Ok(Vec::new()) };
-        // A position is followed by the next record; what is neither a position nor follows one is looked for.
+        let Some(segment) = self.open_segment(offset, offsets)? else { return Ok(Vec::new()) };
+        // Usually `from` is the previous frame's position plus one, so a record begins at `offset`.
         if segment.read_record(offset)?.is_none() {
-            offset = self.boundary(&segment, from.as_u64())?;
+            offset = self.find_record_start(&segment, from.as_u64())?;
         }
         let records = segment.read_records(offset, max_bytes)?;
         Ok(records.into_iter().map(|(end, record)| (Position::new(end), record.lane, record.frame)).collect())
     }
 
-    /// Where the first record begins that ends at `from` or behind it.
-    fn boundary(&self, segment: &Segment, from: u64) -> Result<u64, SinkError> {
-        let length = if from <= segment.end { segment.read_trailer(from)? } else { None };
+    /// Returns the start offset of the first record that ends at or after `from`.
+    fn find_record_start(&self, segment: &Segment, from: u64) -> Result<u64, SinkError> {
+        // If `from` is exactly a frame's position, the record's trailer leads to its start.
+        let trailer = if from <= segment.end { segment.read_trailer(from)? } else { None };
         let start =
-            length.and_then(|(length, _)| from.checked_sub(length as u64)).filter(|start| *start >= segment.base);
+            trailer.and_then(|(length, _)| from.checked_sub(length as u64)).filter(|start| *start >= segment.base);
         if let Some(start) = start
             && segment.read_record(start)?.is_some()
         {
             return Ok(start);
         }
+        // Otherwise `from` is inside a record, and only a scan of the segment finds the boundary.
         let mut offset = segment.base;
         loop {
             let records = segment.read_records(offset, READ_BYTES)?;
-            let Some((last, _)) = records.last() else {
+            let Some((last_end, _)) = records.last() else {
                 return Err(damaged_error(&segment.path, &format!("no record begins at {}", offset - segment.base)));
             };
             let found = records.iter().find(|(end, _)| *end >= from);
             if let Some((end, record)) = found {
                 return Ok(end - record.encoded_len as u64);
             }
-            offset = *last;
+            offset = *last_end;
         }
     }
 
-    /// Each record names the one before it in its lane: a lane is read without what is between.
+    /// Reads the frames of one lane. Each record points to the lane's previous one, so this follows those pointers back
+    /// from the head, and never reads the records of other lanes.
     pub(super) fn read_lane(
         &self,
         lane: &LaneName,
         from: Position,
         max_bytes: usize,
     ) -> Result<Vec<ReadFrame>, SinkError> {
-        let (mut next, end) = {
-            let mut known = self.known();
-            self.refresh(&mut known)?;
-            (known.heads.get(lane).copied(), known.end)
+        let (mut cursor, offsets) = {
+            let mut view = self.view();
+            self.refresh(&mut view)?;
+            (view.heads.get(lane).copied(), view.offsets)
         };
         let mut positions = Vec::new();
         let mut segment: Option<Segment> = None;
-        while let Some(at) = next.filter(|at| *at >= from && at.as_u64() > end.first_base) {
-            positions.push(at);
-            let offset = at.as_u64() - 1;
+        while let Some(position) = cursor.filter(|at| *at >= from && at.as_u64() > offsets.first_base) {
+            positions.push(position);
+            let offset = position.as_u64() - 1;
             if segment.as_ref().is_none_or(|segment| offset < segment.base) {
-                segment = self.segment(offset, end)?;
+                segment = self.open_segment(offset, offsets)?;
             }
             let Some(segment) = &segment else { break };
-            let trailer = segment.read_trailer(at.as_u64())?;
-            next = trailer.ok_or_else(|| damaged_error(&segment.path, &format!("no record ends at {offset}")))?.1;
+            let Some((_, previous)) = segment.read_trailer(position.as_u64())? else {
+                return Err(damaged_error(&segment.path, &format!("no record ends at {offset}")));
+            };
+            cursor = previous;
         }
-        let (mut frames, mut bytes) = (Vec::new(), 0);
-        for at in positions.into_iter().rev() {
-            // Trimmed meanwhile: what is behind it may be all there is.
-            let Some(frame) = self.get(at)? else { continue };
-            bytes += frame.len();
-            if bytes > max_bytes && !frames.is_empty() {
+        let mut frames = Vec::new();
+        let mut total_bytes = 0;
+        for position in positions.into_iter().rev() {
+            // The frame may have been trimmed meanwhile. The later ones may still exist.
+            let Some(frame) = self.get(position)? else { continue };
+            total_bytes += frame.len();
+            if total_bytes > max_bytes && !frames.is_empty() {
                 break;
             }
-            frames.push((at, lane.clone(), frame));
+            frames.push((position, lane.clone(), frame));
         }
         Ok(frames)
     }
 
     pub(super) fn lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        let mut known = self.known();
-        self.refresh(&mut known)?;
-        Ok(known.heads.keys().cloned().collect())
+        let mut view = self.view();
+        self.refresh(&mut view)?;
+        Ok(view.heads.keys().cloned().collect())
     }
 
     pub(super) fn bounds(&self) -> Result<Bounds, SinkError> {
-        let end = self.read_end()?;
-        Ok(Bounds { first: Position::new(end.first_base + 1), next: Position::new(end.synced_end + 1) })
+        let offsets = self.read_offsets()?;
+        Ok(Bounds { first: Position::new(offsets.first_base + 1), next: Position::new(offsets.synced_end + 1) })
     }
 
-    /// Removes files of which nothing is needed; never the one that is appended to.
+    /// Deletes the segments whose frames all lie before `below`, but never the active segment.
     pub(super) fn trim(&self, below: Position) -> Result<(), SinkError> {
-        let mut known = self.known();
-        let _locked = Locked::take(&self.lock, &self.dir.join("LOCK"))?;
-        self.refresh(&mut known)?;
+        let mut view = self.view();
+        let _locked = FileLock::acquire(&self.lock_file, &self.dir.join("LOCK"))?;
+        self.refresh(&mut view)?;
         let bases = list_base_offsets(&self.dir)?;
-        let is_needed = |next: u64| next >= below.as_u64() || next > known.end.active_base;
-        let first = bases.iter().zip(bases.iter().skip(1)).find(|(_, next)| is_needed(**next)).map(|(base, _)| *base);
-        let first = first.unwrap_or(known.end.active_base).max(known.end.first_base);
-        if first > known.end.first_base {
-            known.end.first_base = first;
-            self.tell_end(known.end)?;
-            self.sync(&self.end, &self.dir.join("END"))?;
-            known.heads.retain(|_, at| at.as_u64() > first);
+        // A segment ends at the next one's base offset, which is also the position of its last frame.
+        let mut segments = bases.iter().zip(bases.iter().skip(1));
+        let is_needed = |end: u64| end >= below.as_u64() || end > view.offsets.active_base;
+        let first_needed = segments.find(|(_, end)| is_needed(**end)).map(|(base, _)| *base);
+        let first_base = first_needed.unwrap_or(view.offsets.active_base).max(view.offsets.first_base);
+        // Sync the new start before deleting any file. Otherwise a missing file would be reported as damage.
+        if first_base > view.offsets.first_base {
+            view.offsets.first_base = first_base;
+            self.publish_offsets(view.offsets)?;
+            self.sync(&self.end_file, &self.dir.join("END"))?;
+            view.heads.retain(|_, head| head.as_u64() > first_base);
         }
-        for base in bases.into_iter().filter(|base| *base < first) {
+        for base in bases.into_iter().filter(|base| *base < first_base) {
             let path = segment_path(&self.dir, base);
             let _ = fs::remove_file(path.with_extension("heads"));
             fs::remove_file(&path).map_err(at("remove", &path))?;

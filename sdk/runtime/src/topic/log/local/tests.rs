@@ -1,4 +1,7 @@
-//! A log on a real disk, opened by several as by several processes: each instance has files and a memory of its own.
+//! Tests the local log on a real disk. Each `LocalLog` has its own file handles and cached state, so several instances
+//! on one directory behave like separate processes.
+//!
+//! A frame is one appended batch (here just text), and a lane is the frames of one client.
 
 use std::{fs, os::unix::fs::FileExt as _};
 
@@ -6,23 +9,25 @@ use tempfile::TempDir;
 
 use super::{end_file::LogOffsets, segment::segment_path, *};
 
-const SMALL: u64 = 200;
+const SMALL_SEGMENT_BYTES: u64 = 200;
 
 fn lane(name: &str) -> LaneName {
     LaneName::Client(name.parse().unwrap())
 }
 
 async fn open(dir: &TempDir) -> LocalLog {
-    LocalLog::with_segments(dir.path().join("log"), SMALL).await.unwrap()
+    LocalLog::with_segments(dir.path().join("log"), SMALL_SEGMENT_BYTES).await.unwrap()
 }
 
+/// Appends after the lane's current last frame, so that the append's condition holds.
 async fn append(log: &LocalLog, lane: &LaneName, text: &str) -> Position {
     let after = log.last(lane).await.unwrap().map(|(at, _)| at);
     log.append(lane, after, Bytes::copy_from_slice(text.as_bytes())).await.unwrap()
 }
 
-async fn texts(log: &LocalLog, from: Position, lane: Option<&LaneName>) -> Vec<String> {
-    let (mut from, mut texts) = (from, Vec::new());
+/// Reads one lane or all lanes to the end, one frame at a time.
+async fn read_texts(log: &LocalLog, mut from: Position, lane: Option<&LaneName>) -> Vec<String> {
+    let mut texts = Vec::new();
     loop {
         let frames = log.read(from, lane, 1, Duration::ZERO).await.unwrap();
         let Some((last, ..)) = frames.last() else { return texts };
@@ -34,62 +39,64 @@ async fn texts(log: &LocalLog, from: Position, lane: Option<&LaneName>) -> Vec<S
 const START: Position = Position::new(1);
 
 #[tokio::test]
-async fn what_one_appends_the_others_read_and_follow() {
+async fn instances_see_each_others_appends_and_stale_appends_conflict() {
     let dir = TempDir::new().unwrap();
-    let (one, two) = (open(&dir).await, open(&dir).await);
+    let one = open(&dir).await;
+    let two = open(&dir).await;
     assert_eq!(one.id(), two.id());
     let first = append(&one, &lane("a"), "a1").await;
     append(&two, &lane("b"), "b1").await;
-    // Behind what it knew is no longer behind what is there.
+    // Once `two` has extended lane a, an append after `first` is stale.
     let second = two.append(&lane("a"), Some(first), Bytes::from_static(b"a2")).await.unwrap();
     let late = one.append(&lane("a"), Some(first), Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
     let late = one.append(&lane("b"), None, Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
     assert_eq!(one.last(&lane("a")).await.unwrap(), Some((second, Bytes::from_static(b"a2"))));
-    assert_eq!(texts(&one, START, None).await, ["a1", "b1", "a2"]);
-    assert_eq!(texts(&two, START, Some(&lane("a"))).await, ["a1", "a2"]);
-    assert_eq!(texts(&two, second, None).await, ["a2"]);
+    assert_eq!(read_texts(&one, START, None).await, ["a1", "b1", "a2"]);
+    assert_eq!(read_texts(&two, START, Some(&lane("a"))).await, ["a1", "a2"]);
+    assert_eq!(read_texts(&two, second, None).await, ["a2"]);
     assert_eq!(one.lanes().await.unwrap(), [lane("a"), lane("b")]);
     assert_eq!(one.bounds().await.unwrap(), Bounds { first: START, next: second.next() });
 }
 
 #[tokio::test]
-async fn a_log_in_many_files_is_read_whole_and_trimmed_file_by_file() {
+async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
     let dir = TempDir::new().unwrap();
-    let (log, other) = (open(&dir).await, open(&dir).await);
+    let log = open(&dir).await;
+    let other = open(&dir).await;
     let mut positions = Vec::new();
     for number in 0..40 {
         positions.push(append(&log, &lane(if number % 2 == 0 { "a" } else { "b" }), &format!("{number:02}")).await);
     }
     let all: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
-    assert_eq!(texts(&open(&dir).await, START, None).await, all);
-    let of_b: Vec<_> = all.iter().skip(1).step_by(2).cloned().collect();
-    assert_eq!(texts(&open(&dir).await, START, Some(&lane("b"))).await, of_b);
+    assert_eq!(read_texts(&open(&dir).await, START, None).await, all);
+    let in_lane_b: Vec<_> = all.iter().skip(1).step_by(2).cloned().collect();
+    assert_eq!(read_texts(&open(&dir).await, START, Some(&lane("b"))).await, in_lane_b);
     for (at, text) in positions.iter().zip(&all) {
         assert_eq!(other.get(*at).await.unwrap().unwrap(), text.as_bytes());
-        assert_eq!(texts(&other, *at, None).await[0], *text);
+        assert_eq!(read_texts(&other, *at, None).await[0], *text);
     }
 
     let below = positions[20];
     log.trim(below).await.unwrap();
     let first = other.bounds().await.unwrap().first;
     assert!(first > START && first <= below, "{first}");
-    let left = texts(&other, START, None).await;
-    assert_eq!(left, all[40 - left.len()..]);
-    assert!(left.len() >= 20 && left.len() < 30, "{}", left.len());
+    let remaining = read_texts(&other, START, None).await;
+    assert_eq!(remaining, all[40 - remaining.len()..]);
+    assert!(remaining.len() >= 20 && remaining.len() < 30, "{}", remaining.len());
     assert_eq!(other.get(positions[0]).await.unwrap(), None);
-    // Nothing is missing for one who has read all that was trimmed.
-    let trimmed = positions[40 - left.len() - 1];
+    // The log starts directly after the last trimmed frame, so a reader that has read that frame sees no gap.
+    let trimmed = positions[40 - remaining.len() - 1];
     assert_eq!(first, trimmed.next());
     append(&other, &lane("a"), "more").await;
     assert_eq!(log.last(&lane("b")).await.unwrap().unwrap().0, positions[39]);
     log.trim(log.bounds().await.unwrap().next).await.unwrap();
-    assert_eq!(texts(&open(&dir).await, START, None).await.last().unwrap(), "more");
+    assert_eq!(read_texts(&open(&dir).await, START, None).await.last().unwrap(), "more");
 }
 
 #[tokio::test]
-async fn heads_that_are_gone_are_found_out_again() {
+async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
     let only = append(&log, &lane("once"), "x").await;
@@ -100,85 +107,88 @@ async fn heads_that_are_gone_are_found_out_again() {
     let heads: Vec<_> = heads.filter(|path| path.extension().is_some_and(|e| e == "heads")).collect();
     assert!(heads.len() >= 2, "{heads:?}");
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
-    heads.iter().for_each(|path| fs::write(path, "00000000\n1 l.once\n").unwrap());
+    for path in &heads {
+        fs::write(path, "00000000\n1 l.once\n").unwrap();
+    }
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
 }
 
-/// What a process leaves that is killed while it appends.
+/// Simulates a process that is killed after it has written a record, and before it has published the new end.
 #[tokio::test]
-async fn a_whole_record_behind_the_end_counts_and_a_torn_one_is_cut() {
+async fn recovery_keeps_a_complete_unpublished_record_and_truncates_a_torn_one() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
     let first = append(&log, &lane("a"), "a1").await;
     let file = fs::OpenOptions::new().write(true).open(segment_path(&dir.path().join("log"), 0)).unwrap();
-    let whole = record::encode(&lane("a"), b"a2", Some(first));
-    file.write_all_at(&whole, first.as_u64()).unwrap();
-    file.write_all_at(&whole[..10], first.as_u64() + whole.len() as u64).unwrap();
-    assert_eq!(texts(&log, START, None).await, ["a1"], "nobody reads it before it is synced");
+    let complete = record::encode(&lane("a"), b"a2", Some(first));
+    file.write_all_at(&complete, first.as_u64()).unwrap();
+    file.write_all_at(&complete[..10], first.as_u64() + complete.len() as u64).unwrap();
+    assert_eq!(read_texts(&log, START, None).await, ["a1"], "an unpublished record must not be readable");
     let late = log.append(&lane("a"), Some(first), Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
     append(&log, &lane("a"), "a3").await;
-    assert_eq!(texts(&open(&dir).await, START, None).await, ["a1", "a2", "a3"]);
+    assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1", "a2", "a3"]);
 }
 
 #[tokio::test]
-async fn damage_is_refused_with_its_place() {
+async fn damage_is_reported_with_its_file_and_offset() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
     let first = append(&log, &lane("a"), "a1").await;
     append(&log, &lane("a"), "a2").await;
-    let place = dir.path().join("log");
-    let file = fs::OpenOptions::new().write(true).open(segment_path(&place, 0)).unwrap();
-    let told = |result: Result<LocalLog, SinkError>| match result {
-        Err(SinkError::Rejected(cause)) => {
-            cause.to_string().replace(&place.display().to_string(), "").replace("; restore the topic from a backup", "")
-        }
+    let log_dir = dir.path().join("log");
+    let file = fs::OpenOptions::new().write(true).open(segment_path(&log_dir, 0)).unwrap();
+    let error_text = |result: Result<LocalLog, SinkError>| match result {
+        Err(SinkError::Rejected(cause)) => cause
+            .to_string()
+            .replace(&log_dir.display().to_string(), "")
+            .replace("; restore the topic from a backup", ""),
         other => panic!("{other:?}"),
     };
 
     file.write_all_at(b"x", first.as_u64() + 10).unwrap();
-    let opened = LocalLog::open(&place).await;
-    assert_eq!(told(opened), format!("/00000000000000000000.log is damaged: no record begins at {first}"));
+    let opened = LocalLog::open(&log_dir).await;
+    assert_eq!(error_text(opened), format!("/00000000000000000000.log is damaged: no record begins at {first}"));
     file.set_len(5).unwrap();
     let late = log.append(&lane("b"), None, Bytes::from_static(b"b")).await;
     let Err(AppendError::Failed(error)) = late else { panic!("{late:?}") };
     assert!(error.to_string().contains("it has 5 bytes, not 54"), "{error}");
-    fs::write(place.join("END"), "x").unwrap();
-    assert_eq!(told(LocalLog::open(&place).await), "/END is damaged: its checksum is wrong");
-    fs::remove_file(place.join("ID")).unwrap();
-    assert_eq!(told(LocalLog::open(&place).await), "/ID is damaged: it is missing, and the topic is not empty");
+    fs::write(log_dir.join("END"), "x").unwrap();
+    assert_eq!(error_text(LocalLog::open(&log_dir).await), "/END is damaged: its checksum is wrong");
+    fs::remove_file(log_dir.join("ID")).unwrap();
+    assert_eq!(error_text(LocalLog::open(&log_dir).await), "/ID is damaged: it is missing, and the topic is not empty");
 
-    let strange = dir.path().join("strange");
-    fs::create_dir(&strange).unwrap();
-    fs::write(strange.join("letter.txt"), "x").unwrap();
-    let refused = LocalLog::open(&strange).await.unwrap_err().to_string();
-    assert!(refused.ends_with("strange is not a topic; use an empty directory"), "{refused}");
-    assert_eq!(fs::read_dir(&strange).unwrap().count(), 1, "nothing was made there");
+    let foreign = dir.path().join("strange");
+    fs::create_dir(&foreign).unwrap();
+    fs::write(foreign.join("letter.txt"), "x").unwrap();
+    let error = LocalLog::open(&foreign).await.unwrap_err().to_string();
+    assert!(error.ends_with("strange is not a topic; use an empty directory"), "{error}");
+    assert_eq!(fs::read_dir(&foreign).unwrap().count(), 1, "the failed open must create no file");
 }
 
 #[tokio::test]
-async fn a_log_that_was_put_back_is_refused_by_whoever_knew_more() {
+async fn an_open_log_fails_if_its_end_moves_back() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
     append(&log, &lane("a"), "a1").await;
     let end = fs::OpenOptions::new().write(true).open(dir.path().join("log/END")).unwrap();
     LogOffsets::default().write(&end).unwrap();
-    let refused = log.last(&lane("a")).await.unwrap_err();
-    assert!(refused.to_string().contains("its end moved back from 27 to 0"), "{refused}");
-    assert_eq!(texts(&open(&dir).await, START, None).await, ["a1"], "opening recovers synced records");
+    let error = log.last(&lane("a")).await.unwrap_err();
+    assert!(error.to_string().contains("its end moved back from 27 to 0"), "{error}");
+    assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1"], "opening recovers synced records");
 }
 
 #[tokio::test]
-async fn additions_are_tolerated_and_a_newer_format_is_rejected() {
+async fn unknown_files_are_tolerated_and_a_newer_format_is_rejected() {
     let dir = TempDir::new().unwrap();
-    let place = dir.path().join("log");
-    fs::create_dir_all(place.join("lost+found")).unwrap();
+    let log_dir = dir.path().join("log");
+    fs::create_dir_all(log_dir.join("lost+found")).unwrap();
     append(&open(&dir).await, &lane("a"), "a1").await;
-    fs::write(place.join("FORMAT"), "1\nindexed\n").unwrap();
-    fs::write(place.join("stray.log"), "x").unwrap();
-    assert_eq!(texts(&open(&dir).await, START, None).await, ["a1"]);
-    fs::write(place.join("FORMAT"), "2\n").unwrap();
-    let error = LocalLog::open(&place).await.unwrap_err().to_string();
+    fs::write(log_dir.join("FORMAT"), "1\nindexed\n").unwrap();
+    fs::write(log_dir.join("stray.log"), "x").unwrap();
+    assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1"]);
+    fs::write(log_dir.join("FORMAT"), "2\n").unwrap();
+    let error = LocalLog::open(&log_dir).await.unwrap_err().to_string();
     assert!(error.contains("has format version \"2\""), "{error}");
 }
 
@@ -186,12 +196,13 @@ async fn additions_are_tolerated_and_a_newer_format_is_rejected() {
 async fn a_deleted_segment_is_a_permanent_error() {
     for deleted in 0..3 {
         let dir = TempDir::new().unwrap();
-        let (log, place) = (open(&dir).await, dir.path().join("log"));
+        let log = open(&dir).await;
+        let log_dir = dir.path().join("log");
         for _ in 0..3 {
             append(&log, &lane("a"), &"x".repeat(200)).await;
         }
-        let base = segment::list_base_offsets(&place).unwrap()[deleted];
-        fs::remove_file(segment_path(&place, base)).unwrap();
+        let base = segment::list_base_offsets(&log_dir).unwrap()[deleted];
+        fs::remove_file(segment_path(&log_dir, base)).unwrap();
         let read = log.read(Position::new(base + 1), None, 1, Duration::ZERO).await;
         assert!(matches!(read, Err(SinkError::Rejected(_))), "{read:?}");
     }

@@ -1,4 +1,7 @@
-//! The calls of JetStream that a topic needs, as JSON over plain requests.
+//! A minimal JetStream client for the NATS log: API calls, conditional publishes and reads of stored messages.
+//!
+//! It sends JSON in plain NATS requests. A request fails early if the connection is lost, or if the server reports a
+//! missing permission, because no response will follow in either case.
 
 use std::{fmt, time::Duration};
 
@@ -16,17 +19,18 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::error::SinkError;
 
-/// Longest time that an answer takes.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most messages of one read.
+/// The most messages that one read requests.
 const MAX_MESSAGES: usize = 1000;
+/// The header that makes a publish conditional.
 const EXPECTED_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
-/// Too many consumers, JetStream is off for the account or server, an oversize message, a sealed stream, a denied purge.
-const PERMANENT: [u64; 6] = [10_026, 10_039, 10_076, 10_054, 10_109, 10_110];
-const NOT_FOUND: u16 = 404;
-const END_OF_BATCH: u16 = 204;
+/// JetStream's error codes that a retry cannot fix: too many consumers, JetStream is off for the account or the server,
+/// an oversize message, a sealed stream, and a denied purge.
+const PERMANENT_ERRORS: [u64; 6] = [10_026, 10_039, 10_076, 10_054, 10_109, 10_110];
+const STATUS_NOT_FOUND: u16 = 404;
+const STATUS_END_OF_BATCH: u16 = 204;
 
-/// A definite answer of the server that is no success.
+/// The `error` object of a JetStream response.
 #[derive(Debug, Clone, Deserialize)]
 // `expecting` keeps the text of a decoding error independent of the name of this type.
 #[serde(expecting = "struct Refused")]
@@ -45,40 +49,42 @@ impl fmt::Display for ErrorResponse {
 
 #[derive(Debug)]
 pub(super) enum RequestFailure {
+    /// The server responded with an error.
     Rejected(ErrorResponse),
-    /// Nobody knows whether it was done.
+    /// No usable response arrived, so the request may or may not have been applied.
     NoResponse(String),
-    /// The server's report of a missing permission.
+    /// The server reported a missing permission, with this text.
     Denied(String),
 }
 
 impl RequestFailure {
     pub(super) fn has_code(&self, code: u64) -> bool {
-        matches!(self, Self::Rejected(refused) if refused.code == code)
+        matches!(self, Self::Rejected(rejection) if rejection.code == code)
     }
 }
 
 impl From<RequestFailure> for SinkError {
     fn from(failure: RequestFailure) -> Self {
         match failure {
-            RequestFailure::Rejected(refused) if PERMANENT.contains(&refused.code) => {
-                Self::rejected(format!("NATS rejected the request: {refused}; check the stream and account settings"))
+            RequestFailure::Rejected(rejection) if PERMANENT_ERRORS.contains(&rejection.code) => {
+                Self::rejected(format!("NATS rejected the request: {rejection}; check the stream and account settings"))
             }
-            RequestFailure::Rejected(refused) => Self::indeterminate(format!("NATS request failed: {refused}")),
-            RequestFailure::Denied(why) => {
-                Self::rejected(format!("NATS denied access: {why}; grant the user this permission"))
+            RequestFailure::Rejected(rejection) => Self::indeterminate(format!("NATS request failed: {rejection}")),
+            RequestFailure::Denied(reason) => {
+                Self::rejected(format!("NATS denied access: {reason}; grant the user this permission"))
             }
-            RequestFailure::NoResponse(why) => Self::indeterminate(why),
+            RequestFailure::NoResponse(reason) => Self::indeterminate(reason),
         }
     }
 }
 
-/// A message of the stream.
+/// A message that was read from the stream.
 pub(super) struct StoredMessage {
+    /// Its stream sequence.
     pub(super) at: Position,
     pub(super) subject: String,
     pub(super) payload: Bytes,
-    /// It has the header that every release of the SDK sets.
+    /// Whether it has the [`EXPECTED_SEQUENCE`] header, which every release of the SDK sets.
     pub(super) was_conditional: bool,
 }
 
@@ -86,7 +92,7 @@ pub(super) struct StoredMessage {
 pub(super) struct JetStreamApi {
     pub(super) client: Client,
     pub(super) stream: String,
-    /// Changes whenever the connection is lost: what was asked before will not be answered.
+    /// Changes whenever the connection is lost. Requests that were sent before then will get no response.
     pub(super) disconnects: watch::Receiver<()>,
     /// The last error that the server sent outside a response.
     pub(super) server_error: watch::Receiver<String>,
@@ -94,13 +100,15 @@ pub(super) struct JetStreamApi {
 
 impl JetStreamApi {
     /// Waits for a response, unless the connection is lost or the server denies the subject.
-    async fn answer<T>(
+    async fn await_response<T>(
         &self,
         subject: &str,
         response: impl Future<Output = Result<T, RequestError>>,
     ) -> Result<T, RequestFailure> {
-        let (mut lost, mut server_error) = (self.disconnects.clone(), self.server_error.clone());
-        lost.mark_unchanged();
+        let mut disconnects = self.disconnects.clone();
+        let mut server_error = self.server_error.clone();
+        // Earlier events do not concern this request.
+        disconnects.mark_unchanged();
         server_error.mark_unchanged();
         let denied = async {
             loop {
@@ -112,8 +120,10 @@ impl JetStreamApi {
             }
         };
         tokio::select! {
-            response = response => response.map_err(|error| RequestFailure::NoResponse(unanswered(&error))),
-            Ok(()) = lost.changed() => Err(RequestFailure::NoResponse("the connection to NATS was lost".to_owned())),
+            response = response => response.map_err(|error| RequestFailure::NoResponse(no_response_reason(&error))),
+            Ok(()) = disconnects.changed() => {
+                Err(RequestFailure::NoResponse("the connection to NATS was lost".to_owned()))
+            }
             Some(text) = denied => Err(RequestFailure::Denied(text)),
         }
     }
@@ -121,19 +131,20 @@ impl JetStreamApi {
     async fn request(&self, call: &str, body: &Value) -> Result<Message, RequestFailure> {
         let subject = format!("$JS.API.{call}");
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        self.answer(&subject, self.client.request(subject.clone(), body)).await
+        self.await_response(&subject, self.client.request(subject.clone(), body)).await
     }
 
+    /// Calls `$JS.API.<call>`, and returns its JSON response.
     pub(super) async fn call(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
-        read(self.request(call, body).await?)
+        parse_json_response(self.request(call, body).await?)
     }
 
-    /// Asks for something about the stream.
+    /// Calls `$JS.API.STREAM.<call>.<stream>`, for example `INFO` or `PURGE`.
     pub(super) async fn call_stream(&self, call: &str, body: &Value) -> Result<Value, RequestFailure> {
         self.call(&format!("STREAM.{call}.{}", self.stream), body).await
     }
 
-    /// Appends, if the last message of the subject is at `after`.
+    /// Publishes a message on condition that the subject's last sequence is `after`, or 0 for an empty subject.
     pub(super) async fn publish(
         &self,
         subject: String,
@@ -143,27 +154,25 @@ impl JetStreamApi {
         let mut headers = HeaderMap::new();
         headers.insert(EXPECTED_SEQUENCE, after.to_string().as_str());
         headers.insert("Nats-Expected-Stream", self.stream.as_str());
-        let answer =
-            read(self.answer(&subject, self.client.request_with_headers(subject.clone(), headers, payload)).await?)?;
-        let at = answer.get("seq").and_then(Value::as_u64).filter(|at| *at > 0);
-        at.map(Position::new)
-            .ok_or_else(|| RequestFailure::NoResponse(format!("the NATS response has no sequence: {answer}")))
-    }
-
-    /// One message, by any replica.
-    pub(super) async fn get(&self, what: &Value) -> Result<Option<StoredMessage>, SinkError> {
-        match stored(self.request(&format!("DIRECT.GET.{}", self.stream), what).await?)? {
-            Got::Message(message) => Ok(Some(message)),
-            Got::End => Ok(None),
+        let request = self.client.request_with_headers(subject.clone(), headers, payload);
+        let response = parse_json_response(self.await_response(&subject, request).await?)?;
+        match response.get("seq").and_then(Value::as_u64) {
+            Some(sequence) if sequence > 0 => Ok(Position::new(sequence)),
+            _ => Err(RequestFailure::NoResponse(format!("the NATS response has no sequence: {response}"))),
         }
     }
 
-    /// One message, from the leader. Unlike a replica's response, this is never stale.
-    pub(super) async fn get_from_leader(&self, what: &Value) -> Result<StoredMessage, RequestFailure> {
-        let response = self.call_stream("MSG.GET", what).await?;
+    /// Fetches the message that matches the query from any replica, so the result may be stale.
+    pub(super) async fn get(&self, query: &Value) -> Result<Option<StoredMessage>, SinkError> {
+        parse_direct_get(self.request(&format!("DIRECT.GET.{}", self.stream), query).await?)
+    }
+
+    /// Fetches the message that matches the query from the leader. Unlike a replica's response, this is never stale.
+    pub(super) async fn get_from_leader(&self, query: &Value) -> Result<StoredMessage, RequestFailure> {
+        let response = self.call_stream("MSG.GET", query).await?;
         let field = |name: &str| response.get("message")?.get(name);
         let decoded = |name| STANDARD.decode(field(name).and_then(Value::as_str).unwrap_or_default()).ok();
-        let stored = || {
+        let parse_message = || {
             Some(StoredMessage {
                 at: Position::new(field("seq")?.as_u64()?),
                 subject: field("subject")?.as_str()?.to_owned(),
@@ -171,10 +180,11 @@ impl JetStreamApi {
                 was_conditional: String::from_utf8_lossy(&decoded("hdrs")?).contains(EXPECTED_SEQUENCE),
             })
         };
-        stored().ok_or_else(|| RequestFailure::NoResponse("the NATS response has no valid message".to_owned()))
+        parse_message().ok_or_else(|| RequestFailure::NoResponse("the NATS response has no valid message".to_owned()))
     }
 
-    /// Messages from a position on, by any replica: as far as it has them, and without leaving one out.
+    /// Reads a batch of the subject's messages from any replica, starting at `from`. A lagging replica may return fewer
+    /// than the stream has, but skips none.
     pub(super) async fn read(
         &self,
         from: Position,
@@ -182,74 +192,72 @@ impl JetStreamApi {
         max_bytes: usize,
     ) -> Result<Vec<StoredMessage>, SinkError> {
         let inbox = self.client.new_inbox();
-        let mut answers = self.client.subscribe(inbox.clone()).await.map_err(SinkError::indeterminate)?;
-        let (call, seq) = (format!("$JS.API.DIRECT.GET.{}", self.stream), from.as_u64().max(1));
+        let mut responses = self.client.subscribe(inbox.clone()).await.map_err(SinkError::indeterminate)?;
+        let call = format!("$JS.API.DIRECT.GET.{}", self.stream);
+        let seq = from.as_u64().max(1);
         let body = json!({"seq": seq, "next_by_subj": subject, "batch": MAX_MESSAGES, "max_bytes": max_bytes});
         let receive = async {
             let sent = self.client.publish_with_reply(call.clone(), inbox, body.to_string().into()).await;
             sent.map_err(SinkError::indeterminate)?;
             let mut messages = Vec::new();
             loop {
-                let Ok(Some(answer)) = timeout(REQUEST_TIMEOUT, answers.next()).await else {
+                let Ok(Some(response)) = timeout(REQUEST_TIMEOUT, responses.next()).await else {
                     return Err(SinkError::indeterminate("the NATS read timed out"));
                 };
-                match stored(answer)? {
-                    Got::Message(message) => messages.push(message),
-                    Got::End => return Ok(messages),
+                match parse_direct_get(response)? {
+                    Some(message) => messages.push(message),
+                    None => return Ok(messages),
                 }
             }
         };
-        self.answer(&call, async { Ok(receive.await) }).await?
+        // `receive` has its own error type, so its whole result passes through as the response.
+        self.await_response(&call, async { Ok(receive.await) }).await?
     }
 }
 
+/// Returns whether a server error denies a publish to this subject, or a subscription, which every response needs.
 fn is_denial(server_error: &str, subject: &str) -> bool {
     let text = server_error.to_lowercase();
     text.contains("permissions violation")
         && (text.contains("subscription") || text.contains(&format!("\"{}\"", subject.to_lowercase())))
 }
 
-fn unanswered(error: &RequestError) -> String {
+fn no_response_reason(error: &RequestError) -> String {
     if error.kind() == RequestErrorKind::NoResponders {
-        let why =
+        let reason =
             "JetStream does not respond: it is disabled (use `nats-server -js`), is starting, or lacks the stream";
-        return why.to_owned();
+        return reason.to_owned();
     }
     format!("no response from NATS: {error}")
 }
 
-enum Got {
-    Message(StoredMessage),
-    End,
-}
-
-fn stored(message: Message) -> Result<Got, SinkError> {
+/// Parses one response to a direct get. Returns `None` if no message matches, or if the batch has ended.
+fn parse_direct_get(message: Message) -> Result<Option<StoredMessage>, SinkError> {
     match message.status.map(|status| status.as_u16()) {
         None | Some(200) => {}
-        Some(NOT_FOUND | END_OF_BATCH) => return Ok(Got::End),
+        Some(STATUS_NOT_FOUND | STATUS_END_OF_BATCH) => return Ok(None),
         Some(status) => {
-            let why = message.description.unwrap_or_default();
-            return Err(SinkError::indeterminate(format!("NATS read failed: {status} {why}")));
+            let reason = message.description.unwrap_or_default();
+            return Err(SinkError::indeterminate(format!("NATS read failed: {status} {reason}")));
         }
     }
     let header = |name: &str| Some(message.headers.as_ref()?.get(name)?.to_string());
     let at = header("Nats-Sequence").and_then(|at| at.parse().ok()).map(Position::new);
     let was_conditional = header(EXPECTED_SEQUENCE).is_some();
     match (at, header("Nats-Subject")) {
-        (Some(at), Some(subject)) => {
-            Ok(Got::Message(StoredMessage { at, subject, payload: message.payload, was_conditional }))
-        }
+        (Some(at), Some(subject)) => Ok(Some(StoredMessage { at, subject, payload: message.payload, was_conditional })),
         _ => Err(SinkError::indeterminate("NATS sent a message without its position")),
     }
 }
 
-fn read(message: Message) -> Result<Value, RequestFailure> {
-    let mut answer: Value = serde_json::from_slice(&message.payload)
+/// Parses a JetStream response, and converts its `error` field to a failure.
+fn parse_json_response(message: Message) -> Result<Value, RequestFailure> {
+    let mut response: Value = serde_json::from_slice(&message.payload)
         .map_err(|error| RequestFailure::NoResponse(format!("the NATS response is not JSON: {error}")))?;
-    match answer.get_mut("error").map(Value::take) {
-        None | Some(Value::Null) => Ok(answer),
+    match response.get_mut("error").map(Value::take) {
+        None | Some(Value::Null) => Ok(response),
         Some(error) => Err(match serde_json::from_value(error) {
-            Ok(refused) => RequestFailure::Rejected(refused),
+            Ok(rejection) => RequestFailure::Rejected(rejection),
             Err(error) => RequestFailure::NoResponse(error.to_string()),
         }),
     }

@@ -1,8 +1,11 @@
-//! A client's claims, in a lane of their own. They need no other permission than messages do, and a restored stream has
-//! the claims that belong to its data.
+//! Stores a client's *claims*: the key-value records by which a job detects a second copy of itself, or lost commits.
 //!
-//! Every change appends a frame with one message. Its headers map all keys to the frames that hold their values, and its
-//! payload is the new value. The same frame aborts that message, so readers of all releases skip it.
+//! They are kept in the topic's stream, in a separate lane (subject) for each client. They therefore need no other
+//! permission than messages do, and a restored stream has the claims that belong to its data.
+//!
+//! Every change appends a frame that holds one topic message. The message's headers are the *index*, which maps every
+//! key to the frame with its value, and its payload is the new value. The append is conditional, and is retried after a
+//! conflict. The same frame aborts the message's transaction, so readers of all releases skip it.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +27,7 @@ use crate::{
 };
 
 const SUFFIX: &str = "~claims";
-/// In an index, the position of the frame that contains it.
+/// In an index, stands for the frame that contains the index, whose position is unknown until it is appended.
 const THIS_FRAME: Position = Position::new(0);
 
 pub(super) struct ClaimLane {
@@ -32,17 +35,20 @@ pub(super) struct ClaimLane {
     lane: LaneName,
 }
 
-/// The records as of the lane's last frame.
+/// The keys as of the lane's last frame.
 #[derive(Default)]
 struct Index {
+    /// The position of that frame, or `None` if the lane is empty.
     head: Option<Position>,
+    /// For each key, the position of the frame that holds its value.
     values: BTreeMap<String, Position>,
 }
 
 impl ClaimLane {
     pub(super) fn for_client(log: &NatsLog, client: &ClientName) -> Option<Self> {
-        // The checksum keeps apart names that are too long to take the suffix.
-        let (name, checksum) = (client.as_str(), crc32fast::hash(client.as_str().as_bytes()));
+        // A long name is truncated to fit the suffix. The checksum of the full name keeps such names distinct.
+        let name = client.as_str();
+        let checksum = crc32fast::hash(name.as_bytes());
         let name = format!("{name:.180}~{checksum:08x}{SUFFIX}").parse().ok()?;
         Some(Self { log: log.clone(), lane: LaneName::Client(name) })
     }
@@ -56,36 +62,43 @@ impl ClaimLane {
         Ok(lanes.map(|lane| Self { log: log.clone(), lane }).collect())
     }
 
-    /// Rewrites the records that a trim below this position would remove.
+    /// Appends a new copy of each value that a trim below this position would remove.
     pub(super) async fn copy_forward(&self, below: Position) -> Result<(), SinkError> {
         loop {
-            let mut index = self.index().await?;
+            let mut index = self.read_index().await?;
             let Some((key, at)) = index.values.iter().find(|(_, at)| **at < below) else { return Ok(()) };
-            let (key, value) = (key.clone(), self.value(*at).await?);
+            let key = key.clone();
+            let value = self.read_value(*at).await?;
             match value {
                 Some(_) => index.values.insert(key, THIS_FRAME),
+                // The value's frame was already purged.
                 None => index.values.remove(&key),
             };
+            // After a conflict, the next iteration finds the same key again.
             self.append(index, value.unwrap_or_default()).await?;
         }
     }
 
-    /// Frees the superseded frames before `cut`, without writing. The last of them may be a reader's anchor, and stays.
+    /// Purges the superseded frames before `cut`, without appending. The last frame before `cut` stays, because it may
+    /// be a reader's anchor: the frame by which the reader checks that the log was not replaced.
     pub(super) async fn purge_unused(&self, cut: Position) -> Result<(), SinkError> {
-        let index = self.index().await?;
+        let index = self.read_index().await?;
         let Some(last) = self.log.last_frame(&self.lane, Some(cut)).await? else { return Ok(()) };
-        let keep = index.values.into_values().fold(last.at, Position::min);
-        if keep.as_u64() > 1 {
-            self.log.api.call_stream("PURGE", &json!({"filter": last.subject, "seq": keep})).await?;
+        let keep_from = index.values.into_values().fold(last.at, Position::min);
+        // Without a sequence above 1, NATS would purge the whole subject.
+        if keep_from.as_u64() > 1 {
+            self.log.api.call_stream("PURGE", &json!({"filter": last.subject, "seq": keep_from})).await?;
         }
         Ok(())
     }
 
-    async fn fetch(&self, what: &Value) -> Result<Option<StoredMessage>, SinkError> {
-        match self.log.api.get_from_leader(what).await {
+    /// Fetches a message from the leader, because a claim store must be strongly consistent.
+    async fn fetch(&self, query: &Value) -> Result<Option<StoredMessage>, SinkError> {
+        match self.log.api.get_from_leader(query).await {
             Ok(message) => Ok(Some(message)),
             Err(failure) if failure.has_code(MESSAGE_NOT_FOUND) => Ok(None),
             Err(failure) => {
+                // If the stream is really gone, `stream_info` returns a permanent error.
                 if failure.has_code(STREAM_NOT_FOUND) {
                     self.log.stream_info(&Value::Null).await?;
                 }
@@ -94,39 +107,44 @@ impl ClaimLane {
         }
     }
 
-    async fn index(&self) -> Result<Index, SinkError> {
+    /// Reads the newest index.
+    async fn read_index(&self) -> Result<Index, SinkError> {
         let mut found = self.fetch(&json!({"last_by_subj": self.log.topic.subject(&self.lane)})).await?;
-        if let Some(stray) = found.as_ref().filter(|message| self.log.lane_of(message).is_none()) {
-            found = self.log.last_frame(&self.lane, Some(stray.at)).await?;
+        // Skip the messages of other publishers.
+        if let Some(foreign) = found.as_ref().filter(|message| self.log.lane_of(message).is_none()) {
+            found = self.log.last_frame(&self.lane, Some(foreign.at)).await?;
         }
         let head = found.as_ref().map(|message| message.at);
         while let Some(StoredMessage { at, payload, .. }) = found {
             let frame = Frame::decode(&payload).map_err(|damaged| damaged.at(at))?;
             let previous = frame.after;
             if let Some(message) = message_in(frame) {
-                let entry = |(key, position): (String, Bytes)| {
+                let parse_entry = |(key, position): (String, Bytes)| {
                     let position = Position::new(u64::from_be_bytes(*position.first_chunk()?));
                     Some((key, if position == THIS_FRAME { at } else { position }))
                 };
-                return Ok(Index { head, values: message.headers.into_iter().filter_map(entry).collect() });
+                return Ok(Index { head, values: message.headers.into_iter().filter_map(parse_entry).collect() });
             }
-            // A trim by an earlier release appends a bare checkpoint.
+            // A trim by an older release appends a snapshot without a message. The index is in an earlier frame.
             let Some(previous) = previous else { break };
             found = self.fetch(&json!({"seq": previous})).await?;
         }
         Ok(Index { head, ..Index::default() })
     }
 
-    async fn value(&self, at: Position) -> Result<Option<Bytes>, SinkError> {
+    /// Reads the value in the frame at this position. Returns `None` if that frame was purged.
+    async fn read_value(&self, at: Position) -> Result<Option<Bytes>, SinkError> {
         let Some(stored) = self.fetch(&json!({"seq": at})).await? else { return Ok(None) };
         let frame = Frame::decode(&stored.payload).map_err(|damaged| damaged.at(at))?;
         Ok(message_in(frame).map(|message| message.payload))
     }
 
-    /// Returns `false` if the lane has changed since the index was read.
+    /// Appends a changed index and its new value. Returns `false` if the lane has changed since the index was read.
     async fn append(&self, index: Index, value: Bytes) -> Result<bool, SinkError> {
-        let (after, frame) = (index.head, encode(index, value)?);
-        let (size, limit) = (frame.len(), self.log.max_frame_bytes);
+        let after = index.head;
+        let frame = encode_frame(index, value)?;
+        let size = frame.len();
+        let limit = self.log.max_frame_bytes;
         if size > limit {
             return Err(SinkError::rejected(format!(
                 "a commit record of {size} bytes exceeds the message limit of {limit}; raise max_payload in NATS and \
@@ -142,13 +160,14 @@ impl ClaimLane {
     }
 }
 
-fn encode(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkError> {
+/// Encodes a frame with an empty snapshot, a transaction of one message, and that transaction's abort marker.
+fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkError> {
     let writer = Uuid::new_v4();
     let txn_id = Builder::from_bytes(writer.into_bytes()).with_version(Version::SortRand).into_uuid();
     let txn_id = TxnId::try_from(txn_id).map_err(SinkError::rejected)?;
     let headers = values.into_iter().map(|(key, at)| (key, at.as_u64().to_be_bytes().to_vec().into())).collect();
     let messages = vec![Message { key: None, headers, payload }];
-    // Readers in log order ignore an outcome without `first`. Any lower bound will do for an abort.
+    // Readers in log order ignore a marker without `first`. For an abort marker, any lower bound will do.
     let first = Some(head.unwrap_or_default().next());
     let items = vec![
         Item::Checkpoint(LaneState::default()),
@@ -165,16 +184,17 @@ fn message_in(frame: Frame) -> Option<Message> {
 #[async_trait]
 impl ClaimStore for ClaimLane {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
-        Ok(self.index().await?.values.into_keys().collect())
+        Ok(self.read_index().await?.values.into_keys().collect())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        let mut missing = None;
-        // A trim can move the value between the two reads.
-        while let Some(at) = self.index().await?.values.remove(key).filter(|at| Some(*at) != missing) {
-            match self.value(at).await? {
+        let mut purged_at = None;
+        // A trim can move the value between the read of the index and that of the value, so read the index again. If it
+        // still points to the same purged frame, the value is gone.
+        while let Some(at) = self.read_index().await?.values.remove(key).filter(|at| Some(*at) != purged_at) {
+            match self.read_value(at).await? {
                 Some(value) => return Ok(Some(value.into())),
-                None => missing = Some(at),
+                None => purged_at = Some(at),
             }
         }
         Ok(None)
@@ -182,7 +202,7 @@ impl ClaimStore for ClaimLane {
 
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         loop {
-            let mut index = self.index().await?;
+            let mut index = self.read_index().await?;
             index.values.insert(key.to_owned(), THIS_FRAME);
             if self.append(index, Bytes::copy_from_slice(value)).await? {
                 return Ok(());
@@ -192,8 +212,11 @@ impl ClaimStore for ClaimLane {
 
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
         loop {
-            let mut index = self.index().await?;
-            if index.values.remove(key).is_none() || self.append(index, Bytes::new()).await? {
+            let mut index = self.read_index().await?;
+            if index.values.remove(key).is_none() {
+                return Ok(());
+            }
+            if self.append(index, Bytes::new()).await? {
                 return Ok(());
             }
         }

@@ -1,4 +1,4 @@
-//! Connecting and authenticating.
+//! Builds a [`NatsLog`]: connects to the servers with the configured credentials and TLS, and opens the topic's stream.
 
 use std::{fmt, ops::RangeInclusive, path::PathBuf, sync::Arc};
 
@@ -20,10 +20,11 @@ pub struct NatsLogBuilder {
     topic: NatsTopic,
     durability: Durability,
     token: Option<String>,
-    user: Option<(String, String)>,
-    credentials: Option<PathBuf>,
-    certificates: Option<PathBuf>,
-    identity: Option<(PathBuf, PathBuf)>,
+    user_and_password: Option<(String, String)>,
+    credentials_file: Option<PathBuf>,
+    root_certificates: Option<PathBuf>,
+    /// The files of the certificate and of its key.
+    client_certificate: Option<(PathBuf, PathBuf)>,
     max_bytes: Option<u64>,
     accepted_gaps: Vec<RangeInclusive<u64>>,
 }
@@ -45,10 +46,10 @@ impl NatsLog {
             topic,
             durability,
             token: None,
-            user: None,
-            credentials: None,
-            certificates: None,
-            identity: None,
+            user_and_password: None,
+            credentials_file: None,
+            root_certificates: None,
+            client_certificate: None,
             max_bytes: None,
             accepted_gaps: Vec::new(),
         }
@@ -66,28 +67,28 @@ impl NatsLogBuilder {
     /// Authenticates with a user and password, overriding those in the URL.
     #[must_use]
     pub fn user_and_password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.user = Some((user.into(), password.into()));
+        self.user_and_password = Some((user.into(), password.into()));
         self
     }
 
     /// Authenticates with a `.creds` file.
     #[must_use]
     pub fn credentials_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.credentials = Some(path.into());
+        self.credentials_file = Some(path.into());
         self
     }
 
     /// Trusts the certificate authorities in this PEM file instead of the system's.
     #[must_use]
     pub fn root_certificates(mut self, path: impl Into<PathBuf>) -> Self {
-        self.certificates = Some(path.into());
+        self.root_certificates = Some(path.into());
         self
     }
 
     /// Presents a client certificate. Both files are PEM.
     #[must_use]
     pub fn client_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        self.identity = Some((certificate.into(), key.into()));
+        self.client_certificate = Some((certificate.into(), key.into()));
         self
     }
 
@@ -112,29 +113,31 @@ impl NatsLogBuilder {
     /// It rejects, by name, stream settings that could remove or change messages, and size limits below 64 KiB.
     ///
     /// # Errors
-    /// [`SinkError::Rejected`] for wrong credentials, an old server or an unsuitable stream. [`SinkError::Retry`] if the
-    /// servers are unreachable.
+    /// [`SinkError::Rejected`] for wrong credentials, an old server or an unsuitable stream. [`SinkError::Retry`] if
+    /// the servers are unreachable.
     pub async fn connect(self) -> Result<NatsLog, SinkError> {
         let servers: Result<Vec<ServerAddr>, _> = self.urls.split(',').map(|url| url.trim().parse()).collect();
         let servers = servers.map_err(|_| {
             SinkError::rejected("invalid NATS URL; use nats://user:password@host:port and percent-encode the password")
         })?;
-        let ((losing, lost), (reporting, server_error)) = (watch::channel(()), watch::channel(String::new()));
-        let note = move |event| {
+        // Disconnects and permission errors arrive as events. These channels let them fail the pending requests.
+        let (disconnect_sender, disconnects) = watch::channel(());
+        let (error_sender, server_error) = watch::channel(String::new());
+        let on_event = move |event| {
             match event {
-                Event::Disconnected => losing.send_replace(()),
-                Event::ServerError(ServerError::Other(text)) => drop(reporting.send_replace(text)),
+                Event::Disconnected => disconnect_sender.send_replace(()),
+                Event::ServerError(ServerError::Other(text)) => drop(error_sender.send_replace(text)),
                 _ => {}
             }
             std::future::ready(())
         };
-        let client =
-            self.options(&servers).await?.event_callback(note).connect(servers).await.map_err(not_connected)?;
+        let options = self.options(&servers).await?.event_callback(on_event);
+        let client = options.connect(servers).await.map_err(connect_error)?;
         if !client.is_server_compatible(2, 11, 0) {
             let version = client.server_info().version;
             return Err(SinkError::rejected(format!("NATS {version} is too old for topics; upgrade to 2.11 or newer")));
         }
-        let api = JetStreamApi { client, stream: self.topic.stream_name(), disconnects: lost, server_error };
+        let api = JetStreamApi { client, stream: self.topic.stream_name(), disconnects, server_error };
         let (id, max_frame_bytes) =
             stream_config::open_or_create(&api, &self.topic, self.durability, self.max_bytes).await?;
         let Self { topic, accepted_gaps, .. } = self;
@@ -144,7 +147,8 @@ impl NatsLogBuilder {
     async fn options(&self, servers: &[ServerAddr]) -> Result<ConnectOptions, SinkError> {
         let mut options = ConnectOptions::new().name("ratified").request_timeout(Some(REQUEST_TIMEOUT));
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        if self.token.is_none() && self.user.is_none() && self.credentials.is_none() {
+        // Credentials in a URL apply only if the builder has none.
+        if self.token.is_none() && self.user_and_password.is_none() && self.credentials_file.is_none() {
             options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
                 Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
                 Some((token, None)) => options.token(decode(token)),
@@ -154,43 +158,47 @@ impl NatsLogBuilder {
         if let Some(token) = self.token.clone() {
             options = options.token(token);
         }
-        if let Some((user, password)) = self.user.clone() {
+        if let Some((user, password)) = self.user_and_password.clone() {
             options = options.user_and_password(user, password);
         }
-        let unreadable =
+        let read_error =
             |path: &PathBuf, error| SinkError::rejected(format!("cannot read {}: {error}", path.display()));
-        if let Some(path) = &self.credentials {
-            options = options.credentials_file(path).await.map_err(|error| unreadable(path, error))?;
+        if let Some(path) = &self.credentials_file {
+            options = options.credentials_file(path).await.map_err(|error| read_error(path, error))?;
         }
-        let readable =
-            |path: &PathBuf| std::fs::File::open(path).map(|_| path.clone()).map_err(|error| unreadable(path, error));
-        if let Some(path) = &self.certificates {
-            options = options.add_root_certificates(readable(path)?);
+        let check_readable =
+            |path: &PathBuf| std::fs::File::open(path).map(|_| path.clone()).map_err(|error| read_error(path, error));
+        if let Some(path) = &self.root_certificates {
+            options = options.add_root_certificates(check_readable(path)?);
         }
-        if let Some((certificate, key)) = &self.identity {
-            options = options.add_client_certificate(readable(certificate)?, readable(key)?);
+        if let Some((certificate, key)) = &self.client_certificate {
+            options = options.add_client_certificate(check_readable(certificate)?, check_readable(key)?);
         }
-        // The client builds its TLS configuration from the process-wide provider, and panics if two are linked and none is
-        // installed. Letting it build one keeps certificate files reloading on each reconnect.
-        if self.certificates.is_some() || self.identity.is_some() || servers.iter().any(ServerAddr::tls_required) {
+        let uses_tls = self.root_certificates.is_some()
+            || self.client_certificate.is_some()
+            || servers.iter().any(ServerAddr::tls_required);
+        if uses_tls {
+            // Let the client build its TLS configuration, so that it reloads the certificate files on each reconnect.
+            // It uses the process-wide crypto provider, and panics if two are linked and none is installed.
             let _already_installed = crate::api::connection::tls::crypto_provider().install_default();
             return Ok(options);
         }
         // A server may still demand TLS.
-        let system = crate::api::Tls::default().read_files()?.client_config().map_err(SinkError::Rejected)?;
-        Ok(options.tls_client_config(system).tls_optional())
+        let system_tls = crate::api::Tls::default().read_files()?.client_config().map_err(SinkError::Rejected)?;
+        Ok(options.tls_client_config(system_tls).tls_optional())
     }
 }
 
-fn not_connected(error: ConnectError) -> SinkError {
+/// Classifies a failed connection attempt. A wrong setting is permanent, and any other failure may be retried.
+fn connect_error(error: ConnectError) -> SinkError {
     let text = format!("cannot connect to NATS: {error}");
     // A rejected handshake can arrive as an I/O error.
     let is_tls = ["invalid peer certificate", "received fatal alert"].iter().any(|symptom| text.contains(symptom));
-    let remedy = match error.kind() {
+    let setting = match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => "the credentials",
         ConnectErrorKind::ServerParse | ConnectErrorKind::Configuration => "the URL",
         kind if is_tls || kind == ConnectErrorKind::Tls => "root_certificates and client_certificate",
         _ => return SinkError::determinate(text),
     };
-    SinkError::rejected(format!("{text}; check {remedy}"))
+    SinkError::rejected(format!("{text}; check {setting}"))
 }

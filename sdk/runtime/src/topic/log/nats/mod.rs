@@ -1,12 +1,14 @@
 //! A log in NATS JetStream: a stream for each topic, and a subject for each lane (one client's or consumer's frames).
 //!
+//! Each frame (a batch that is appended atomically) is one NATS message, and its position is the stream sequence.
+//!
 //! 1. Connect (`connect.rs`), then create the stream or validate its settings (`stream_config.rs`).
 //! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`), on condition that the subject's last
 //!    sequence is the expected one (`api.rs`).
 //! 3. Read from any replica. Skip the messages of other publishers, and report purged ranges (`read.rs`).
 //! 4. Trim by purging the stream. A full stream first needs space for the trim's own frames (`reclaim.rs`, `notes.rs`).
 //!
-//! `claims.rs` stores each client's claims in a lane of their own.
+//! `claims.rs` stores the records by which a job detects a second copy of itself, in a separate lane for each client.
 
 mod api;
 mod claims;
@@ -47,15 +49,17 @@ use crate::{
     error::SinkError,
 };
 
-/// Between two looks at a stream that says nothing new.
-const POLL: Duration = Duration::from_millis(10);
+/// How often a waiting read checks for new frames.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// JetStream's error codes for a publish whose expected sequence is not the subject's last one.
 const WRONG_LAST_SEQUENCE: [u64; 2] = [10_071, 10_164];
-/// No room: memory, disk, or the stream's bounds. Nothing was stored.
-const NO_ROOM: [u64; 4] = [10_002, 10_023, 10_047, 10_077];
+/// JetStream's error codes for exhausted memory, disk space or stream limits. The message was not stored.
+const STORAGE_FULL: [u64; 4] = [10_002, 10_023, 10_047, 10_077];
 /// A writer checks this often that the stream was not recreated.
-const IDENTIFY_EVERY: Duration = Duration::from_secs(1);
+const ID_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How acknowledged writes survive a power failure. By default NATS acknowledges before it syncs, and clients cannot detect that.
+/// How acknowledged writes survive a power failure. By default NATS acknowledges before it syncs, and clients cannot
+/// detect that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// The servers are configured with `jetstream { sync_interval: always }`.
@@ -93,8 +97,9 @@ pub struct NatsLog {
     topic: NatsTopic,
     id: String,
     max_frame_bytes: usize,
+    /// Purged sequences that reads skip without an error.
     accepted_gaps: Vec<RangeInclusive<u64>>,
-    /// When the stream last had this id.
+    /// When the server last confirmed that the stream has this id.
     id_checked_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -109,14 +114,17 @@ impl NatsLog {
         Place::named(format!("NATS stream {}", self.api.stream))
     }
 
-    /// The lanes, including those that hold claims.
+    /// Lists the lanes, including those that hold claims. The server returns the stream's subjects in pages.
     async fn all_lanes(&self) -> Result<Vec<LaneName>, SinkError> {
-        let (mut lanes, mut offset) = (Vec::new(), 0);
+        let mut lanes = Vec::new();
+        let mut offset = 0;
         loop {
             let info =
                 self.stream_info(&json!({"subjects_filter": self.topic.wildcard_subject(), "offset": offset})).await?;
             let page = info.pointer("/state/subjects").and_then(Value::as_object);
-            lanes.extend(page.into_iter().flatten().filter_map(|(subject, _)| self.topic.parse_lane(subject)));
+            if let Some(page) = page {
+                lanes.extend(page.keys().filter_map(|subject| self.topic.parse_lane(subject)));
+            }
             let count = page.map_or(0, |page| page.len() as u64);
             offset += count;
             if count == 0 || offset >= info.get("total").and_then(Value::as_u64).unwrap_or(0) {
@@ -125,12 +133,20 @@ impl NatsLog {
         }
     }
 
-    /// The next message on the subject, if another publisher wrote it.
-    async fn stray_after(&self, subject: &str, after: u64) -> Result<Option<Position>, SinkError> {
+    /// Returns the position of the subject's next message after `after`, if another publisher wrote that message.
+    async fn foreign_message_after(&self, subject: &str, after: u64) -> Result<Option<Position>, SinkError> {
         match self.api.get(&json!({"seq": after.saturating_add(1), "next_by_subj": subject})).await? {
             Some(next) => Ok(self.lane_of(&next).is_none().then_some(next.at)),
-            None => self.check_gap(Position::new(after)).await.map(|_| None),
+            None => {
+                // Without a later message, the expected frame itself may have been purged. That is an error.
+                self.check_gap(Position::new(after)).await?;
+                Ok(None)
+            }
         }
+    }
+
+    fn is_in_accepted_gap(&self, at: Position) -> bool {
+        self.accepted_gaps.iter().any(|gap| gap.contains(&at.as_u64()))
     }
 }
 
@@ -153,29 +169,33 @@ impl Log for NatsLog {
     }
 
     async fn append(&self, lane: &LaneName, after: Option<Position>, frame: Bytes) -> Result<Position, AppendError> {
-        let failed = |error| match error {
+        let to_append_error = |error| match error {
             SinkError::Rejected(_) => AppendError::Failed(error),
             SinkError::Retry { .. } => AppendError::Unknown(error),
         };
-        let identified = *self.id_checked_at.lock().unwrap_or_else(PoisonError::into_inner);
-        // A recreated stream would accept a lane's first frame.
-        if after.is_none() || identified.is_none_or(|at| at.elapsed() >= IDENTIFY_EVERY) {
-            self.stream_info(&Value::Null).await.map_err(failed)?;
+        let id_checked_at = *self.id_checked_at.lock().unwrap_or_else(PoisonError::into_inner);
+        // Always check the stream's id before a lane's first frame, because a recreated stream would accept that frame.
+        if after.is_none() || id_checked_at.is_none_or(|at| at.elapsed() >= ID_CHECK_INTERVAL) {
+            self.stream_info(&Value::Null).await.map_err(to_append_error)?;
         }
-        let (subject, mut after) = (self.topic.subject(lane), after.map_or(0, Position::as_u64));
+        let subject = self.topic.subject(lane);
+        let mut expected_sequence = after.map_or(0, Position::as_u64);
         loop {
-            match self.api.publish(subject.clone(), after, frame.clone()).await {
+            match self.api.publish(subject.clone(), expected_sequence, frame.clone()).await {
                 Ok(at) => return Ok(at),
-                Err(RequestFailure::Rejected(refused)) if WRONG_LAST_SEQUENCE.contains(&refused.code) => {
-                    after =
-                        self.stray_after(&subject, after).await.map_err(failed)?.ok_or(AppendError::Conflict)?.as_u64();
+                Err(RequestFailure::Rejected(response)) if WRONG_LAST_SEQUENCE.contains(&response.code) => {
+                    // Another publisher's message is not part of the lane, so it is no conflict. Retry after it.
+                    match self.foreign_message_after(&subject, expected_sequence).await.map_err(to_append_error)? {
+                        Some(foreign) => expected_sequence = foreign.as_u64(),
+                        None => return Err(AppendError::Conflict),
+                    }
                 }
-                Err(RequestFailure::Rejected(refused)) if NO_ROOM.contains(&refused.code) => {
+                Err(RequestFailure::Rejected(response)) if STORAGE_FULL.contains(&response.code) => {
                     let stream = &self.api.stream;
-                    let why = format!("NATS stream {stream} is full: {refused}; trim the topic or raise the limit");
-                    return Err(AppendError::Failed(SinkError::determinate(why)));
+                    let reason = format!("NATS stream {stream} is full: {response}; trim the topic or raise the limit");
+                    return Err(AppendError::Failed(SinkError::determinate(reason)));
                 }
-                Err(failure) => return Err(failed(failure.into())),
+                Err(failure) => return Err(to_append_error(failure.into())),
             }
         }
     }
@@ -200,20 +220,24 @@ impl Log for NatsLog {
         max_bytes: usize,
         wait: Duration,
     ) -> Result<Vec<ReadFrame>, SinkError> {
-        let since = Instant::now();
+        let started = Instant::now();
         loop {
             let mut frames = match lane {
                 Some(lane) => self.read_lane_frames(lane, from, max_bytes).await?,
                 None => self.read_frames(from, max_bytes).await?,
             };
-            let is_accepted = self.accepted_gaps.iter().any(|gap| gap.contains(&from.as_u64()));
-            if !frames.is_empty() || since.elapsed() >= wait || is_accepted {
-                if frames.is_empty() && lane.is_none() {
-                    frames.extend(self.check_gap(from).await?);
+            // No frame will ever appear in an accepted gap, so waiting there is useless.
+            if !frames.is_empty() || started.elapsed() >= wait || self.is_in_accepted_gap(from) {
+                // An empty read may mean that `from` was purged. That gives an error, or a placeholder if accepted.
+                if frames.is_empty()
+                    && lane.is_none()
+                    && let Some(placeholder) = self.check_gap(from).await?
+                {
+                    frames.push(placeholder);
                 }
                 return Ok(frames);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -223,8 +247,8 @@ impl Log for NatsLog {
 
     async fn bounds(&self) -> Result<Bounds, SinkError> {
         let info = self.stream_info(&Value::Null).await?;
-        let number = |name: &str| info.pointer(&format!("/state/{name}")).and_then(Value::as_u64);
-        match (number("first_seq"), number("last_seq")) {
+        let state_field = |name: &str| info.pointer(&format!("/state/{name}")).and_then(Value::as_u64);
+        match (state_field("first_seq"), state_field("last_seq")) {
             (Some(first), Some(last)) => {
                 Ok(Bounds { first: Position::new(first.max(1)), next: Position::new(last).next() })
             }
@@ -235,6 +259,7 @@ impl Log for NatsLog {
     async fn trim(&self, below: Position) -> Result<(), SinkError> {
         // Listing also checks the stream's identity before anything is purged.
         let notes = self.list_notes().await?;
+        // The purge covers all subjects, so current claims must first move to the end of the stream.
         for claims in ClaimLane::list_all(self).await? {
             claims.copy_forward(below).await?;
         }
@@ -242,6 +267,7 @@ impl Log for NatsLog {
         if below.as_u64() > 1 {
             self.api.call_stream("PURGE", &json!({"seq": below})).await?;
         }
+        // The note for a purged frame is no longer needed.
         for note in notes.iter().filter(|note| matches!(note, Note::Base { at, .. } if *at < below)) {
             self.delete_note(note).await?;
         }

@@ -1,4 +1,10 @@
-//! Reading a stream that others can publish to, purge or recreate.
+//! Reads a topic's frames from its stream, which other NATS clients can publish to, purge or recreate.
+//!
+//! Each frame is one message on the subject of its *lane*: the client or named consumer that appended it.
+//!
+//! - A *foreign* message, which another publisher wrote, is skipped or replaced by a placeholder: an empty frame.
+//! - A purged range inside the stream is an error, unless the user has accepted that gap.
+//! - A deleted or recreated stream is an error. The topic's id in the stream's metadata reveals it.
 
 use std::{
     sync::PoisonError,
@@ -19,11 +25,11 @@ use crate::{
 };
 
 pub(super) const MESSAGE_NOT_FOUND: u64 = 10_037;
-/// A restarting server can briefly deny that a stream exists.
+/// A restarting server can briefly report that a stream does not exist, so that report is checked after this delay.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
 
 impl NatsLog {
-    /// The stream's state, if it is still the stream that was opened.
+    /// Returns the stream's settings and state. Fails if it is no longer the stream that was opened.
     pub(super) async fn stream_info(&self, body: &Value) -> Result<Value, SinkError> {
         let mut info = self.api.call_stream("INFO", body).await;
         let is_missing = |info: &Result<Value, RequestFailure>| {
@@ -33,7 +39,8 @@ impl NatsLog {
             tokio::time::sleep(RECHECK_AFTER).await;
             info = self.api.call_stream("INFO", body).await;
         }
-        if is_missing(&info) || info.as_ref().is_ok_and(|info| stream_config::topic_id(info) != Some(&self.id)) {
+        let is_recreated = info.as_ref().is_ok_and(|info| stream_config::topic_id(info) != Some(&self.id));
+        if is_missing(&info) || is_recreated {
             return Err(SinkError::lost(format!(
                 "NATS stream {} was deleted or recreated and no longer holds topic {}",
                 self.api.stream, self.id
@@ -44,56 +51,77 @@ impl NatsLog {
         Ok(info)
     }
 
-    /// The lane of a frame, or `None` for another publisher's message. A damaged frame still has its header, so it is
-    /// reported rather than skipped.
+    /// Returns the lane of a frame, or `None` for a foreign message. A damaged frame still has the header of its
+    /// conditional publish, so it is reported rather than skipped.
     pub(super) fn lane_of(&self, message: &StoredMessage) -> Option<LaneName> {
         self.topic
             .parse_lane(&message.subject)
             .filter(|_| message.was_conditional || Frame::has_checksum(&message.payload))
     }
 
+    /// Converts a message to its frame, or to a placeholder if it is foreign.
     pub(super) fn to_frame(&self, message: StoredMessage) -> Result<ReadFrame, SinkError> {
-        self.lane_of(&message)
-            .map_or_else(|| placeholder_frame(message.at), |lane| Ok((message.at, lane, message.payload)))
+        match self.lane_of(&message) {
+            Some(lane) => Ok((message.at, lane, message.payload)),
+            None => placeholder_frame(message.at),
+        }
     }
 
-    /// Consecutive frames of all lanes.
+    /// Reads consecutive frames of all lanes. Stops before the first missing sequence.
     pub(super) async fn read_frames(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
         let messages = self.api.read(from, &self.topic.wildcard_subject(), max_bytes).await?;
-        if let Some(stray) = messages.iter().find(|message| self.lane_of(message).is_none()) {
-            tracing::warn!(subject = ?stray.subject, sequence = %stray.at, "skipping NATS messages that this SDK did not write");
+        if let Some(foreign) = messages.iter().find(|message| self.lane_of(message).is_none()) {
+            tracing::warn!(
+                subject = ?foreign.subject,
+                sequence = %foreign.at,
+                "skipping NATS messages that this SDK did not write"
+            );
         }
-        let mut next = from;
+        // The first message may lie after `from` only if the stream was trimmed up to it.
+        let mut start = from;
         if messages.first().is_some_and(|message| message.at > from) {
-            next = self.bounds().await?.first.max(from);
+            start = self.bounds().await?.first.max(from);
         }
-        let run = messages.into_iter().zip(next.as_u64()..).take_while(|(message, at)| message.at.as_u64() == *at);
-        run.map(|(message, _)| self.to_frame(message)).collect()
+        let mut frames = Vec::new();
+        for (message, expected_sequence) in messages.into_iter().zip(start.as_u64()..) {
+            if message.at.as_u64() != expected_sequence {
+                break;
+            }
+            frames.push(self.to_frame(message)?);
+        }
+        Ok(frames)
     }
 
-    /// Explains a position that a replica did not return. `None`: it is trimmed, unwritten or not replicated yet.
+    /// Finds out why a replica returned no message for this position.
+    ///
+    /// Returns `None` if the position is trimmed, not written yet or not replicated yet. If it was purged inside the
+    /// stream, returns a placeholder for an accepted gap, and otherwise a [`PurgedRange`] error.
     pub(super) async fn check_gap(&self, at: Position) -> Result<Option<ReadFrame>, SinkError> {
         let is_inside = async || self.bounds().await.map(|bounds| (bounds.first..bounds.next).contains(&at));
         if !is_inside().await? {
             return Ok(None);
         }
-        // Only the leader responds to this.
+        // Only the leader responds to `MSG.GET`. If it has the message, the replica merely lags.
         match self.api.call_stream("MSG.GET", &json!({"seq": at})).await {
+            Ok(_) => return Ok(None),
             Err(failure) if failure.has_code(MESSAGE_NOT_FOUND) => {}
-            found => return Ok(found.map(|_| None)?),
+            Err(failure) => return Err(failure.into()),
         }
+        // A trim may have removed the message since the first check.
         if !is_inside().await? {
             return Ok(None);
         }
-        if self.accepted_gaps.iter().any(|gap| gap.contains(&at.as_u64())) {
+        if self.is_in_accepted_gap(at) {
             return placeholder_frame(at).map(Some);
         }
-        let next = self.api.get(&json!({"seq": at, "next_by_subj": self.topic.wildcard_subject()})).await?;
-        let last = next.map_or(self.bounds().await?.next, |next| next.at).as_u64().saturating_sub(1);
-        Err(SinkError::lost(PurgedRange { place: self.place().to_string(), first: at, last: Position::new(last) }))
+        let next_message = self.api.get(&json!({"seq": at, "next_by_subj": self.topic.wildcard_subject()})).await?;
+        let log_end = self.bounds().await?.next;
+        let gap_end = next_message.map_or(log_end, |message| message.at);
+        let last = Position::new(gap_end.as_u64().saturating_sub(1));
+        Err(SinkError::lost(PurgedRange { place: self.place().to_string(), first: at, last }))
     }
 
-    /// Frames of one lane. The caller detects gaps, since each frame names its predecessor.
+    /// Reads the frames of one lane. The caller detects gaps, since each frame names its predecessor.
     pub(super) async fn read_lane_frames(
         &self,
         lane: &LaneName,
@@ -104,9 +132,11 @@ impl NatsLog {
             let messages = self.api.read(from, &self.topic.subject(lane), max_bytes).await?;
             let Some(last) = messages.last() else { return Ok(Vec::new()) };
             from = last.at.next();
-            let own =
-                messages.into_iter().filter_map(|message| Some((message.at, self.lane_of(&message)?, message.payload)));
-            let mut frames: Vec<_> = own.collect();
+            let mut frames: Vec<_> = messages
+                .into_iter()
+                .filter_map(|message| Some((message.at, self.lane_of(&message)?, message.payload)))
+                .collect();
+            // If all messages were foreign, read the next batch.
             if let Some((at, _, frame)) = frames.first_mut() {
                 self.restore_snapshot(*at, frame).await?;
                 return Ok(frames);
@@ -114,7 +144,7 @@ impl NatsLog {
         }
     }
 
-    /// The lane's last frame, optionally before a position.
+    /// Returns the lane's last frame, or its last one before a position. Foreign messages are skipped.
     pub(super) async fn last_frame(
         &self,
         lane: &LaneName,
@@ -128,7 +158,7 @@ impl NatsLog {
                 Some(before) => json!({"multi_last": [subject], "up_to_seq": before - 1}),
             };
             match self.api.get(&request).await? {
-                Some(stray) if self.lane_of(&stray).is_none() => before = Some(stray.at),
+                Some(foreign) if self.lane_of(&foreign).is_none() => before = Some(foreign.at),
                 found => return Ok(found),
             }
         }

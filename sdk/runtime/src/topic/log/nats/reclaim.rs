@@ -1,8 +1,14 @@
-//! Trimming a stream that accepts no more messages.
+//! Frees space in a stream that is too full to be trimmed.
 //!
-//! A trim appends a checkpoint to every lane before it purges. To free space for those, each client's lane is first purged
-//! up to its last frame before the cut. That frame keeps conditional appends safe, and a [`Note::Base`] stands in for the
-//! checkpoint, so the lane can be loaded even if the process dies in between.
+//! Before a trim purges, it appends a snapshot to every lane (the frames of one client or named consumer). A full
+//! stream rejects those appends, and also the consumers' progress. The trim then takes these steps:
+//!
+//! 1. Load each lane, and apply the progress that consumers have stored outside the stream, in notes (`notes.rs`).
+//! 2. Compute the cut as an ordinary trim does, but without appending.
+//! 3. For each client's lane, store a [`Note::Base`], and then purge the lane up to its last frame before the cut. That
+//!    frame keeps conditional appends safe. The note replaces the snapshot, so the lane can be loaded even if the
+//!    process dies now.
+//! 4. Retry the ordinary trim, which first appends the progress from the notes to the consumers' lanes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,41 +28,49 @@ use crate::{
 
 const READ_BYTES: usize = 1024 * 1024;
 
+/// A lane as it was read from the stream.
 #[derive(Default)]
-struct Lane {
+struct LoadedLane {
+    /// The position of its last frame, or `None` if it is empty.
     head: Option<Position>,
     state: LaneState,
 }
 
-fn changed() -> SinkError {
+fn stream_changed_error() -> SinkError {
     SinkError::indeterminate("the stream changed during the trim; retry it")
 }
 
-fn progress_frame(after: Option<Position>, checkpoint: Option<Position>, consumed: Consumed) -> Frame {
+/// Builds a frame with a consumer's progress. `after` and `snapshot` locate the lane's last frame and newest snapshot.
+fn progress_frame(after: Option<Position>, snapshot: Option<Position>, consumed: Consumed) -> Frame {
     let item = if let Consumed::UpTo(position) = consumed { Item::Seen(position) } else { Item::Gone };
-    Frame { id: FrameId { writer: Uuid::new_v4(), counter: 0 }, after, checkpoint, items: vec![item] }
+    Frame { id: FrameId { writer: Uuid::new_v4(), counter: 0 }, after, checkpoint: snapshot, items: vec![item] }
 }
 
 impl NatsLog {
+    /// Performs steps 1 to 3.
     pub(super) async fn purge_lanes(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
         let end = self.bounds().await?.next;
-        // Notes first: one that is missing here has reached its lane by the time that is read.
+        // List the notes before loading the lanes. A note is deleted only after its progress was appended to its lane,
+        // so in this order no progress is missed.
         let notes = self.list_notes().await?;
         let mut lanes = BTreeMap::new();
         for name in self.lanes().await? {
-            lanes.insert(name.clone(), self.load(&name).await?);
+            lanes.insert(name.clone(), self.load_lane(&name).await?);
         }
         for note in notes {
             let Note::Progress { consumer, head, consumed } = note else { continue };
             let lane = lanes.entry(LaneName::Consumer(consumer)).or_default();
+            // If the lane has grown since the note was stored, it has newer progress.
             if lane.head == head {
                 lane.state.apply_frame(end, &progress_frame(head, None, consumed));
             }
         }
-        if keep_from.is_none() && !lanes.values().any(|lane| matches!(lane.state.consumed(), Consumed::UpTo(_))) {
+        let has_named_consumer = lanes.values().any(|lane| matches!(lane.state.consumed(), Consumed::UpTo(_)));
+        if keep_from.is_none() && !has_named_consumer {
             return Err(crate::topic::trim::no_retention_limit_error());
         }
-        // The frame before the cut is the anchor of the slowest reader. It survives as the last one of its lane.
+        // The slowest reader checks the frame before the cut to detect a replaced log. That frame survives, because
+        // each lane keeps its last frame before the cut.
         let cut = self.find_cut(&lanes, keep_from.unwrap_or(end).min(end)).await?;
         for (name, lane) in &lanes {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
@@ -70,49 +84,61 @@ impl NatsLog {
         Ok(())
     }
 
-    /// Applies the rules of a trim without writing.
-    async fn find_cut(&self, lanes: &BTreeMap<LaneName, Lane>, keep_from: Position) -> Result<Position, SinkError> {
+    /// Computes the cut of a trim without appending. The loaded lanes respond in place of their transaction buffers.
+    async fn find_cut(
+        &self,
+        lanes: &BTreeMap<LaneName, LoadedLane>,
+        keep_from: Position,
+    ) -> Result<Position, SinkError> {
         let mut trim = Trim::new(lanes.keys().cloned(), keep_from);
         loop {
             match trim.step() {
-                TrimStep::Ask(name, intent) => {
-                    let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), intent) else {
-                        return Err(changed());
+                TrimStep::Ask(name, request) => {
+                    let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
+                        return Err(stream_changed_error());
                     };
-                    trim.handle_response(&match lane.state.needed_from() {
+                    let response = match lane.state.needed_from() {
                         Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),
                         _ => LaneResponse::Trimmable(lane.head.unwrap_or_default()),
-                    });
+                    };
+                    trim.handle_response(&response);
                 }
-                TrimStep::Read(from) => match self.read(from, None, READ_BYTES, Duration::from_secs(1)).await? {
-                    frames if frames.is_empty() => return Err(changed()),
-                    frames => trim.read(&frames)?,
-                },
+                TrimStep::Read(from) => {
+                    let frames = self.read(from, None, READ_BYTES, Duration::from_secs(1)).await?;
+                    if frames.is_empty() {
+                        return Err(stream_changed_error());
+                    }
+                    trim.read(&frames)?;
+                }
                 TrimStep::Cut(below) => return Ok(below),
             }
         }
     }
 
-    /// The positions of a lane's last frame and newest checkpoint.
-    async fn head(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
+    /// Returns the positions of a lane's last frame and of its newest snapshot.
+    async fn head_and_snapshot(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
-        Ok((Some(at), frame.leading_snapshot().map(|_| at).or(frame.checkpoint)))
+        let snapshot = if frame.leading_snapshot().is_some() { Some(at) } else { frame.checkpoint };
+        Ok((Some(at), snapshot))
     }
 
-    async fn load(&self, name: &LaneName) -> Result<Lane, SinkError> {
-        let ((head, checkpoint), mut lane) = (self.head(name).await?, Lane::default());
+    /// Replays a lane from its newest snapshot, or from its start if it has none.
+    async fn load_lane(&self, name: &LaneName) -> Result<LoadedLane, SinkError> {
+        let (head, snapshot) = self.head_and_snapshot(name).await?;
+        let mut lane = LoadedLane::default();
         while lane.head < head {
-            let from = lane.head.map(Position::next).or(checkpoint).unwrap_or_default();
+            let from = lane.head.map(Position::next).or(snapshot).unwrap_or_default();
             let frames = self.read_lane_frames(name, from, READ_BYTES).await?;
             if frames.is_empty() {
-                return Err(changed());
+                return Err(stream_changed_error());
             }
             for (at, _, bytes) in frames {
                 let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
+                // The replay may begin with a snapshot. Any other frame must directly follow the previous one.
                 match frame.leading_snapshot() {
                     Some(state) if lane.head.is_none() => lane.state = state.clone(),
-                    _ if frame.after != lane.head => return Err(changed()),
+                    _ if frame.after != lane.head => return Err(stream_changed_error()),
                     _ => {}
                 }
                 lane.state.apply_frame(at, &frame);
@@ -122,7 +148,8 @@ impl NatsLog {
         Ok(lane)
     }
 
-    /// Adds the checkpoint to a frame that has become the first of its lane.
+    /// If step 3 has purged the frames before this one, inserts the snapshot that its [`Note::Base`] describes. Only
+    /// the caller's copy of the frame changes.
     pub(super) async fn restore_snapshot(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
         let Ok(mut frame) = Frame::decode(bytes) else { return Ok(()) };
         let Some(previous) = frame.after.filter(|_| frame.leading_snapshot().is_none()) else { return Ok(()) };
@@ -140,15 +167,17 @@ impl NatsLog {
         Ok(())
     }
 
+    /// Appends the progress in each [`Note::Progress`] to its consumer's lane, and deletes the note.
     pub(super) async fn append_deferred_progress(&self) -> Result<(), SinkError> {
         for note in self.list_notes().await? {
             let Note::Progress { consumer, head, consumed } = &note else { continue };
             let lane = LaneName::Consumer(consumer.clone());
-            let (found, checkpoint) = self.head(&lane).await?;
-            if found < *head {
-                return Err(changed());
+            let (current_head, snapshot) = self.head_and_snapshot(&lane).await?;
+            // A lagging replica can return an older frame than the note has seen.
+            if current_head < *head {
+                return Err(stream_changed_error());
             }
-            match self.append(&lane, *head, progress_frame(*head, checkpoint, *consumed).encode()).await {
+            match self.append(&lane, *head, progress_frame(*head, snapshot, *consumed).encode()).await {
                 // After a conflict the lane has newer progress.
                 Ok(_) | Err(AppendError::Conflict) => self.delete_note(&note).await?,
                 Err(AppendError::Failed(error) | AppendError::Unknown(error)) => return Err(error),

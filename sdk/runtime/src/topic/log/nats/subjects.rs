@@ -1,11 +1,12 @@
-//! Names of topics, and the subject of each lane.
+//! Validates the name of a topic in NATS, and derives its stream and subjects from it.
+//!
+//! Each lane (the messages that one client or named consumer appends) has its own subject.
 
 use std::{fmt::Write as _, str::FromStr, sync::Arc};
 
 use ratified_topic::LaneName;
 use thiserror::Error;
 
-/// Longest name of a topic, in characters.
 const MAX_TOPIC_CHARS: usize = 64;
 
 /// An invalid topic name.
@@ -21,27 +22,28 @@ impl FromStr for NatsTopic {
     type Err = NatsTopicError;
 
     fn from_str(text: &str) -> Result<Self, NatsTopicError> {
-        let is_taken = (1..=MAX_TOPIC_CHARS).contains(&text.len()) && text.bytes().all(is_plain);
-        if is_taken { Ok(Self(text.into())) } else { Err(NatsTopicError) }
+        let is_valid = (1..=MAX_TOPIC_CHARS).contains(&text.len()) && text.bytes().all(is_safe_in_subject);
+        if is_valid { Ok(Self(text.into())) } else { Err(NatsTopicError) }
     }
 }
 
-const fn is_plain(byte: u8) -> bool {
+const fn is_safe_in_subject(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-')
 }
 
 impl NatsTopic {
-    /// The stream that holds it.
     pub(super) fn stream_name(&self) -> String {
         format!("ratified-{}", self.0)
     }
 
-    /// The subjects of all its lanes.
+    /// Returns the pattern that matches the subjects of all lanes.
     pub(super) fn wildcard_subject(&self) -> String {
         format!("ratified.{}.>", self.0)
     }
 
-    /// The subject of a lane: `ratified.<topic>.l.<client>`, `ratified.<topic>.c.<consumer>`. A dot of the name would part it.
+    /// Returns a lane's subject: `ratified.<topic>.l.<client>` or `ratified.<topic>.c.<consumer>`.
+    ///
+    /// Special characters of the name are escaped as `=XX` in hex. A dot, for example, would split the subject's token.
     pub(super) fn subject(&self, lane: &LaneName) -> String {
         let kind = match lane {
             LaneName::Client(_) => "l",
@@ -49,7 +51,7 @@ impl NatsTopic {
         };
         let mut subject = format!("ratified.{}.{kind}.", self.0);
         for byte in lane.name().as_str().bytes() {
-            if is_plain(byte) {
+            if is_safe_in_subject(byte) {
                 subject.push(char::from(byte));
             } else {
                 let _ = write!(subject, "={byte:02X}");
@@ -58,17 +60,18 @@ impl NatsTopic {
         subject
     }
 
-    /// The lane that has this subject.
+    /// Returns the lane that has this subject, or `None` if the subject is not a lane of this topic.
     pub(super) fn parse_lane(&self, subject: &str) -> Option<LaneName> {
         let rest = subject.strip_prefix("ratified.")?.strip_prefix(&*self.0)?.strip_prefix('.')?;
         let (kind, mut escaped) = rest.split_once('.')?;
         let mut name = String::new();
-        while let Some((plain, coded)) = escaped.split_once('=') {
+        while let Some((plain, after_escape)) = escaped.split_once('=') {
             name.push_str(plain);
-            name.push(char::from(u8::from_str_radix(coded.get(..2)?, 16).ok()?));
-            escaped = coded.get(2..)?;
+            name.push(char::from(u8::from_str_radix(after_escape.get(..2)?, 16).ok()?));
+            escaped = after_escape.get(2..)?;
         }
         name.push_str(escaped);
+        // Accept only the canonical spelling, so that no two subjects map to the same lane.
         format!("{kind}.{name}").parse().ok().filter(|lane| self.subject(lane) == subject)
     }
 }
@@ -78,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lane_has_a_subject_of_its_own_and_is_read_back_from_it() {
+    fn lanes_round_trip_through_their_subjects() {
         let topic: NatsTopic = "orders".parse().unwrap();
         for (lane, subject) in [
             ("l.shop.sink.0", "ratified.orders.l.shop=2Esink=2E0"),
@@ -88,17 +91,17 @@ mod tests {
             let lane: LaneName = lane.parse().unwrap();
             assert_eq!((topic.subject(&lane).as_str(), topic.parse_lane(subject)), (subject, Some(lane)));
         }
-        for strange in ["ratified.order.l.a", "ratified.orders.x.a", "ratified.orders.l.", "ratified.orders.l.a=2"] {
-            assert_eq!(topic.parse_lane(strange), None, "{strange}");
+        for foreign in ["ratified.order.l.a", "ratified.orders.x.a", "ratified.orders.l.", "ratified.orders.l.a=2"] {
+            assert_eq!(topic.parse_lane(foreign), None, "{foreign}");
         }
     }
 
     #[test]
-    fn topics_are_taken_up_to_their_bound() {
+    fn topic_names_are_limited_to_64_safe_characters() {
         let longest = "a".repeat(64);
         assert!(["a", "A-z_0", &longest].iter().all(|name| name.parse::<NatsTopic>().is_ok()));
-        for wrong in ["", "a.b", "a b", "a*", "ä", &"a".repeat(65)] {
-            assert_eq!(wrong.parse::<NatsTopic>(), Err(NatsTopicError), "{wrong:?}");
+        for invalid in ["", "a.b", "a b", "a*", "ä", &"a".repeat(65)] {
+            assert_eq!(invalid.parse::<NatsTopic>(), Err(NatsTopicError), "{invalid:?}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Servers with authentication and quotas, whose streams other clients also change.
+//! Tests a topic on NATS servers that it shares with others. They have authentication and quotas, and other clients
+//! publish to, purge or recreate the topic's stream.
 
 use ratified_servers::Authority;
 use serde_json::{Value, json};
@@ -17,13 +18,14 @@ async fn connect(nats: &Nats) -> Topic {
     topic(nats, "t", Durability::SyncAlways).await
 }
 
-fn account(members: usize, limits: &str) -> Nats {
+/// Starts servers whose only account has these JetStream limits.
+fn start_with_limits(members: usize, limits: &str) -> Nats {
     let settings =
         format!("accounts {{ A {{ jetstream {{ {limits} }}, users: [{{user: a, password: b}}] }} }}\nno_auth_user: a");
     Nats::start_with(members, &settings)
 }
 
-/// A request from an ordinary NATS client. A cluster may drop a request, so one that only reads is retried.
+/// Sends a request from an ordinary NATS client. A cluster may drop a request, so one that only reads is retried.
 async fn request(nats: &Nats, subject: &str, body: &Value) -> Value {
     let mut retries = if subject.contains(".INFO.") { 5 } else { 0 };
     let response = loop {
@@ -38,7 +40,8 @@ async fn request(nats: &Nats, subject: &str, body: &Value) -> Value {
     response
 }
 
-async fn stream(nats: &Nats, call: &str, body: &Value) -> Value {
+/// Calls the JetStream API on the topic's stream, bypassing the SDK.
+async fn call_stream(nats: &Nats, call: &str, body: &Value) -> Value {
     request(nats, &format!("$JS.API.STREAM.{call}.ratified-t"), body).await
 }
 
@@ -54,11 +57,11 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
         let old = connect(&nats).await;
         publish(&old, "old", 20).await;
         let mut reader = reader_after(&old, 20).await;
-        let info = stream(&nats, "INFO", &json!({})).await;
-        stream(&nats, "DELETE", &json!({})).await;
+        let info = call_stream(&nats, "INFO", &json!({})).await;
+        call_stream(&nats, "DELETE", &json!({})).await;
         if keeps_id {
             assert_stops(&mut reader, "was deleted").await;
-            stream(&nats, "CREATE", &info["config"]).await;
+            call_stream(&nats, "CREATE", &info["config"]).await;
         }
         let new = connect(&nats).await;
         publish(&new, "new", 50).await;
@@ -72,10 +75,11 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     let nats = Nats::start(1);
-    let (topic, other) = (connect(&nats).await, "other".parse().unwrap());
+    let topic = connect(&nats).await;
+    let other = "other".parse().unwrap();
     publish(&topic, "a", 2).await;
     topic.publish(&other, [Message::new("lost")]).await.unwrap();
-    stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
+    call_stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
     for _ in ["at the end", "in the middle"] {
         assert_stops(&mut reader_after(&topic, 2).await, "accept_gap(3..=3)").await;
         publish(&topic, "b", 1).await;
@@ -83,27 +87,27 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     assert_rejected(topic.publish(&other, [Message::new("x")]).await, "are missing");
     let accepting = Topic::new(builder(&nats.urls()).accept_gap(3..=3).connect().await.unwrap()).unwrap();
     assert_eq!(read_all(&accepting).await, ["a", "a", "b", "b"]);
-    stream(&nats, "PURGE", &json!({"keep": 1})).await;
+    call_stream(&nats, "PURGE", &json!({"keep": 1})).await;
     assert_rejected(connect(&nats).await.publish(&client(), [Message::new("x")]).await, "without Topic::trim");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stray_messages_on_any_subject_stop_no_reader_writer_or_trim() {
+async fn foreign_messages_on_any_subject_stop_no_reader_writer_or_trim() {
     let nats = Nats::start(1);
     let topic = connect(&nats).await;
-    let strays = async || {
+    let publish_foreign_messages = async || {
         for subject in ["l.shop=2Esink=2E0", "test", "l.shop.sink.0", "c.billing", "l.shop=2Esink=2E0"] {
             request(&nats, &format!("ratified.t.{subject}"), &json!({"hello": 1})).await;
         }
     };
-    strays().await;
+    publish_foreign_messages().await;
     let handle = stage(&topic, &txn(1), &["a"]).await;
     for (topic, expected) in [(&connect(&nats).await, Committed::Now), (&topic, Committed::Already)] {
-        strays().await;
+        publish_foreign_messages().await;
         assert_eq!(commit(topic, &txn(1), &handle).await, expected);
     }
     publish(&topic, "b", 1).await;
-    strays().await;
+    publish_foreign_messages().await;
     for order in [Order::Commit, Order::Position] {
         let mut reader = topic.reader().order(order).named("billing".parse().unwrap()).until_end();
         reader.seek(None).await.unwrap();
@@ -121,19 +125,19 @@ async fn a_trim_frees_a_full_account_or_stream() {
         (1, "max_file: 2MB, max_bytes_required: true", Durability::SyncAlways),
         (3, "max_file: 6MB, max_bytes_required: true", Durability::Replicated),
     ] {
-        let nats = account(members, limits);
+        let nats = start_with_limits(members, limits);
         let topic = topic(&nats, "t", durability).await;
         let claims = claims(&topic).await;
         claims.store().put("kept", b"1").await.unwrap();
         fill_consume_and_trim(&topic).await;
         assert_eq!(claims.store().get("kept").await.unwrap().unwrap(), b"1");
-        assert!(stream(&nats, "INFO", &json!({})).await["state"]["bytes"].as_u64().unwrap() < 210_000);
+        assert!(call_stream(&nats, "INFO", &json!({})).await["state"]["bytes"].as_u64().unwrap() < 210_000);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trim_that_dies_after_freeing_space_keeps_fences_proofs_and_undecided_data() {
-    let mut nats = account(1, "max_file: 1MB");
+async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_transactions() {
+    let mut nats = start_with_limits(1, "max_file: 1MB");
     let topic = connect(&nats).await;
     let done = stage(&topic, &txn(1), &["done"]).await;
     assert_eq!(commit(&topic, &txn(1), &done).await, Committed::Now);
@@ -143,6 +147,7 @@ async fn a_trim_that_dies_after_freeing_space_keeps_fences_proofs_and_undecided_
     let handle = stage(&topic, &undecided, &["undecided"]).await;
     let count = fill(&topic).await;
     let position = reader_after(&topic, 31 + count).await.position();
+    // Only the first part of a trim runs: it frees space, and appends no snapshots.
     topic.log().reclaim(Some(position.at())).await.unwrap();
     nats.kill(0);
     nats.start_again(0);
@@ -155,21 +160,21 @@ async fn a_trim_that_dies_after_freeing_space_keeps_fences_proofs_and_undecided_
     let mut reader = topic.reader().until_end();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["undecided"]);
-    assert_eq!(stream(&nats, "INFO", &json!({})).await["state"]["consumer_count"], 0);
+    assert_eq!(call_stream(&nats, "INFO", &json!({})).await["state"]["consumer_count"], 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_limits_are_checked_at_connect_and_respected() {
-    let nats = account(1, "max_file: 10MB, max_bytes_required: true");
+    let nats = start_with_limits(1, "max_file: 10MB, max_bytes_required: true");
     assert_rejected(builder(&nats.urls()).max_bytes(1 << 30).connect().await, "check max_bytes");
     builder(&nats.urls()).max_bytes(2 << 20).connect().await.unwrap();
-    let mut config = stream(&nats, "INFO", &json!({})).await["config"].take();
+    let mut config = call_stream(&nats, "INFO", &json!({})).await["config"].take();
     assert_eq!(config["max_bytes"], 2 << 20);
     config["max_msg_size"] = json!(1000);
-    stream(&nats, "UPDATE", &config).await;
+    call_stream(&nats, "UPDATE", &config).await;
     assert_rejected(builder(&nats.urls()).connect().await, "max_msg_size is 1000");
     config["max_msg_size"] = json!(70_000);
-    stream(&nats, "UPDATE", &config).await;
+    call_stream(&nats, "UPDATE", &config).await;
     let topic = connect(&nats).await;
     topic.publish(&client(), vec![Message::new("x".repeat(10_000)); 30]).await.unwrap();
     assert_eq!(read_all(&topic).await.len(), 30);
@@ -177,11 +182,12 @@ async fn stream_limits_are_checked_at_connect_and_respected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn passwords_and_client_certificates_work_and_denials_are_permanent() {
-    let (dir, authority) = (TempDir::new().unwrap(), Authority::new("nats"));
+    let dir = TempDir::new().unwrap();
+    let authority = Authority::new("nats");
     let roots = dir.path().join("ca.pem");
     authority.write(&roots);
-    let (server, user) =
-        (authority.issue(dir.path(), "server", &["127.0.0.1"]), authority.issue(dir.path(), "shop", &[]));
+    let server = authority.issue(dir.path(), "server", &["127.0.0.1"]);
+    let user = authority.issue(dir.path(), "shop", &[]);
     let settings = format!(
         "tls {{ cert_file: {:?}, key_file: {:?}, ca_file: {roots:?}, verify: true, timeout: 30 }}\n\
          authorization {{ timeout: 30, users: [{{user: shop, password: \"p@ss\"}}, \
@@ -209,14 +215,15 @@ async fn a_stream_keeps_claims_without_access_to_consumers() {
     let topic = connect(&nats).await;
     assert_keeps_claims(&topic, &connect(&nats).await).await;
     let claims = claims(&topic).await;
-    stream(&nats, "DELETE", &json!({})).await;
+    call_stream(&nats, "DELETE", &json!({})).await;
     assert!(claims.store().list().await.unwrap_err().is_lost());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     let nats = Nats::start(1);
-    let (topic, other) = (connect(&nats).await, "other".parse().unwrap());
+    let topic = connect(&nats).await;
+    let other = "other".parse().unwrap();
     let start = topic.reader().position();
     let cut = stage(&topic, &txn(1), &["trimmed"]).await;
     let keep_from = log_end(&topic).await;
@@ -229,7 +236,7 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
         publish(&topic, text, 1).await;
     }
     topic.publish(&other, [Message::new("purged")]).await.unwrap();
-    stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
+    call_stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
     assert_eq!(accept_and_read(&topic, Order::Commit, &start).await, ["a", "b", "c"]);
     let start = topic.reader().order(Order::Position).position();
     assert_eq!(accept_and_read(&topic, Order::Position, &start).await, ["a", "b", "c"]);
