@@ -143,7 +143,7 @@ impl TransactionMetadataPreserver {
 
     /// Adds a decision, in memory only. Returns `false` and changes nothing if the transaction already has an entry.
     pub(crate) fn append(&mut self, client: &ClientName, id: TxnId, entry: OutcomeEntry) -> bool {
-        assert!(entry.terminal.is_none(), "a decision is appended before its header is terminal");
+        assert!(entry.terminal.is_none(), "an outcome must be appended before its transaction finishes");
         self.ensure_client(client);
         let Some(outcomes) = self.clients.get_mut(client) else { return false };
         if outcomes.get(id).is_some() {
@@ -176,7 +176,7 @@ impl TransactionMetadataPreserver {
     ) -> Vec<RemovedOutcome> {
         let termination = self.next_termination;
         let Some(entry) = self.clients.get_mut(client).and_then(|outcomes| outcomes.pending.remove(&id)) else {
-            debug_assert!(false, "terminal without append, or twice");
+            debug_assert!(false, "the outcome was never appended, or is already terminal");
             return Vec::new();
         };
         self.next_termination += 1;

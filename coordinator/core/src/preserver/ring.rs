@@ -63,7 +63,7 @@ impl PackedEntry {
 
 /// The size of one outcome, including its slot in the id index. Growing a ring reserves up to a quarter more.
 const BYTES_PER_OUTCOME: usize = size_of::<PackedEntry>() + size_of::<u32>();
-const _: () = assert!(BYTES_PER_OUTCOME * 5 / 4 <= 100, "an outcome is compact");
+const _: () = assert!(BYTES_PER_OUTCOME * 5 / 4 <= 100, "an outcome must take at most 100 bytes");
 
 #[derive(Debug, Clone)]
 pub(super) struct OutcomeRing {
@@ -119,7 +119,7 @@ impl OutcomeRing {
     /// Appends the newest outcome. The id must be new, because a transaction finishes only once.
     pub(super) fn push(&mut self, id: TxnId, record: &OutcomeRecord, revision: Revision) {
         let Err(index) = self.search(id) else {
-            debug_assert!(false, "an id is terminal once");
+            debug_assert!(false, "the transaction has already finished");
             return;
         };
         grow_if_full(&mut self.entries);

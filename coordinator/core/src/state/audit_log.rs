@@ -81,7 +81,7 @@ impl State {
     ///
     /// The caller must have checked [`Self::has_audit_capacity`].
     pub(crate) fn append_audit_record(&mut self, record: AuditRecord) -> u64 {
-        debug_assert!(self.has_audit_capacity(), "an act without room is refused");
+        debug_assert!(self.has_audit_capacity(), "the audit log is full, so the action must be rejected");
         if self.audit_log.is_full(&self.limits) {
             self.remove_oldest_audit_record();
         }

@@ -39,7 +39,7 @@ pub(crate) struct Client {
     pub(super) idle_since: Option<Uptime>,
 }
 
-const _: () = assert!(size_of::<Client>() <= 400, "a client is compact");
+const _: () = assert!(size_of::<Client>() <= 400, "a client must take at most 400 bytes");
 
 /// Returns the position of a state in `unfinished_counts`, or `None` for COMMITTED and ABORTED.
 pub(super) const fn unfinished_index(state: TxnState) -> Option<usize> {
@@ -157,7 +157,7 @@ impl Client {
 
     /// Hands the client to a new owner. `by` is the caller's credential name and address.
     pub(super) fn start_epoch(&mut self, epoch: Epoch, request: &OpenRequest, by: Option<ShortText>) {
-        assert!(epoch > self.record.epoch, "an epoch is never reused");
+        assert!(epoch > self.record.epoch, "a new epoch must exceed the current one");
         self.record.epoch = epoch;
         self.superseded_open_count = self.open_count();
         self.record.previous_owner = std::mem::replace(&mut self.record.owner, request.owner.clone());
@@ -179,7 +179,10 @@ impl Client {
 
     /// Clears the owner and the last commit, and raises the watermark to cover every id that the client has used.
     pub(super) fn make_tombstone(&mut self) {
-        assert!(self.unfinished.is_empty() && !self.record.forgotten, "only an idle client shrinks");
+        assert!(
+            self.unfinished.is_empty() && !self.record.forgotten,
+            "the client has unfinished transactions, or is already a tombstone"
+        );
         self.record.forgotten = true;
         self.record.owner = None;
         self.record.previous_owner = None;

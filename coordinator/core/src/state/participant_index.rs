@@ -144,7 +144,7 @@ impl ParticipantIndex {
     /// Records that this participant must acknowledge the decision with the number `decision`.
     pub(super) fn expect_ack(&mut self, name: &ParticipantName, decision: u64, client: &ClientName, id: TxnId) {
         let previous = self.pending.entry(name.clone()).or_default().insert(decision, (client.clone(), id));
-        debug_assert!(previous.is_none(), "decision numbers are unique");
+        debug_assert!(previous.is_none(), "duplicate decision number");
         self.pending_acks += 1;
     }
 

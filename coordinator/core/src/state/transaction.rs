@@ -106,7 +106,11 @@ impl Transaction {
 
     /// Moves the transaction from OPEN to PREPARED. Unless the request sets a timeout, it stays so until it is decided.
     pub(crate) fn prepare(&mut self, request: &PrepareRequest, now: Now) {
-        assert!(self.record.state.may_become(TxnState::Prepared), "prepare of {}", self.record.state);
+        assert!(
+            self.record.state.may_become(TxnState::Prepared),
+            "cannot prepare a transaction that is {}",
+            self.record.state
+        );
         self.record.state = TxnState::Prepared;
         self.record.checkpoint_id = request.checkpoint_id;
         self.record.prepared_timeout_ms = request.prepared_timeout_ms;
@@ -129,7 +133,7 @@ impl Transaction {
     /// Sets the payload, if there is one. This happens at most once.
     fn set_payload(&mut self, payload: Option<&Payload>) {
         let Some(payload) = payload else { return };
-        assert!(self.payload.is_none(), "a payload is never rewritten");
+        assert!(self.payload.is_none(), "the transaction already has a payload");
         self.payload = Some(payload.to_bytes());
         self.pending_writes.payload = true;
     }
@@ -143,7 +147,7 @@ impl Transaction {
     /// Records the decision, which moves the transaction to COMMITTING or ABORTING, and cancels its timers.
     pub(super) fn decide(&mut self, outcome: Outcome, decision: DecisionRecord, now: Uptime) {
         let from = self.record.state;
-        assert!(from.may_become(outcome.ending()), "{from} decided for {outcome}");
+        assert!(from.may_become(outcome.ending()), "cannot decide a transaction that is {from} as {outcome}");
         self.record.state = outcome.ending();
         self.record.decision = Some(decision);
         self.deadline = None;

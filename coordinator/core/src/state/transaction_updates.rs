@@ -241,11 +241,11 @@ impl State {
     fn finish(&mut self, name: &ClientName, id: TxnId) {
         let is_last_commit = self.client(name).is_some_and(|client| client.is_last_committed(id));
         let Some(txn) = self.remove_txn(name, id) else { return };
-        assert!(txn.missing_acks().next().is_none(), "terminal only when every participant acked");
+        assert!(txn.missing_acks().next().is_none(), "cannot finish a transaction with missing acknowledgements");
         let state = txn.record.state;
         let Some(outcome) = state.outcome() else {
             // Unreachable, because `finish_if_acked` checks for a decision.
-            assert!(state.outcome().is_some(), "terminal only after a decision, not from {state}");
+            assert!(state.outcome().is_some(), "cannot finish a transaction that is still {state}");
             return;
         };
 
@@ -283,7 +283,7 @@ impl State {
             client.superseded_open_count += 1;
         }
         let replaced = client.unfinished.insert(id, txn);
-        debug_assert!(replaced.is_none(), "an id names one transaction for ever");
+        debug_assert!(replaced.is_none(), "duplicate transaction id");
         self.clients_with_unfinished.insert(name.clone());
         self.adjust_counts(name, indexed.state, 1);
         self.index_participants(name, id, &indexed);

@@ -1,8 +1,8 @@
 //! The invariants that hold after every step of the state machine. Tests and simulations check them all.
 //!
 //! Each function checks one property by scanning the whole state, and returns the location of the first violation.
-//! In the messages, a "header" or "live" transaction is an unfinished one, and an "ending" one is decided but still
-//! waits for acknowledgements. `state/mod.rs` describes the state itself.
+//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds the
+//! outcomes of decided transactions. `state/mod.rs` describes the state itself.
 
 use ratified_protocol::{ClientName, Outcome, TxnId, TxnState};
 
@@ -23,25 +23,25 @@ type CheckResult = Result<(), String>;
 
 type Invariant = fn(&InvariantView<'_>) -> CheckResult;
 
-/// Each invariant, with the name that its error message starts with.
+/// Each invariant, with the rule that its error message starts with.
 const INVARIANTS: &[(&str, Invariant)] = &[
-    ("a header is live and its decision agrees with its state", states_match_decisions),
-    ("an ending header waits for somebody", decided_txns_await_acks),
-    ("OPEN transactions are of the current epoch, or being fenced", open_txns_have_current_epoch),
-    ("a deadline belongs to OPEN, or to PREPARED with a timeout", deadlines_match_states),
-    ("timers name exactly the headers", timers_match_txns),
-    ("participants are indexed exactly", participant_index_matches_txns),
-    ("checks are indexed exactly", check_index_matches_txns),
-    ("the preserver and the headers agree", preserver_matches_txns),
-    ("the preserver is bounded", preserver_is_bounded),
-    ("lastCommitted is the newest commit", last_committed_is_newest),
-    ("nothing is due of what nobody has accepted", restored_clients_have_no_deadlines),
-    ("watermarks cover what they should", watermarks_cover_ids_and_times),
-    ("a tombstone has nothing left", tombstones_are_empty),
-    ("counts are right", counts_match_contents),
-    ("a parked request has something to wait for", parked_requests_are_pending),
-    ("idle clients are indexed", idle_clients_are_indexed),
-    ("operators' acts are in order", audit_log_is_ordered),
+    ("an unfinished transaction's state must match its decision", states_match_decisions),
+    ("a decided transaction must finish with its last acknowledgement", decided_txns_await_acks),
+    ("a transaction's epoch must be valid for its client", open_txns_have_current_epoch),
+    ("a transaction must have a deadline exactly if it can time out", deadlines_match_states),
+    ("the timers must match the unfinished transactions", timers_match_txns),
+    ("the participant index must match the transactions", participant_index_matches_txns),
+    ("the check-back index must match the transactions", check_index_matches_txns),
+    ("the preserver's outcomes must match the transactions", preserver_matches_txns),
+    ("the preserver must stay within max_outcomes_per_client", preserver_is_bounded),
+    ("lastCommitted must be the client's newest commit", last_committed_is_newest),
+    ("a restored client must have no deadline until it is accepted", restored_clients_have_no_deadlines),
+    ("a client's newest id and timestamps must be valid", watermarks_cover_ids_and_times),
+    ("tombstones must be empty and counted", tombstones_are_empty),
+    ("the cached counts must match the state", counts_match_contents),
+    ("waiting requests must be within max_waiting and still pending", parked_requests_are_pending),
+    ("the idle index must match the idle clients", idle_clients_are_indexed),
+    ("the audit log must be in order", audit_log_is_ordered),
 ];
 
 impl InvariantView<'_> {
@@ -133,10 +133,12 @@ fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
     // Two of the indexes list the decided transactions.
     let expected = [with_deadline, open, prepared, decided, decided];
     let actual = view.state.timers.sizes();
-    ensure(actual == expected, || format!("{actual:?} entries for {expected:?}"))?;
+    ensure(actual == expected, || format!("index sizes are {actual:?}, expected {expected:?}"))?;
     let with_unfinished =
         view.state.clients.iter().filter(|(_, client)| !client.unfinished.is_empty()).map(|(name, _)| name);
-    ensure(view.state.clients_with_unfinished.iter().eq(with_unfinished), || "busy clients".to_owned())
+    ensure(view.state.clients_with_unfinished.iter().eq(with_unfinished), || {
+        "clients with unfinished transactions".to_owned()
+    })
 }
 
 /// Checks that the participant index matches the transactions. A retired participant may be active in a transaction
@@ -159,7 +161,7 @@ fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     members.sort();
     pending.sort();
     let indexed = view.state.participants.all_members().map(|(participant, key)| (participant.clone(), key.clone()));
-    ensure(indexed.eq(members), || "members".to_owned())?;
+    ensure(indexed.eq(members), || "participants of unfinished transactions".to_owned())?;
     let count = pending.len() as u64;
     let indexed = view
         .state
@@ -179,14 +181,14 @@ fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
         let next = txn.next_check();
         ensure(next.is_some() == needs_check, || format!("{name}/{id} {}", txn.record.state))?;
         let is_exhausted = txn.record.check_back.as_ref().is_some_and(|check_back| check_back.is_exhausted());
-        ensure(!(needs_check && is_exhausted), || format!("{name}/{id} was asked for often enough"))?;
+        ensure(!(needs_check && is_exhausted), || format!("{name}/{id} is still PREPARED after maxChecks"))?;
         if let Some((group, due)) = next {
             checks.push((group, (due, name.clone(), id)));
         }
     }
     checks.sort();
     let indexed = view.state.checks.iter().map(|(group, check)| (group.clone(), check.clone()));
-    ensure(indexed.eq(checks.iter().cloned()), || "index".to_owned())?;
+    ensure(indexed.eq(checks.iter().cloned()), || "scheduled checks".to_owned())?;
     ensure(view.state.checks.len() == checks.len() as u64, || "number of checks".to_owned())
 }
 
@@ -195,13 +197,19 @@ fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
 fn preserver_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     for (name, _, id, txn) in unfinished_txns(view) {
         let entry = view.state.preserver.lookup(name, id);
-        ensure(entry.map(|entry| entry.outcome) == txn.record.state.outcome(), || format!("{name}/{id} outcome"))?;
-        ensure(entry.is_none_or(|entry| entry.terminal.is_none() && !entry.flushed), || format!("{name}/{id} early"))?;
+        ensure(entry.map(|entry| entry.outcome) == txn.record.state.outcome(), || {
+            format!("{name}/{id} has a different outcome")
+        })?;
+        ensure(entry.is_none_or(|entry| entry.terminal.is_none() && !entry.flushed), || {
+            format!("{name}/{id} is unfinished, but its outcome is terminal or flushed")
+        })?;
     }
     for (name, client) in view.state.clients.iter() {
         for (id, entry) in view.state.preserver.entries(name) {
             let is_unfinished = client.unfinished.contains_key(&id);
-            ensure(is_unfinished == entry.terminal.is_none(), || format!("{name}/{id} live {is_unfinished}"))?;
+            ensure(is_unfinished == entry.terminal.is_none(), || {
+                format!("{name}/{id} has unfinished={is_unfinished}, but its outcome disagrees")
+            })?;
         }
     }
     Ok(())
@@ -213,7 +221,7 @@ fn preserver_is_bounded(view: &InvariantView<'_>) -> CheckResult {
     for name in view.state.clients.names() {
         for outcome in Outcome::ALL {
             let count = view.state.preserver.terminal_count(name, outcome);
-            ensure(count <= limit, || format!("{name} keeps {count} {outcome}"))?;
+            ensure(count <= limit, || format!("{name} has {count} {outcome} outcomes"))?;
         }
     }
     Ok(())
@@ -226,12 +234,12 @@ fn last_committed_is_newest(view: &InvariantView<'_>) -> CheckResult {
         let last = client.record.last_committed.map(|last| last.txn_id);
         let commits = view.state.preserver.entries(name).filter(|(_, entry)| entry.outcome == Outcome::Committed);
         let newest = commits.map(|(id, _)| id).max();
-        ensure(newest <= last, || format!("{name} last {last:?}, newest {newest:?}"))?;
+        ensure(newest <= last, || format!("{name} has last commit {last:?}, but retains {newest:?}"))?;
         let payload_matches = match last {
             Some(id) => client.unfinished.get(&id).is_none_or(|txn| txn.payload == client.last_payload),
             None => client.last_payload.is_none(),
         };
-        ensure(payload_matches, || format!("{name} payload"))?;
+        ensure(payload_matches, || format!("{name} has the wrong payload"))?;
     }
     Ok(())
 }
@@ -252,9 +260,9 @@ fn watermarks_cover_ids_and_times(view: &InvariantView<'_>) -> CheckResult {
         let newest_unfinished = client.unfinished.keys().copied().max();
         let newest_outcome = view.state.preserver.entries(name).map(|(id, _)| id).max();
         let newest = newest_unfinished.max(newest_outcome).max(client.last_committed_id());
-        ensure(newest <= record.newest_txn_id, || format!("{name} newest {:?}", record.newest_txn_id))?;
+        ensure(newest <= record.newest_txn_id, || format!("{name} has an id above {:?}", record.newest_txn_id))?;
         let latest_timestamp = record.written.max(client.last_changed);
-        ensure(latest_timestamp <= view.state.uptime, || format!("{name} stamp"))?;
+        ensure(latest_timestamp <= view.state.uptime, || format!("{name} has a timestamp in the future"))?;
     }
     Ok(())
 }
@@ -271,7 +279,7 @@ fn tombstones_are_empty(view: &InvariantView<'_>) -> CheckResult {
             && view.state.preserver.has_no_outcomes(name);
         ensure(is_empty && record.evicted_through >= record.newest_txn_id, || name.to_string())?;
     }
-    ensure(tombstones == view.state.tombstone_count, || format!("{tombstones} tombstones"))
+    ensure(tombstones == view.state.tombstone_count, || format!("found {tombstones} tombstones"))
 }
 
 /// Recomputes the counts and the payload total, and checks that no stray index entry has been found.
@@ -290,22 +298,24 @@ fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
             }
         }
         payload_bytes += client.last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
-        ensure(client.unfinished_counts == counts, || format!("{name} {counts:?}"))?;
+        ensure(client.unfinished_counts == counts, || format!("{name} has {counts:?} transactions by state"))?;
         let superseded = client.unfinished.values().filter(|txn| client.has_superseded(txn)).count() as u64;
-        ensure(client.superseded_open_count == superseded, || format!("{name} {superseded} overtaken"))?;
+        ensure(client.superseded_open_count == superseded, || {
+            format!("{name} has {superseded} superseded OPEN transactions")
+        })?;
         for (total, count) in totals.iter_mut().zip(counts) {
             *total += count;
         }
     }
-    ensure(view.state.unfinished_counts == totals, || format!("{totals:?}"))?;
-    ensure(view.state.payload_bytes == payload_bytes, || format!("{payload_bytes} payload bytes"))?;
+    ensure(view.state.unfinished_counts == totals, || format!("found {totals:?} transactions by state"))?;
+    ensure(view.state.payload_bytes == payload_bytes, || format!("found {payload_bytes} payload bytes"))?;
     ensure(view.state.stats.stray_index_entries == 0, || "stray index entries".to_owned())
 }
 
 /// Checks that waiting requests are within `max_waiting`, and that no long poll has missed the event it waits for.
 fn parked_requests_are_pending(view: &InvariantView<'_>) -> CheckResult {
     let waiting = view.parked.len() + view.paged.waiting_count();
-    ensure(waiting <= view.state.limits.max_waiting, || "too many".to_owned())?;
+    ensure(waiting <= view.state.limits.max_waiting, || "too many waiting requests".to_owned())?;
     for (wake_time, wait_for) in view.parked.iter() {
         match wait_for {
             WaitFor::Terminal { client, txn_id, .. } => {
@@ -333,7 +343,7 @@ fn idle_clients_are_indexed(view: &InvariantView<'_>) -> CheckResult {
         return Ok(());
     }
     let idle = view.state.clients.names().filter(|name| view.state.is_idle(name)).count();
-    ensure(view.state.timers.idle_clients().count() == idle, || format!("{idle} idle clients"))?;
+    ensure(view.state.timers.idle_clients().count() == idle, || format!("found {idle} idle clients"))?;
     for (since, name) in view.state.timers.idle_clients() {
         let is_correct = view.state.is_idle(name)
             && view.state.clients.get(name).is_some_and(|client| client.last_changed == *since);
@@ -345,11 +355,11 @@ fn idle_clients_are_indexed(view: &InvariantView<'_>) -> CheckResult {
 /// Checks that audit records are in time order, have positive numbers, and are not from the future.
 fn audit_log_is_ordered(view: &InvariantView<'_>) -> CheckResult {
     let numbers = view.state.audit_numbers();
-    ensure(view.state.audit_log.times().is_sorted(), || format!("{numbers:?}"))?;
+    ensure(view.state.audit_log.times().is_sorted(), || format!("records {numbers:?} are not in time order"))?;
     let has_positive_numbers = numbers.is_empty() || numbers.start > 0;
-    ensure(has_positive_numbers, || format!("{numbers:?}"))?;
+    ensure(has_positive_numbers, || format!("records {numbers:?} include number 0"))?;
     let newest = view.state.audit_log.times().last();
-    ensure(newest <= Some(view.state.uptime), || format!("a stamp from the future: {newest:?}"))
+    ensure(newest <= Some(view.state.uptime), || format!("the newest timestamp, {newest:?}, is in the future"))
 }
 
 #[cfg(test)]

@@ -170,7 +170,7 @@ fn valid_state_passes_and_the_first_violation_is_reported() {
     assert_eq!(state.unfinished_counts, [1, 2, 1, 1]);
     state.tombstone_count = 2;
     state.unfinished_counts = [0; 4];
-    assert_eq!(check_invariants(&machine), Err("a tombstone has nothing left: 1 tombstones".to_owned()));
+    assert_eq!(check_invariants(&machine), Err("tombstones must be empty and counted: found 1 tombstones".to_owned()));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn detects_a_missing_or_extra_timer_entry() {
             state.timers.add(&name("c"), id(n), TxnTimes::of(&copy));
         });
     }
-    assert_violation(timers_match_txns, "[2, 2, 2, 2, 2] entries for [2, 1, 2, 2, 2]", |state| {
+    assert_violation(timers_match_txns, "index sizes are [2, 2, 2, 2, 2], expected [2, 1, 2, 2, 2]", |state| {
         let mut copy = txn(state, OPEN).clone();
         copy.deadline = None;
         state.timers.add(&name("idle"), id(OPEN), TxnTimes::of(&copy));
@@ -245,14 +245,14 @@ fn detects_a_missing_or_extra_timer_entry() {
     assert_violation(timers_match_txns, "c/00000000-0000-7000-8000-000000000007", |state| {
         txn(state, ABORTING).awaiting_acks_since = None;
     });
-    assert_violation(timers_match_txns, "busy clients", |state| {
+    assert_violation(timers_match_txns, "clients with unfinished transactions", |state| {
         state.clients_with_unfinished.insert(name("idle"));
     });
 }
 
 #[test]
 fn detects_a_wrong_participant_index() {
-    assert_violation(participant_index_matches_txns, "members", |state| {
+    assert_violation(participant_index_matches_txns, "participants of unfinished transactions", |state| {
         state.participants.leave(&participant("p"), &name("c"), id(COMMITTING));
     });
     assert_violation(participant_index_matches_txns, "pending decisions", |state| {
@@ -268,11 +268,13 @@ fn detects_a_wrong_participant_index() {
 #[test]
 fn detects_a_wrong_check_index_or_a_check_beyond_max_checks() {
     let next = (participant("g"), Uptime::from_millis(1000));
-    assert_violation(check_index_matches_txns, "index", |state| state.checks.remove(&next, &name("c"), id(PREPARED)));
-    assert_violation(check_index_matches_txns, "index", |state| {
+    assert_violation(check_index_matches_txns, "scheduled checks", |state| {
+        state.checks.remove(&next, &name("c"), id(PREPARED))
+    });
+    assert_violation(check_index_matches_txns, "scheduled checks", |state| {
         state.checks.add(&next, &name("c"), id(PREPARED_WITH_TIMEOUT))
     });
-    let location = "c/00000000-0000-7000-8000-000000000001 was asked for often enough";
+    let location = "c/00000000-0000-7000-8000-000000000001 is still PREPARED after maxChecks";
     assert_violation(check_index_matches_txns, location, |state| {
         let check_back = txn(state, PREPARED).record.check_back.as_mut().unwrap();
         check_back.max_checks = 1.try_into().ok();
@@ -282,23 +284,26 @@ fn detects_a_wrong_check_index_or_a_check_beyond_max_checks() {
 
 #[test]
 fn detects_an_outcome_that_lacks_a_decision_or_is_flushed_early() {
-    assert_violation(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000008 outcome", |state| {
+    let location = "c/00000000-0000-7000-8000-000000000008 has a different outcome";
+    assert_violation(preserver_matches_txns, location, |state| {
         state.preserver.append(&name("c"), id(OPEN), outcome_entry(Outcome::Committed, false));
     });
-    assert_violation(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000008 early", |state| {
+    let location = "c/00000000-0000-7000-8000-000000000008 is unfinished, but its outcome is terminal or flushed";
+    assert_violation(preserver_matches_txns, location, |state| {
         let record = &mut txn(state, OPEN).record;
         record.state = TxnState::Aborting;
         record.decision = Some(DecisionRecord { reason: EndReason::Client, number: 3 });
         state.preserver.append(&name("c"), id(OPEN), outcome_entry(Outcome::Aborted, true));
     });
-    assert_violation(preserver_matches_txns, "c/00000000-0000-7000-8000-000000000009 live false", |state| {
+    let location = "c/00000000-0000-7000-8000-000000000009 has unfinished=false, but its outcome disagrees";
+    assert_violation(preserver_matches_txns, location, |state| {
         state.preserver.append(&name("c"), id(ABSENT), outcome_entry(Outcome::Committed, false));
     });
 }
 
 #[test]
 fn detects_more_outcomes_than_the_limit() {
-    assert_violation(preserver_is_bounded, "c keeps 1 COMMITTED", |state| {
+    assert_violation(preserver_is_bounded, "c has 1 COMMITTED outcomes", |state| {
         state.limits.persist_count = 0;
         state.limits.max_outcomes_per_client = 0;
     });
@@ -306,25 +311,27 @@ fn detects_more_outcomes_than_the_limit() {
 
 #[test]
 fn detects_a_stale_last_commit_or_a_wrong_payload() {
-    let location = format!("c last {:?}, newest {:?}", Some(id(COMMITTED)), Some(id(COMMITTING)));
+    let location = format!("c has last commit {:?}, but retains {:?}", Some(id(COMMITTED)), Some(id(COMMITTING)));
     assert_violation(last_committed_is_newest, &location, |state| {
         client(state, "c").record.last_committed = Some(last_commit(COMMITTED));
     });
-    assert_violation(last_committed_is_newest, "c payload", |state| client(state, "c").last_payload = None);
-    assert_violation(last_committed_is_newest, "idle payload", |state| {
+    assert_violation(last_committed_is_newest, "c has the wrong payload", |state| {
+        client(state, "c").last_payload = None
+    });
+    assert_violation(last_committed_is_newest, "idle has the wrong payload", |state| {
         client(state, "idle").last_payload = Some(Bytes::from_static(b"whose?"));
     });
 }
 
 #[test]
 fn detects_a_stale_newest_id_or_a_future_timestamp() {
-    assert_violation(watermarks_cover_ids_and_times, &format!("c newest {:?}", Some(id(ABORTING))), |state| {
+    assert_violation(watermarks_cover_ids_and_times, &format!("c has an id above {:?}", Some(id(ABORTING))), |state| {
         client(state, "c").record.newest_txn_id = Some(id(ABORTING));
     });
-    assert_violation(watermarks_cover_ids_and_times, "c stamp", |state| {
+    assert_violation(watermarks_cover_ids_and_times, "c has a timestamp in the future", |state| {
         client(state, "c").record.written = Uptime::from_millis(1);
     });
-    assert_violation(watermarks_cover_ids_and_times, "c stamp", |state| {
+    assert_violation(watermarks_cover_ids_and_times, "c has a timestamp in the future", |state| {
         client(state, "c").last_changed = Uptime::from_millis(1)
     });
 }
@@ -345,22 +352,24 @@ fn detects_a_tombstone_that_is_not_empty() {
         state.preserver.append(&name("gone"), id(1), outcome_entry(Outcome::Aborted, false));
     });
     assert_violation(tombstones_are_empty, "gone", |state| client(state, "gone").record.evicted_through = None);
-    assert_violation(tombstones_are_empty, "1 tombstones", |state| state.tombstone_count = 2);
+    assert_violation(tombstones_are_empty, "found 1 tombstones", |state| state.tombstone_count = 2);
 }
 
 #[test]
 fn detects_a_wrong_count() {
-    assert_violation(counts_match_contents, "c [1, 2, 1, 1]", |state| {
+    assert_violation(counts_match_contents, "c has [1, 2, 1, 1] transactions by state", |state| {
         client(state, "c").unfinished_counts = [1, 2, 1, 2]
     });
-    assert_violation(counts_match_contents, "[1, 2, 1, 1]", |state| state.unfinished_counts = [1, 2, 1, 2]);
-    assert_violation(counts_match_contents, "8 payload bytes", |state| state.payload_bytes = 12);
+    assert_violation(counts_match_contents, "found [1, 2, 1, 1] transactions by state", |state| {
+        state.unfinished_counts = [1, 2, 1, 2]
+    });
+    assert_violation(counts_match_contents, "found 8 payload bytes", |state| state.payload_bytes = 12);
     assert_violation(counts_match_contents, "stray index entries", |state| state.stats.stray_index_entries = 1);
 }
 
 #[test]
 fn detects_a_parked_request_that_missed_its_event() {
-    assert_violation(parked_requests_are_pending, "too many", |state| state.limits.max_waiting = 1);
+    assert_violation(parked_requests_are_pending, "too many waiting requests", |state| state.limits.max_waiting = 1);
     assert_violation(parked_requests_are_pending, "c/00000000-0000-7000-8000-000000000005", |state| {
         client(state, "c").unfinished.remove(&id(COMMITTING));
     });
@@ -375,7 +384,7 @@ fn detects_a_parked_request_that_missed_its_event() {
 
 #[test]
 fn detects_a_missing_or_outdated_idle_entry() {
-    assert_violation(idle_clients_are_indexed, "1 idle clients", |state| {
+    assert_violation(idle_clients_are_indexed, "found 1 idle clients", |state| {
         state.timers.set_idle(Some(Uptime::default()), None, &name("idle"));
     });
     assert_violation(idle_clients_are_indexed, "idle", |state| {
