@@ -1,30 +1,36 @@
-//! Batches: many calls of one client, or of many, in one durable write.
+//! Tests batch requests, which run many operations of one client, or of several clients, in one atomic write.
+//!
+//! The tests compare each operation's status, followed by its error code or by its transaction's state, end reason and
+//! flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::Write;
 use serde_json::{Value, json};
 
 use crate::support::{Driver, batch, begin, epoch, get, id_text, multi_client_batch, open, wire_response::txn_summary};
 
-fn op(op: &str, n: u64, extra: &Value) -> Value {
-    let mut item = json!({"op": op, "txnId": id_text(n)});
+/// Builds the operation `name` on transaction `n`, with the fields of `extra`.
+fn op(name: &str, n: u64, extra: &Value) -> Value {
+    let mut item = json!({"op": name, "txnId": id_text(n)});
     item.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     item
 }
 
-/// The results in short: `201 OPEN`, `409 FENCED`.
+/// Returns each result of a batch in one line, such as `201 OPEN` or `409 FENCED`.
 fn results(body: &Value) -> Vec<String> {
-    let short = |result: &Value| {
-        let what =
-            result.get("txn").map_or_else(|| result["problem"]["code"].as_str().unwrap().to_owned(), txn_summary);
-        format!("{} {what}", result["status"])
+    let summarize = |result: &Value| {
+        let details = match result.get("txn") {
+            Some(txn) => txn_summary(txn),
+            None => result["problem"]["code"].as_str().unwrap().to_owned(),
+        };
+        format!("{} {details}", result["status"])
     };
-    body["results"].as_array().unwrap().iter().map(short).collect()
+    body["results"].as_array().unwrap().iter().map(summarize).collect()
 }
 
 #[test]
-fn items_see_the_items_before_them_and_are_one_write() {
-    let mut d = Driver::opened();
-    let ticket = d.submit(batch(
+fn operations_see_earlier_ones_and_share_one_write() {
+    let mut driver = Driver::opened();
+    let ticket = driver.submit(batch(
         "c",
         vec![
             op("begin", 1, &json!({"epoch": 1, "participants": ["p"]})),
@@ -37,15 +43,18 @@ fn items_see_the_items_before_them_and_are_one_write() {
         ],
         true,
     ));
-    assert_eq!(d.take_response(ticket), None, "nothing is told before the write is synced");
-    assert_eq!(d.machine.revision().0, 2, "one step");
-    let writes = d.seal();
-    assert!(writes.iter().all(|write| matches!(write, Write::Put(_))), "what came and went is not written: {writes:?}");
-    assert_eq!(writes.len(), 3, "client and two outcomes");
-    d.sync();
-    let told = d.take_response(ticket).unwrap();
+    assert_eq!(driver.take_response(ticket), None, "the response waits for the sync");
+    assert_eq!(driver.machine.revision().0, 2, "the whole batch takes one revision");
+    let writes = driver.seal();
+    assert!(
+        writes.iter().all(|write| matches!(write, Write::Put(_))),
+        "a record that the batch both creates and removes needs no delete: {writes:?}"
+    );
+    assert_eq!(writes.len(), 3, "the client and two outcomes");
+    driver.sync();
+    let response = driver.take_response(ticket).unwrap();
     assert_eq!(
-        results(&told.body),
+        results(&response.body),
         [
             "201 OPEN",
             "200 PREPARED",
@@ -56,10 +65,11 @@ fn items_see_the_items_before_them_and_are_one_write() {
             "200 ABORTED CLIENT preserved",
         ]
     );
-    assert_eq!(told.field("stoppedAt"), Value::Null);
+    assert_eq!(response.field("stoppedAt"), Value::Null);
 }
 
-fn half_wrong() -> Vec<Value> {
+/// Returns six operations, of which only the first and the last are valid.
+fn partly_invalid_operations() -> Vec<Value> {
     vec![
         op("begin", 1, &epoch(1)),
         op("begin", 2, &epoch(9)),
@@ -71,23 +81,26 @@ fn half_wrong() -> Vec<Value> {
 }
 
 #[test]
-fn an_ordered_batch_stops_at_the_first_failed_item() {
-    let mut d = Driver::opened();
-    let told = d.call(batch("c", half_wrong(), true));
-    assert_eq!(results(&told.body), ["201 OPEN", "409 EPOCH_UNKNOWN"]);
-    assert_eq!(told.field("stoppedAt"), 1);
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 OPEN", "what succeeded stays");
-    assert_eq!(d.call_read_only(get("c", 5)).summary(), "404 TXN_NOT_FOUND");
-    let told = d.call_read_only(batch("c", half_wrong().split_off(2), true));
-    assert_eq!((results(&told.body), told.field("stoppedAt")), (vec!["400 INVALID_ARGUMENT".to_owned()], json!(0)));
+fn ordered_batch_stops_at_the_first_failure() {
+    let mut driver = Driver::opened();
+    let response = driver.call(batch("c", partly_invalid_operations(), true));
+    assert_eq!(results(&response.body), ["201 OPEN", "409 EPOCH_UNKNOWN"]);
+    assert_eq!(response.field("stoppedAt"), 1);
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 OPEN", "earlier operations are not rolled back");
+    assert_eq!(driver.call_read_only(get("c", 5)).summary(), "404 TXN_NOT_FOUND");
+    let response = driver.call_read_only(batch("c", partly_invalid_operations().split_off(2), true));
+    assert_eq!(
+        (results(&response.body), response.field("stoppedAt")),
+        (vec!["400 INVALID_ARGUMENT".to_owned()], json!(0))
+    );
 }
 
 #[test]
-fn an_unordered_batch_goes_on_and_each_item_fails_alone() {
-    let mut d = Driver::opened();
-    let told = d.call(batch("c", half_wrong(), false));
+fn unordered_batch_continues_after_a_failure() {
+    let mut driver = Driver::opened();
+    let response = driver.call(batch("c", partly_invalid_operations(), false));
     assert_eq!(
-        results(&told.body),
+        results(&response.body),
         [
             "201 OPEN",
             "409 EPOCH_UNKNOWN",
@@ -97,80 +110,84 @@ fn an_unordered_batch_goes_on_and_each_item_fails_alone() {
             "201 OPEN"
         ]
     );
-    assert_eq!(told.field("stoppedAt"), Value::Null);
+    assert_eq!(response.field("stoppedAt"), Value::Null);
 }
 
 #[test]
-fn a_batch_of_an_unknown_client_is_refused_whole() {
-    let mut d = Driver::opened();
-    assert_eq!(d.call_read_only(batch("x", half_wrong(), false)).summary(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.call_read_only(batch("c", Vec::new(), true)).body, json!({"results": [], "stoppedAt": null}));
+fn batch_of_an_unknown_client_is_rejected_as_a_whole() {
+    let mut driver = Driver::opened();
+    assert_eq!(driver.call_read_only(batch("x", partly_invalid_operations(), false)).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(driver.call_read_only(batch("c", Vec::new(), true)).body, json!({"results": [], "stoppedAt": null}));
 }
 
 #[test]
-fn a_repeated_batch_is_told_the_same_and_writes_nothing() {
-    let mut d = Driver::opened();
+fn retried_batch_returns_the_outcome_and_writes_nothing() {
+    let mut driver = Driver::opened();
     let items = || vec![op("begin", 1, &epoch(1)), op("commit", 1, &epoch(1))];
-    d.call(batch("c", items(), true));
-    let told = d.call_read_only(batch("c", items(), true));
+    driver.call(batch("c", items(), true));
+    let response = driver.call_read_only(batch("c", items(), true));
     let replayed = "200 COMMITTED CLIENT replayed preserved";
-    assert_eq!(results(&told.body), [replayed, replayed]);
+    assert_eq!(results(&response.body), [replayed, replayed]);
 }
 
 #[test]
-fn a_batch_that_only_reads_synced_state_leaves_at_once() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    let ticket = d.submit(batch("c", vec![op("get", 1, &json!({}))], true));
-    assert!(d.take_response(ticket).is_some());
-    // And one that reads an unsynced step waits for it.
-    d.submit(begin("c", 2, &epoch(1)));
-    let ticket = d.submit(batch("c", vec![op("get", 2, &json!({}))], true));
-    assert_eq!(d.take_response(ticket), None);
+fn read_only_batch_waits_only_if_it_reads_unsynced_state() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    let ticket = driver.submit(batch("c", vec![op("get", 1, &json!({}))], true));
+    assert!(driver.take_response(ticket).is_some());
+    // This batch reads a transaction whose `begin` is not yet synced.
+    driver.submit(begin("c", 2, &epoch(1)));
+    let ticket = driver.submit(batch("c", vec![op("get", 2, &json!({}))], true));
+    assert_eq!(driver.take_response(ticket), None);
 }
 
 #[test]
-fn a_batch_carries_payloads_up_to_a_mebibyte() {
+fn batch_response_includes_at_most_one_mebibyte_of_payloads() {
+    // This is 64 KiB in base64, so 16 payloads reach the limit.
     let payload = format!("{}AA==", "A".repeat(4 * (65535 / 3)));
-    let mut d = Driver::opened();
+    let mut driver = Driver::opened();
     let mut items = Vec::new();
     for n in 1..=17 {
         items.push(op("begin", n, &epoch(1)));
         items.push(op("prepare", n, &json!({"epoch": 1, "payload": payload})));
     }
-    let told = d.call(batch("c", items, true));
-    let txn = |n: usize| told.body["results"][n * 2 - 1]["txn"].clone();
-    assert_eq!((txn(16)["payload"].is_string(), txn(17)["payloadOmitted"].clone()), (true, json!(true)));
+    let response = driver.call(batch("c", items, true));
+    let prepare_result = |n: usize| response.body["results"][n * 2 - 1]["txn"].clone();
+    assert_eq!(
+        (prepare_result(16)["payload"].is_string(), prepare_result(17)["payloadOmitted"].clone()),
+        (true, json!(true))
+    );
 }
 
-/// An operation of a batch over many clients.
-fn of(client: &str, mut operation: Value) -> Value {
+/// Adds the client's name, which each operation of a multi-client batch needs.
+fn for_client(client: &str, mut operation: Value) -> Value {
     operation["clientName"] = client.into();
     operation
 }
 
 #[test]
-fn operations_of_many_clients_are_one_write_and_each_fails_alone() {
-    let mut d = Driver::opened();
-    assert_eq!(d.call(open("d", 1)).status, 200);
-    let ticket = d.submit(multi_client_batch(vec![
-        of("c", op("begin", 1, &epoch(1))),
-        of("d", op("begin", 1, &epoch(1))),
-        of("c", op("begin", 2, &epoch(9))),
-        of("x", op("commit", 1, &json!({}))),
+fn multi_client_batch_is_one_write_and_operations_fail_independently() {
+    let mut driver = Driver::opened();
+    assert_eq!(driver.call(open("d", 1)).status, 200);
+    let ticket = driver.submit(multi_client_batch(vec![
+        for_client("c", op("begin", 1, &epoch(1))),
+        for_client("d", op("begin", 1, &epoch(1))),
+        for_client("c", op("begin", 2, &epoch(9))),
+        for_client("x", op("commit", 1, &json!({}))),
         op("commit", 1, &json!({})),
         json!(7),
-        of("d", op("fly", 3, &json!({}))),
-        of("d", op("commit", 9, &epoch(1))),
-        of("c", op("commit", 1, &epoch(1))),
-        of("d", op("abort", 1, &epoch(1))),
+        for_client("d", op("fly", 3, &json!({}))),
+        for_client("d", op("commit", 9, &epoch(1))),
+        for_client("c", op("commit", 1, &epoch(1))),
+        for_client("d", op("abort", 1, &epoch(1))),
     ]));
-    assert_eq!(d.take_response(ticket), None, "nothing is told before the write is synced");
-    assert_eq!(d.seal().len(), 3, "what the one that committed is, and two outcomes");
-    d.sync();
-    let told = d.take_response(ticket).unwrap();
+    assert_eq!(driver.take_response(ticket), None, "the response waits for the sync");
+    assert_eq!(driver.seal().len(), 3, "the client that committed, and two outcomes");
+    driver.sync();
+    let response = driver.take_response(ticket).unwrap();
     assert_eq!(
-        results(&told.body),
+        results(&response.body),
         [
             "201 OPEN",
             "201 OPEN",
@@ -184,6 +201,6 @@ fn operations_of_many_clients_are_one_write_and_each_fails_alone() {
             "200 ABORTED CLIENT preserved",
         ]
     );
-    assert_eq!(told.body.as_object().unwrap().keys().collect::<Vec<_>>(), ["results"]);
-    assert_eq!(d.call_read_only(multi_client_batch(Vec::new())).body, json!({"results": []}));
+    assert_eq!(response.body.as_object().unwrap().keys().collect::<Vec<_>>(), ["results"]);
+    assert_eq!(driver.call_read_only(multi_client_batch(Vec::new())).body, json!({"results": []}));
 }

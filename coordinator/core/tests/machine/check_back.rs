@@ -1,139 +1,151 @@
-//! Check-back (PIP-31): who is asked for an outcome, when, and what an answer comes to.
+//! Tests check-backs (Pulsar's PIP-31). A `prepare` can name a group of producers. If the transaction stays PREPARED,
+//! the group receives a *check* when it polls, and responds with COMMIT, ABORT or UNKNOWN.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{CheckBackEvent, Effect, Page, Request, StuckFilter, Sweep, Uptime};
 use ratified_protocol::{NameSet, Verdict};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, WireResponse, abort, accept, batch, begin, check, checks, client, commit, epoch, get, id, id_text, open,
-    participant, prepare, text, with_wait,
+    Driver, WireResponse, abort, accept, batch, begin, client, commit, epoch, get, id, id_text, open, participant,
+    poll_checks, prepare, respond_to_check, text, with_wait,
 };
 
-const NONE: [u64; 0] = [];
+const NO_IDS: [u64; 0] = [];
 
-/// `prepare` whose group `g` is asked 100 ms later, and every 1000 ms.
-fn asking() -> Value {
+/// Returns a `prepare` body with a check-back to group `g`. The first check is due after 100 ms, and each further one
+/// 1000 ms after the previous one was delivered.
+fn prepare_body() -> Value {
     json!({"epoch": 1, "payload": "eA==", "checkBack": {"group": "g", "afterMs": 100, "everyMs": 1000}})
 }
 
-/// Client `c` with ids 1..=n, each prepared 10 ms after the one before and asked for.
-fn asked(n: u64) -> Driver {
-    let mut d = Driver::opened();
-    for n in 1..=n {
-        d.call(begin("c", n, &json!({"epoch": 1, "labels": {"order": n.to_string()}})));
-        d.call(prepare("c", n, &asking()));
-        d.advance_time(10);
+/// Prepares transactions 1 to `count` of client `c` with [`prepare_body`], at times 0, 10, 20 and so on.
+fn with_prepared_txns(count: u64) -> Driver {
+    let mut driver = Driver::opened();
+    for n in 1..=count {
+        driver.call(begin("c", n, &json!({"epoch": 1, "labels": {"order": n.to_string()}})));
+        driver.call(prepare("c", n, &prepare_body()));
+        driver.advance_time(10);
     }
-    d
+    driver
 }
 
-fn due(d: &mut Driver) -> Vec<u64> {
-    d.call_read_only(checks("g", None)).ids("checks")
+/// Polls as group `g`, and returns the transactions whose check was due. The poll delivers those checks.
+fn poll_due_ids(driver: &mut Driver) -> Vec<u64> {
+    driver.call_read_only(poll_checks("g", None)).ids("checks")
 }
 
 #[test]
-fn a_check_is_due_after_its_time_and_again_after_each_period_it_was_told() {
-    let mut d = asked(3);
-    d.now_ms = 99;
-    assert_eq!(due(&mut d), NONE);
-    d.now_ms = 110;
-    assert_eq!(due(&mut d), [1, 2], "the longest due first");
-    d.now_ms = 120;
-    let told = d.call_read_only(checks("g", None));
+fn check_is_due_after_its_delay_and_again_one_period_after_each_delivery() {
+    let mut driver = with_prepared_txns(3);
+    driver.now_ms = 99;
+    assert_eq!(poll_due_ids(&mut driver), NO_IDS);
+    driver.now_ms = 110;
+    assert_eq!(poll_due_ids(&mut driver), [1, 2], "the most overdue check comes first");
+    driver.now_ms = 120;
+    let response = driver.call_read_only(poll_checks("g", None));
     assert_eq!(
-        told.body,
+        response.body,
         json!({"checks": [{
             "clientName": "c", "txnId": id_text(3), "number": 1, "labels": {"order": "3"}, "checkpointId": null,
             "preparedForMs": 100,
         }]})
     );
-    d.now_ms = 1109;
-    assert_eq!(due(&mut d), NONE);
-    d.now_ms = 1120;
-    assert_eq!(due(&mut d), [1, 2, 3]);
-    assert_eq!(d.call_read_only(checks("other", None)).ids("checks"), NONE);
+    driver.now_ms = 1109;
+    assert_eq!(poll_due_ids(&mut driver), NO_IDS);
+    driver.now_ms = 1120;
+    assert_eq!(poll_due_ids(&mut driver), [1, 2, 3]);
+    assert_eq!(driver.call_read_only(poll_checks("other", None)).ids("checks"), NO_IDS);
 }
 
+/// The number defaults to 100, and is clamped to 1..=1000.
 #[test]
-fn a_page_has_as_many_as_are_asked_for_and_the_next_one_the_rest() {
-    let mut d = asked(3);
-    d.advance_time(100);
-    assert_eq!(d.call_read_only(checks("g", Some(0))).ids("checks"), [1]);
-    assert_eq!(d.call_read_only(checks("g", Some(1))).ids("checks"), [2]);
-    assert_eq!(d.call_read_only(checks("g", Some(u64::MAX))).ids("checks"), [3]);
-    let mut d = Driver::opened();
-    let both = |n| {
-        let mut prepare = asking();
-        (prepare["op"], prepare["txnId"]) = (json!("prepare"), json!(id_text(n)));
+fn poll_returns_at_most_the_requested_number_of_checks() {
+    let mut driver = with_prepared_txns(3);
+    driver.advance_time(100);
+    assert_eq!(driver.call_read_only(poll_checks("g", Some(0))).ids("checks"), [1]);
+    assert_eq!(driver.call_read_only(poll_checks("g", Some(1))).ids("checks"), [2]);
+    assert_eq!(driver.call_read_only(poll_checks("g", Some(u64::MAX))).ids("checks"), [3]);
+    let mut driver = Driver::opened();
+    let begin_and_prepare = |n| {
+        let mut prepare = prepare_body();
+        prepare["op"] = json!("prepare");
+        prepare["txnId"] = json!(id_text(n));
         [json!({"op": "begin", "txnId": id_text(n), "epoch": 1}), prepare]
     };
-    d.call(batch("c", (1..=1001).flat_map(both).collect(), true));
-    d.advance_time(100);
-    assert_eq!(d.call_read_only(checks("g", None)).ids("checks").len(), 100);
-    d.advance_time(1000);
-    assert_eq!(d.call_read_only(checks("g", Some(1001))).ids("checks").len(), 1000);
+    driver.call(batch("c", (1..=1001).flat_map(begin_and_prepare).collect(), true));
+    driver.advance_time(100);
+    assert_eq!(driver.call_read_only(poll_checks("g", None)).ids("checks").len(), 100);
+    driver.advance_time(1000);
+    assert_eq!(driver.call_read_only(poll_checks("g", Some(1001))).ids("checks").len(), 1000);
 }
 
 #[test]
-fn what_was_decided_or_is_over_is_not_asked_for() {
-    let mut d = asked(3);
-    let mut timed = asking();
-    timed["preparedTimeoutMs"] = json!(100);
-    d.call(begin("c", 4, &epoch(1)));
-    d.call(prepare("c", 4, &timed));
-    d.call(commit("c", 1, &json!({})));
-    d.call(abort("c", 2, &epoch(1)));
-    d.advance_time(100);
-    let told = d.call(checks("g", None));
-    assert_eq!(told.ids("checks"), [3]);
-    assert_eq!(d.call_read_only(get("c", 4)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
-    assert_eq!(d.machine.gauges(Uptime::from_millis(d.now_ms)).checks, 1);
+fn decided_or_timed_out_transaction_is_not_checked() {
+    let mut driver = with_prepared_txns(3);
+    let mut body_with_timeout = prepare_body();
+    body_with_timeout["preparedTimeoutMs"] = json!(100);
+    driver.call(begin("c", 4, &epoch(1)));
+    driver.call(prepare("c", 4, &body_with_timeout));
+    driver.call(commit("c", 1, &json!({})));
+    driver.call(abort("c", 2, &epoch(1)));
+    driver.advance_time(100);
+    let response = driver.call(poll_checks("g", None));
+    assert_eq!(response.ids("checks"), [3]);
+    assert_eq!(driver.call_read_only(get("c", 4)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
+    assert_eq!(driver.machine.gauges(Uptime::from_millis(driver.now_ms)).checks, 1);
 }
 
 #[test]
-fn a_poll_waits_for_the_next_check_and_an_overdue_one_that_nobody_polls_wakes_nobody() {
-    let mut d = asked(1);
-    assert_eq!(d.machine.next_deadline(), None);
-    d.now_ms = 5000;
-    assert_eq!(d.machine.next_deadline(), None, "it is overdue, and nobody asks");
-    assert_eq!(due(&mut d), [1]);
-    let parked = d.submit(with_wait(checks("g", None), 3000));
-    assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(6000)), "when the next check is due");
-    d.now_ms = 6000;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(parked).unwrap().ids("checks"), [1]);
-    let parked = d.submit(with_wait(checks("g", None), 300));
-    assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(6300)), "when it has waited long enough");
-    d.now_ms = 6300;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(parked).unwrap().body, json!({"checks": []}));
+fn due_check_sets_a_timer_only_while_a_long_poll_waits() {
+    let mut driver = with_prepared_txns(1);
+    assert_eq!(driver.machine.next_deadline(), None);
+    driver.now_ms = 5000;
+    assert_eq!(driver.machine.next_deadline(), None, "an overdue check sets no timer without a poll");
+    assert_eq!(poll_due_ids(&mut driver), [1]);
+    let poll = driver.submit(with_wait(poll_checks("g", None), 3000));
+    assert_eq!(
+        driver.machine.next_deadline(),
+        Some(Uptime::from_millis(6000)),
+        "the poll wakes when the next check is due"
+    );
+    driver.now_ms = 6000;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(poll).unwrap().ids("checks"), [1]);
+    let poll = driver.submit(with_wait(poll_checks("g", None), 300));
+    assert_eq!(driver.machine.next_deadline(), Some(Uptime::from_millis(6300)), "the poll wakes at its own timeout");
+    driver.now_ms = 6300;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(poll).unwrap().body, json!({"checks": []}));
 }
 
 #[test]
-fn of_two_that_wait_one_is_told_and_a_check_that_is_due_earlier_is_not_missed() {
-    let mut d = Driver::opened();
-    let first = d.submit(with_wait(checks("g", None), 30_000));
-    let second = d.submit(with_wait(checks("g", None), 30_000));
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(prepare("c", 1, &asking()));
-    assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(100)));
-    d.call(begin("c", 2, &json!({"epoch": 1, "timeoutMs": 600_000})));
-    d.call(prepare("c", 2, &json!({"epoch": 1, "checkBack": {"group": "g", "afterMs": 40}})));
-    d.now_ms = 40;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(first).unwrap().ids("checks"), [2]);
-    assert_eq!(d.take_response(second), None);
-    d.now_ms = 100;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(second).unwrap().ids("checks"), [1]);
+fn each_check_goes_to_one_waiting_poll_and_an_earlier_check_wakes_it_sooner() {
+    let mut driver = Driver::opened();
+    let first = driver.submit(with_wait(poll_checks("g", None), 30_000));
+    let second = driver.submit(with_wait(poll_checks("g", None), 30_000));
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(prepare("c", 1, &prepare_body()));
+    assert_eq!(driver.machine.next_deadline(), Some(Uptime::from_millis(100)));
+    driver.call(begin("c", 2, &json!({"epoch": 1, "timeoutMs": 600_000})));
+    driver.call(prepare("c", 2, &json!({"epoch": 1, "checkBack": {"group": "g", "afterMs": 40}})));
+    driver.now_ms = 40;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(first).unwrap().ids("checks"), [2]);
+    assert_eq!(driver.take_response(second), None);
+    driver.now_ms = 100;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(second).unwrap().ids("checks"), [1]);
 }
 
 #[test]
-fn an_answer_decides_without_an_epoch_and_late_ones_are_told_the_outcome() {
-    let mut d = asked(2);
-    d.call(open("c", 2));
-    assert_eq!(d.call(check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
-    assert_eq!(d.call(check("c", 2, "ABORT", Some(9))).summary(), "200 ABORTED CHECK_BACK preserved");
+fn check_response_decides_without_an_epoch_and_late_responses_get_the_outcome() {
+    let mut driver = with_prepared_txns(2);
+    driver.call(open("c", 2));
+    assert_eq!(driver.call(respond_to_check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
+    assert_eq!(driver.call(respond_to_check("c", 2, "ABORT", Some(9))).summary(), "200 ABORTED CHECK_BACK preserved");
     for (n, answer, expected) in [
         (1, "COMMIT", "200 COMMITTED CHECK_BACK replayed preserved"),
         (1, "ABORT", "409 OUTCOME_COMMITTED: COMMITTED CHECK_BACK preserved"),
@@ -143,144 +155,174 @@ fn an_answer_decides_without_an_epoch_and_late_ones_are_told_the_outcome() {
         (3, "COMMIT", "404 TXN_NOT_FOUND"),
         (3, "UNKNOWN", "404 TXN_NOT_FOUND"),
     ] {
-        assert_eq!(d.call_read_only(check("c", n, answer, Some(1))).summary(), expected, "{n} {answer}");
+        assert_eq!(
+            driver.call_read_only(respond_to_check("c", n, answer, Some(1))).summary(),
+            expected,
+            "{n} {answer}"
+        );
     }
 }
 
 #[test]
-fn an_answer_is_told_no_payload_and_waits_for_the_participants_like_any_decision() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["g"]})));
-    d.call(prepare("c", 1, &asking()));
-    let told = d.call(check("c", 1, "UNKNOWN", Some(1)));
-    assert_eq!((told.field("payload"), told.field("payloadOmitted")), (Value::Null, json!(true)));
-    let refused = d.call_read_only(check("c", 1, "UNKNOWN", Some(9)));
-    assert_eq!((refused.body["txn"].get("payload"), &refused.body["txn"]["payloadOmitted"]), (None, &json!(true)));
-    let told = d.call(check("c", 1, "COMMIT", None));
-    assert_eq!((told.summary().as_str(), told.field("payload")), ("202 COMMITTING CHECK_BACK", Value::Null));
-    assert_eq!(d.call_read_only(get("c", 1)).field("payload"), "eA==");
+fn check_response_never_gets_the_payload_and_its_decision_awaits_acks() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["g"]})));
+    driver.call(prepare("c", 1, &prepare_body()));
+    let response = driver.call(respond_to_check("c", 1, "UNKNOWN", Some(1)));
+    assert_eq!((response.field("payload"), response.field("payloadOmitted")), (Value::Null, json!(true)));
+    let rejection = driver.call_read_only(respond_to_check("c", 1, "UNKNOWN", Some(9)));
+    assert_eq!((rejection.body["txn"].get("payload"), &rejection.body["txn"]["payloadOmitted"]), (None, &json!(true)));
+    let response = driver.call(respond_to_check("c", 1, "COMMIT", None));
+    assert_eq!((response.summary().as_str(), response.field("payload")), ("202 COMMITTING CHECK_BACK", Value::Null));
+    assert_eq!(driver.call_read_only(get("c", 1)).field("payload"), "eA==");
 }
 
 #[test]
-fn an_unknown_answer_counts_once_and_as_many_as_are_allowed_end_it() {
-    let mut d = Driver::opened();
-    let mut asking = asking();
-    asking["checkBack"]["maxChecks"] = json!(3);
-    d.call(begin("c", 1, &epoch(1)));
-    let told = d.call(prepare("c", 1, &asking));
-    let state = json!({"group": "g", "afterMs": 100, "everyMs": 1000, "maxChecks": 3, "unknownAnswers": 0});
-    assert_eq!(told.field("checkBack"), state);
-    let unknown = |d: &mut Driver, number| {
-        let told = d.call(check("c", 1, "UNKNOWN", Some(number)));
-        (told.summary(), told.body["checkBack"]["unknownAnswers"].as_u64())
+fn unknown_counts_once_per_check_and_aborts_at_max_checks() {
+    let mut driver = Driver::opened();
+    let mut body = prepare_body();
+    body["checkBack"]["maxChecks"] = json!(3);
+    driver.call(begin("c", 1, &epoch(1)));
+    let response = driver.call(prepare("c", 1, &body));
+    let expected = json!({"group": "g", "afterMs": 100, "everyMs": 1000, "maxChecks": 3, "unknownAnswers": 0});
+    assert_eq!(response.field("checkBack"), expected);
+    // Returns the summary of the result, and the number of UNKNOWN responses counted so far.
+    let respond_unknown = |driver: &mut Driver, number| {
+        let response = driver.call(respond_to_check("c", 1, "UNKNOWN", Some(number)));
+        (response.summary(), response.body["checkBack"]["unknownAnswers"].as_u64())
     };
-    assert_eq!(unknown(&mut d, 1), ("200 PREPARED".to_owned(), Some(1)));
-    assert_eq!(unknown(&mut d, 1), ("200 PREPARED replayed".to_owned(), Some(1)));
-    assert_eq!(unknown(&mut d, 3).0, "409 INVALID_TXN_STATE: PREPARED", "the second was never answered");
-    assert_eq!(unknown(&mut d, 2), ("200 PREPARED".to_owned(), Some(2)));
-    d.restart();
-    d.advance_time(100);
-    assert_eq!(d.call_read_only(checks("g", None)).body["checks"][0]["number"], 3);
-    assert_eq!(unknown(&mut d, 2), ("200 PREPARED replayed".to_owned(), Some(2)), "counted before the restart");
-    assert_eq!(unknown(&mut d, 3), ("200 ABORTED CHECKS_EXHAUSTED preserved".to_owned(), None));
-    assert_eq!(unknown(&mut d, 3), ("200 ABORTED CHECKS_EXHAUSTED preserved".to_owned(), None));
+    assert_eq!(respond_unknown(&mut driver, 1), ("200 PREPARED".to_owned(), Some(1)));
+    assert_eq!(respond_unknown(&mut driver, 1), ("200 PREPARED replayed".to_owned(), Some(1)));
+    assert_eq!(respond_unknown(&mut driver, 3).0, "409 INVALID_TXN_STATE: PREPARED", "check 2 has had no response yet");
+    assert_eq!(respond_unknown(&mut driver, 2), ("200 PREPARED".to_owned(), Some(2)));
+    driver.restart();
+    driver.advance_time(100);
+    assert_eq!(driver.call_read_only(poll_checks("g", None)).body["checks"][0]["number"], 3);
     assert_eq!(
-        d.call_read_only(commit("c", 1, &json!({}))).summary(),
+        respond_unknown(&mut driver, 2),
+        ("200 PREPARED replayed".to_owned(), Some(2)),
+        "check 2 was counted before the restart"
+    );
+    assert_eq!(respond_unknown(&mut driver, 3), ("200 ABORTED CHECKS_EXHAUSTED preserved".to_owned(), None));
+    assert_eq!(respond_unknown(&mut driver, 3), ("200 ABORTED CHECKS_EXHAUSTED preserved".to_owned(), None));
+    assert_eq!(
+        driver.call_read_only(commit("c", 1, &json!({}))).summary(),
         "409 OUTCOME_ABORTED: ABORTED CHECKS_EXHAUSTED preserved"
     );
-    let stats = d.machine.stats();
-    assert_eq!((stats.checks_told, stats.checks_unknown, stats.decided[1][6]), (1, 1, 1), "since the restart");
+    let stats = driver.machine.stats();
+    // `decided[1][6]` counts the aborts with reason CHECKS_EXHAUSTED.
+    assert_eq!(
+        (stats.checks_told, stats.checks_unknown, stats.decided[1][6]),
+        (1, 1, 1),
+        "the counters start at the restart"
+    );
 }
 
 #[test]
-fn what_is_open_or_asked_of_others_is_refused() {
-    let mut d = asked(1);
-    d.call(begin("c", 2, &epoch(1)));
-    d.call(begin("c", 3, &epoch(1)));
-    d.call(prepare("c", 3, &epoch(1)));
-    d.call(begin("c", 4, &epoch(1)));
-    d.call(prepare("c", 4, &json!({"epoch": 1, "checkBack": {"group": "h"}})));
+fn check_response_is_rejected_unless_the_transaction_was_prepared_for_that_group() {
+    let mut driver = with_prepared_txns(1);
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.call(begin("c", 3, &epoch(1)));
+    driver.call(prepare("c", 3, &epoch(1)));
+    driver.call(begin("c", 4, &epoch(1)));
+    driver.call(prepare("c", 4, &json!({"epoch": 1, "checkBack": {"group": "h"}})));
     for answer in ["COMMIT", "ABORT", "UNKNOWN"] {
         for (n, expected) in [
             (2, "409 TXN_NOT_PREPARED: OPEN"),
             (3, "409 INVALID_TXN_STATE: PREPARED"),
             (4, "409 INVALID_TXN_STATE: PREPARED"),
         ] {
-            assert_eq!(d.call_read_only(check("c", n, answer, Some(1))).summary(), expected, "{answer}");
+            assert_eq!(
+                driver.call_read_only(respond_to_check("c", n, answer, Some(1))).summary(),
+                expected,
+                "{answer}"
+            );
         }
     }
-    assert_eq!(d.call_read_only(check("nobody", 1, "COMMIT", None)).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(driver.call_read_only(respond_to_check("nobody", 1, "COMMIT", None)).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
-fn a_repeat_of_prepare_asks_the_same_group_in_the_same_way() {
-    let mut d = asked(1);
-    d.call(check("c", 1, "UNKNOWN", Some(1)));
-    assert_eq!(d.call_read_only(prepare("c", 1, &asking())).summary(), "200 PREPARED replayed");
-    for (member, value) in
-        [("group", json!("h")), ("afterMs", json!(1)), ("everyMs", json!(1)), ("maxChecks", json!(1))]
+fn retried_prepare_must_have_the_same_check_back_settings() {
+    let mut driver = with_prepared_txns(1);
+    driver.call(respond_to_check("c", 1, "UNKNOWN", Some(1)));
+    assert_eq!(driver.call_read_only(prepare("c", 1, &prepare_body())).summary(), "200 PREPARED replayed");
+    for (field, value) in [("group", json!("h")), ("afterMs", json!(1)), ("everyMs", json!(1)), ("maxChecks", json!(1))]
     {
-        let mut other = asking();
-        other["checkBack"][member] = value;
-        assert_eq!(d.call_read_only(prepare("c", 1, &other)).summary(), "422 TXN_ID_REUSED: PREPARED", "{member}");
+        let mut different_body = prepare_body();
+        different_body["checkBack"][field] = value;
+        assert_eq!(
+            driver.call_read_only(prepare("c", 1, &different_body)).summary(),
+            "422 TXN_ID_REUSED: PREPARED",
+            "{field}"
+        );
     }
     assert_eq!(
-        d.call_read_only(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="}))).summary(),
+        driver.call_read_only(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="}))).summary(),
         "422 TXN_ID_REUSED: PREPARED"
     );
 }
 
 #[test]
-fn after_a_load_a_check_is_due_a_whole_time_later() {
-    let mut d = asked(1);
-    d.now_ms = 5000;
-    assert_eq!(due(&mut d), [1]);
-    d.call(begin("c", 2, &epoch(1)));
-    d.restart();
-    let loaded = d.now_ms;
-    d.now_ms = loaded + 99;
-    assert_eq!(due(&mut d), NONE);
-    d.now_ms = loaded + 100;
-    assert_eq!(due(&mut d), [1]);
+fn restart_delays_the_next_check_by_the_full_initial_delay() {
+    let mut driver = with_prepared_txns(1);
+    driver.now_ms = 5000;
+    assert_eq!(poll_due_ids(&mut driver), [1]);
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.restart();
+    let restart_ms = driver.now_ms;
+    driver.now_ms = restart_ms + 99;
+    assert_eq!(poll_due_ids(&mut driver), NO_IDS);
+    driver.now_ms = restart_ms + 100;
+    assert_eq!(poll_due_ids(&mut driver), [1]);
 }
 
 #[test]
-fn of_a_restored_client_nobody_is_asked_until_it_is_accepted() {
-    let mut d = asked(1);
-    d.restore();
-    d.advance_time(100);
-    assert_eq!(due(&mut d), NONE);
-    assert_eq!(d.call_read_only(check("c", 1, "COMMIT", None)).summary(), "409 STORE_RESTORED: PREPARED");
-    d.call(accept("c"));
-    d.advance_time(1000);
-    assert_eq!(due(&mut d), [1]);
-    assert_eq!(d.call(check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
+fn restored_client_is_not_checked_until_an_operator_accepts_it() {
+    let mut driver = with_prepared_txns(1);
+    driver.restore();
+    driver.advance_time(100);
+    assert_eq!(poll_due_ids(&mut driver), NO_IDS);
+    assert_eq!(
+        driver.call_read_only(respond_to_check("c", 1, "COMMIT", None)).summary(),
+        "409 STORE_RESTORED: PREPARED"
+    );
+    driver.call(accept("c"));
+    driver.advance_time(1000);
+    assert_eq!(poll_due_ids(&mut driver), [1]);
+    assert_eq!(driver.call(respond_to_check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
 }
 
 #[test]
-fn an_answer_that_counts_is_a_line_in_the_log_and_a_repeat_is_none() {
-    let mut d = asked(1);
-    let mut lines = |request: Request| {
-        let effects = d.effects(request);
+fn check_response_is_logged_once() {
+    let mut driver = with_prepared_txns(1);
+    let mut logged_events = |request: Request| {
+        let effects = driver.effects(request);
         effects.into_iter().filter(|effect| matches!(effect, Effect::Checked(_))).collect::<Vec<_>>()
     };
-    let line = |answer, number| {
-        let (client, txn_id, group, by) = (client("c"), id(1), participant("g"), Some(text("host:7")));
-        Effect::Checked(Box::new(CheckBackEvent { client, txn_id, group, answer, number, by }))
+    let event = |answer, number| {
+        Effect::Checked(Box::new(CheckBackEvent {
+            client: client("c"),
+            txn_id: id(1),
+            group: participant("g"),
+            answer,
+            number,
+            by: Some(text("host:7")),
+        }))
     };
-    assert_eq!(lines(check("c", 1, "UNKNOWN", Some(1))), [line(Verdict::Unknown, 1)]);
-    assert_eq!(lines(check("c", 1, "UNKNOWN", Some(1))), []);
-    assert_eq!(lines(check("c", 1, "ABORT", None)), [line(Verdict::Abort, 2)]);
-    assert_eq!(lines(check("c", 1, "ABORT", None)), []);
+    assert_eq!(logged_events(respond_to_check("c", 1, "UNKNOWN", Some(1))), [event(Verdict::Unknown, 1)]);
+    assert_eq!(logged_events(respond_to_check("c", 1, "UNKNOWN", Some(1))), []);
+    assert_eq!(logged_events(respond_to_check("c", 1, "ABORT", None)), [event(Verdict::Abort, 2)]);
+    assert_eq!(logged_events(respond_to_check("c", 1, "ABORT", None)), []);
 }
 
 #[test]
-fn an_operator_sees_who_is_asked_and_what_a_decision_against_it_does() {
-    let mut d = asked(1);
+fn stuck_listing_shows_the_group_and_the_consequence_of_each_choice() {
+    let mut driver = with_prepared_txns(1);
     let filter = StuckFilter::default();
-    let told: WireResponse =
-        d.call_read_only(Request::Stuck { filter, visible: NameSet::all(), page: Page::default() });
-    let item = &told.body["items"][0];
+    let response: WireResponse =
+        driver.call_read_only(Request::Stuck { filter, visible: NameSet::all(), page: Page::default() });
+    let item = &response.body["items"][0];
     assert_eq!((&item["waitsFor"]["kind"], &item["txn"]["checkBack"]["group"]), (&json!("CHECK"), &json!("g")));
     assert_eq!(
         item["choices"],

@@ -1,4 +1,8 @@
-//! Rewriting: a round puts everything that is there, whatever happens meanwhile, and tells nobody anything.
+//! Tests compaction (`Sweep::Rewrite`), and the limits that apply while the store is low on space.
+//!
+//! A compaction *round* writes every record again, one page per step, so that a log store can delete its older files.
+//! The writes since the start of a round must therefore add up to the whole state, even if requests run in between.
+//! `support/mod.rs` describes the test driver.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +12,19 @@ use serde_json::json;
 
 use crate::support::{Disk, Driver, abort, ack, begin, commit, epoch, forget, open, open_with, prepare, retire};
 
-/// One page, and whether the round goes on.
-fn page(d: &mut Driver) -> bool {
-    let revision = d.machine.revision();
-    let effects = d.step(Input::Sweep(Sweep::Rewrite));
-    assert_eq!(d.machine.revision(), revision, "nothing has changed");
+/// Runs one step of compaction. Returns whether the round has more to do.
+fn compact_one_page(driver: &mut Driver) -> bool {
+    let revision = driver.machine.revision();
+    let effects = driver.step(Input::Sweep(Sweep::Rewrite));
+    assert_eq!(driver.machine.revision(), revision, "compaction changes no value");
     match effects.as_slice() {
         [] => false,
         [Effect::SweepAgain(Sweep::Rewrite)] => true,
-        other => panic!("{other:?}"),
+        other => panic!("unexpected effects: {other:?}"),
     }
 }
 
+/// Applies writes to the disk. A deleted key may be absent, because `disk` lacks the writes from before the round.
 fn apply(disk: &mut Disk, writes: Vec<Write>) {
     for write in writes {
         match write {
@@ -29,35 +34,36 @@ fn apply(disk: &mut Disk, writes: Vec<Write>) {
     }
 }
 
-fn all(d: &Driver) -> Disk {
-    d.machine.records().into_iter().map(|record| (record.key(), record)).collect()
+fn all_records(driver: &Driver) -> Disk {
+    driver.machine.records().into_iter().map(|record| (record.key(), record)).collect()
 }
 
-/// Clients in all states, with records of all kinds.
-fn filled() -> Driver {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p", "q"]})));
-    d.call(prepare("c", 1, &json!({"epoch": 1, "payload": "AAAA"})));
-    d.call(commit("c", 1, &epoch(1)));
-    d.call(ack("c", 1, "p", Committed));
-    d.call(begin("c", 2, &epoch(1)));
-    d.call(prepare("c", 2, &json!({"epoch": 1, "payload": "AAAA"})));
-    d.call(commit("c", 2, &epoch(1)));
-    d.call(begin("c", 3, &epoch(1)));
-    d.call(abort("c", 3, &epoch(1)));
-    d.call(begin("c", 4, &epoch(1)));
-    d.call(open("a", 1));
-    d.call(open("b", 1));
-    d.call(forget("b"));
-    d.call(retire("z"));
-    d.call(retire("y"));
-    d
+/// Builds a state with records of every kind, including a forgotten client, `b`.
+fn with_every_record_kind() -> Driver {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p", "q"]})));
+    driver.call(prepare("c", 1, &json!({"epoch": 1, "payload": "AAAA"})));
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.call(ack("c", 1, "p", Committed));
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.call(prepare("c", 2, &json!({"epoch": 1, "payload": "AAAA"})));
+    driver.call(commit("c", 2, &epoch(1)));
+    driver.call(begin("c", 3, &epoch(1)));
+    driver.call(abort("c", 3, &epoch(1)));
+    driver.call(begin("c", 4, &epoch(1)));
+    driver.call(open("a", 1));
+    driver.call(open("b", 1));
+    driver.call(forget("b"));
+    driver.call(retire("z"));
+    driver.call(retire("y"));
+    driver
 }
 
 #[test]
-fn a_round_puts_every_record_as_it_is() {
-    let mut d = filled();
-    let kinds: BTreeMap<_, usize> = all(&d).keys().fold(BTreeMap::new(), |mut kinds, key| {
+fn round_writes_every_record_unchanged() {
+    let mut driver = with_every_record_kind();
+    let mut count_by_kind: BTreeMap<_, usize> = BTreeMap::new();
+    for key in all_records(&driver).keys() {
         let kind = match key {
             Key::Client(_) => "client",
             Key::Transaction(..) => "transaction",
@@ -67,9 +73,8 @@ fn a_round_puts_every_record_as_it_is() {
             Key::Participant(_) => "participant",
             Key::Audit(_) => "audit",
         };
-        *kinds.entry(kind).or_default() += 1;
-        kinds
-    });
+        *count_by_kind.entry(kind).or_default() += 1;
+    }
     let expected = [
         ("ack", 1),
         ("audit", 3),
@@ -79,42 +84,42 @@ fn a_round_puts_every_record_as_it_is() {
         ("payload", 2),
         ("transaction", 2),
     ];
-    assert_eq!(kinds, expected.into());
+    assert_eq!(count_by_kind, expected.into());
     for _ in 0..2 {
-        assert!(!page(&mut d));
-        let mut put = Disk::new();
-        apply(&mut put, d.seal());
-        d.sync();
-        assert_eq!(put, all(&d));
+        assert!(!compact_one_page(&mut driver));
+        let mut written = Disk::new();
+        apply(&mut written, driver.seal());
+        driver.sync();
+        assert_eq!(written, all_records(&driver));
     }
 }
 
 #[test]
-fn a_page_is_bounded_and_a_round_goes_on_where_it_stopped() {
-    let mut d = Driver::new(Limits::default());
+fn page_is_bounded_and_the_next_one_continues_the_round() {
+    let mut driver = Driver::new(Limits::default());
     for n in 0..300 {
-        d.call(open_with(&format!("client-{n:03}"), 1, true));
+        driver.call(open_with(&format!("client-{n:03}"), 1, true));
     }
-    let mut pages = Vec::new();
-    let mut put = Disk::new();
+    let mut page_sizes = Vec::new();
+    let mut written = Disk::new();
     loop {
-        let goes_on = page(&mut d);
-        let writes = d.seal();
-        d.sync();
-        pages.push(writes.len());
-        apply(&mut put, writes);
-        if !goes_on {
+        let has_more = compact_one_page(&mut driver);
+        let writes = driver.seal();
+        driver.sync();
+        page_sizes.push(writes.len());
+        apply(&mut written, writes);
+        if !has_more {
             break;
         }
     }
-    assert_eq!(pages, [256, 44]);
-    assert_eq!(put, all(&d));
+    assert_eq!(page_sizes, [256, 44]);
+    assert_eq!(written, all_records(&driver));
 }
 
-/// Whatever is done between two pages, what was written since the round began is all there is.
+/// The requests change clients on both sides of the boundary between the round's two pages.
 #[test]
-fn nothing_is_forgotten_or_comes_back_whatever_happens_in_the_midst_of_a_round() {
-    let calls: Vec<fn() -> Request> = vec![
+fn requests_during_a_round_neither_lose_nor_revive_records() {
+    let requests: Vec<fn() -> Request> = vec![
         || begin("client-100", 7, &json!({"epoch": 1, "participants": ["p"]})),
         || begin("client-290", 7, &epoch(1)),
         || commit("client-100", 7, &epoch(1)),
@@ -127,80 +132,89 @@ fn nothing_is_forgotten_or_comes_back_whatever_happens_in_the_midst_of_a_round()
         || open_with("client-299a", 1, true),
         || retire("p"),
     ];
-    for at in [0, 1, 2, 3, 7] {
-        let mut d = Driver::new(Limits::default());
+    for requests_before_round in [0, 1, 2, 3, 7] {
+        let mut driver = Driver::new(Limits::default());
         for n in 0..300 {
-            d.call(open_with(&format!("client-{n:03}"), 1, true));
+            driver.call(open_with(&format!("client-{n:03}"), 1, true));
         }
-        calls.iter().take(at).for_each(|call| drop(d.call(call())));
-        let mut put = Disk::new();
-        let mut rest = calls.iter().skip(at);
+        for request in requests.iter().take(requests_before_round) {
+            driver.call(request());
+        }
+        let mut written = Disk::new();
+        let mut remaining = requests.iter().skip(requests_before_round);
         loop {
-            let goes_on = page(&mut d);
-            // Part of the same batch, and of one of its own.
-            if let Some(call) = rest.next() {
-                d.submit(call());
+            let has_more = compact_one_page(&mut driver);
+            // One request shares the page's batch.
+            if let Some(request) = remaining.next() {
+                driver.submit(request());
             }
-            apply(&mut put, d.seal());
-            d.sync();
-            if let (true, Some(call)) = (goes_on, rest.next()) {
-                d.submit(call());
-                apply(&mut put, d.seal());
-                d.sync();
-            }
-            if !goes_on {
+            apply(&mut written, driver.seal());
+            driver.sync();
+            if !has_more {
                 break;
             }
+            // Another request gets a batch of its own, between two pages.
+            if let Some(request) = remaining.next() {
+                driver.submit(request());
+                apply(&mut written, driver.seal());
+                driver.sync();
+            }
         }
-        assert_eq!(put, all(&d), "from call {at}");
+        assert_eq!(written, all_records(&driver), "{requests_before_round} requests before the round");
     }
 }
 
-/// A payload is written once, with `prepare`: that it is the last commit's now is written nowhere near it.
+/// Only `prepare` writes the payload. If the transaction finishes before the round reaches it, the round must still
+/// write that payload, which then belongs to the client's last commit.
 #[test]
-fn the_payload_of_a_commit_in_the_midst_of_a_round_is_not_forgotten() {
-    for at in 0..12 {
-        for ending in [1, 2, 3] {
-            let mut d = Driver::opened_with(Limits { page: 1, ..Limits::default() });
+fn payload_of_a_transaction_that_commits_during_a_round_is_written() {
+    for commit_step in 0..12 {
+        for committed_txn in [1, 2, 3] {
+            let mut driver = Driver::opened_with(Limits { page: 1, ..Limits::default() });
             for n in 1..=3 {
-                d.call(begin("c", n, &epoch(1)));
-                d.call(prepare("c", n, &json!({"epoch": 1, "payload": "AAAA"})));
+                driver.call(begin("c", n, &epoch(1)));
+                driver.call(prepare("c", n, &json!({"epoch": 1, "payload": "AAAA"})));
             }
-            d.call(commit("c", if ending == 1 { 2 } else { 1 }, &epoch(1)));
-            let mut put = Disk::new();
+            let earlier_commit = if committed_txn == 1 { 2 } else { 1 };
+            driver.call(commit("c", earlier_commit, &epoch(1)));
+            let mut written = Disk::new();
             for step in 0.. {
-                if step == at {
-                    d.submit(commit("c", ending, &epoch(1)));
+                if step == commit_step {
+                    driver.submit(commit("c", committed_txn, &epoch(1)));
                 }
-                let goes_on = page(&mut d);
-                apply(&mut put, d.seal());
-                d.sync();
-                if !goes_on {
+                let has_more = compact_one_page(&mut driver);
+                apply(&mut written, driver.seal());
+                driver.sync();
+                if !has_more {
                     break;
                 }
             }
-            assert_eq!(put, all(&d), "{ending} at step {at}");
+            assert_eq!(written, all_records(&driver), "transaction {committed_txn} committed at step {commit_step}");
         }
     }
 }
 
 #[test]
-fn a_store_that_is_short_of_room_begins_nothing_new_and_ends_what_there_is() {
-    let mut d = filled();
-    d.machine.set_low_on_space(true);
-    let refused = |d: &mut Driver, request: Request| {
-        let told = d.call(request);
-        (told.status, told.body["code"].as_str().map(str::to_owned))
+fn store_low_on_space_rejects_new_work_but_finishes_existing_transactions() {
+    let mut driver = with_every_record_kind();
+    driver.machine.set_low_on_space(true);
+    let status_and_code = |driver: &mut Driver, request: Request| {
+        let response = driver.call(request);
+        (response.status, response.body["code"].as_str().map(str::to_owned))
     };
     let overloaded = (429, Some("OVERLOADED".to_owned()));
-    assert_eq!(refused(&mut d, begin("c", 9, &epoch(1))), overloaded);
-    assert_eq!(refused(&mut d, open("new", 1)), overloaded);
-    assert_eq!(refused(&mut d, open("b", 2)), overloaded, "a tombstone is made a client again");
-    assert_eq!(d.call(begin("c", 4, &epoch(1))).status, 200, "a repetition");
-    assert_eq!(d.call(open("c", 1)).status, 200);
-    assert_eq!(d.call(commit("c", 4, &epoch(1))).status, 200);
-    assert_eq!(d.call(ack("c", 1, "q", Committed)).status, 200);
-    assert_eq!(d.call(open("c", 2)).status, 200, "an owner that takes over ends what is left");
-    d.machine.set_low_on_space(false);
-    assert_eq!(d.call(begin("c", 9, &epoch(2))).status, 201);
+    assert_eq!(status_and_code(&mut driver, begin("c", 9, &epoch(1))), overloaded);
+    assert_eq!(status_and_code(&mut driver, open("new", 1)), overloaded);
+    assert_eq!(
+        status_and_code(&mut driver, open("b", 2)),
+        overloaded,
+        "reviving a forgotten client counts as a new client"
+    );
+    assert_eq!(driver.call(begin("c", 4, &epoch(1))).status, 200, "a retried begin succeeds");
+    assert_eq!(driver.call(open("c", 1)).status, 200);
+    assert_eq!(driver.call(commit("c", 4, &epoch(1))).status, 200);
+    assert_eq!(driver.call(ack("c", 1, "q", Committed)).status, 200);
+    assert_eq!(driver.call(open("c", 2)).status, 200, "a new owner can take over to finish the remaining transactions");
+    driver.machine.set_low_on_space(false);
+    assert_eq!(driver.call(begin("c", 9, &epoch(2))).status, 201);
 }

@@ -1,60 +1,64 @@
-//! Lists of clients and transactions.
+//! Tests the listings of clients and transactions: their filters, their paging, and the caller's permissions.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{ClientNames, Input, Limits, Page, Request, Sweep, TxnFilter};
 use ratified_protocol::{NamePattern, NameSet, TxnState};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, WireResponse, abort, batch, begin, client, clients, commit, epoch, forget, get, id_text, open, page,
-    prepare, sink_clients, txns,
+    Driver, WireResponse, abort, batch, begin, client, commit, epoch, forget, get, id_text, list_clients,
+    list_sink_clients, list_txns, open, page, prepare,
 };
 
-fn state(state: TxnState) -> TxnFilter {
+fn in_state(state: TxnState) -> TxnFilter {
     TxnFilter { state: Some(state), ..TxnFilter::default() }
 }
 
-fn token(told: &WireResponse) -> Option<String> {
-    told.body.get("nextPageToken").map(|token| token.as_str().unwrap().to_owned())
+fn next_page_token(response: &WireResponse) -> Option<String> {
+    response.body.get("nextPageToken").map(|token| token.as_str().unwrap().to_owned())
 }
 
-/// Pairs of client and number.
-fn keys(told: &WireResponse) -> Vec<(String, u64)> {
-    told.field_of_each("items", "clientName").into_iter().zip(told.ids("items")).collect()
+/// Returns the client name and the transaction number of each listed item.
+fn keys(response: &WireResponse) -> Vec<(String, u64)> {
+    response.field_of_each("items", "clientName").into_iter().zip(response.ids("items")).collect()
 }
 
 fn key(name: &str, n: u64) -> (String, u64) {
     (name.to_owned(), n)
 }
 
-/// Clients a1, a2 and b, each with ids 1 OPEN, 2 PREPARED, 3 COMMITTED, 4 ABORTED and 5 COMMITTING.
+/// Builds clients `a1`, `a2` and `b`, each with transaction 1 OPEN, 2 PREPARED, 3 COMMITTED, 4 ABORTED and 5
+/// COMMITTING.
 fn three_clients() -> Driver {
-    let mut d = Driver::new(Limits::default());
+    let mut driver = Driver::new(Limits::default());
     for name in ["b", "a2", "a1"] {
-        d.call(open(name, 1));
+        driver.call(open(name, 1));
         for n in 1..=4 {
-            d.call(begin(name, n, &epoch(1)));
+            driver.call(begin(name, n, &epoch(1)));
         }
-        d.call(begin(name, 5, &json!({"epoch": 1, "participants": ["p"]})));
-        d.call(prepare(name, 2, &epoch(1)));
-        d.call(commit(name, 3, &json!({"epoch": 1, "payload": "eA=="})));
-        d.call(abort(name, 4, &epoch(1)));
-        d.call(commit(name, 5, &epoch(1)));
+        driver.call(begin(name, 5, &json!({"epoch": 1, "participants": ["p"]})));
+        driver.call(prepare(name, 2, &epoch(1)));
+        driver.call(commit(name, 3, &json!({"epoch": 1, "payload": "eA=="})));
+        driver.call(abort(name, 4, &epoch(1)));
+        driver.call(commit(name, 5, &epoch(1)));
     }
-    d
+    driver
 }
 
 #[test]
-fn transactions_are_listed_by_client_and_id_and_only_live_ones() {
-    let mut d = three_clients();
-    let told = d.call_read_only(txns(TxnFilter::default(), Page::default()));
+fn unfinished_transactions_are_listed_by_client_and_id() {
+    let mut driver = three_clients();
+    let response = driver.call_read_only(list_txns(TxnFilter::default(), Page::default()));
     let expected: Vec<_> = ["a1", "a2", "b"].iter().flat_map(|name| [1, 2, 5].map(|n| key(name, n))).collect();
-    assert_eq!(keys(&told), expected);
-    assert_eq!(token(&told), None);
+    assert_eq!(keys(&response), expected);
+    assert_eq!(next_page_token(&response), None);
 }
 
 #[test]
-fn a_state_filters_and_terminal_ones_ask_the_preserver() {
-    let mut d = three_clients();
+fn state_filter_selects_unfinished_transactions_or_retained_outcomes() {
+    let mut driver = three_clients();
     for (wanted, n) in [
         (TxnState::Open, 1),
         (TxnState::Prepared, 2),
@@ -62,150 +66,154 @@ fn a_state_filters_and_terminal_ones_ask_the_preserver() {
         (TxnState::Aborted, 4),
         (TxnState::Committing, 5),
     ] {
-        let told = d.call_read_only(txns(state(wanted), Page::default()));
-        assert_eq!(keys(&told), [key("a1", n), key("a2", n), key("b", n)], "{wanted}");
-        assert!(told.field_of_each("items", "state").iter().all(|s| s == wanted.as_str()));
+        let response = driver.call_read_only(list_txns(in_state(wanted), Page::default()));
+        assert_eq!(keys(&response), [key("a1", n), key("a2", n), key("b", n)], "{wanted}");
+        assert!(response.field_of_each("items", "state").iter().all(|state| state == wanted.as_str()));
     }
-    assert_eq!(keys(&d.call_read_only(txns(state(TxnState::Aborting), Page::default()))), []);
+    assert_eq!(keys(&driver.call_read_only(list_txns(in_state(TxnState::Aborting), Page::default()))), []);
 }
 
 #[test]
-fn client_and_prefix_filter_and_must_both_match() {
-    let mut d = three_clients();
-    let of = |name: Option<&str>, prefix: Option<&str>, state| TxnFilter {
+fn client_and_prefix_filters_must_both_match() {
+    let mut driver = three_clients();
+    let filter_by = |name: Option<&str>, prefix: Option<&str>, state| TxnFilter {
         client: name.map(client),
         client_prefix: prefix.map(str::to_owned),
         state,
         ..TxnFilter::default()
     };
-    let mut listed = |filter: TxnFilter| keys(&d.call_read_only(txns(filter, Page::default()))).len();
-    assert_eq!(listed(of(Some("a1"), None, None)), 3);
-    assert_eq!(listed(of(None, Some("a"), None)), 6);
-    assert_eq!(listed(of(None, Some("a"), Some(TxnState::Committed))), 2);
-    assert_eq!(listed(of(None, Some("c"), None)), 0);
-    assert_eq!(listed(of(Some("a1"), Some("a"), None)), 3);
-    assert_eq!(listed(of(Some("a1"), Some("b"), None)), 0);
-    assert_eq!(listed(of(Some("nobody"), None, None)), 0);
+    let mut count = |filter: TxnFilter| keys(&driver.call_read_only(list_txns(filter, Page::default()))).len();
+    assert_eq!(count(filter_by(Some("a1"), None, None)), 3);
+    assert_eq!(count(filter_by(None, Some("a"), None)), 6);
+    assert_eq!(count(filter_by(None, Some("a"), Some(TxnState::Committed))), 2);
+    assert_eq!(count(filter_by(None, Some("c"), None)), 0);
+    assert_eq!(count(filter_by(Some("a1"), Some("a"), None)), 3);
+    assert_eq!(count(filter_by(Some("a1"), Some("b"), None)), 0);
+    assert_eq!(count(filter_by(Some("nobody"), None, None)), 0);
 }
 
 #[test]
-fn age_filters_live_ones_by_their_begin_and_ended_ones_by_their_end() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    d.advance_time(10);
-    d.call(begin("c", 2, &epoch(1)));
-    d.call(begin("c", 3, &epoch(1)));
-    d.call(abort("c", 3, &epoch(1)));
-    d.advance_time(10);
-    let older = |ms, state| TxnFilter { older_than_ms: Some(ms), state, ..TxnFilter::default() };
-    let mut listed = |filter| d.call_read_only(txns(filter, Page::default())).ids("items");
-    assert_eq!(listed(older(10, None)), [1, 2]);
-    assert_eq!(listed(older(11, None)), [1]);
-    assert_eq!(listed(older(20, None)), [1]);
-    assert_eq!(listed(older(21, None)), [] as [u64; 0]);
-    assert_eq!(listed(older(10, Some(TxnState::Aborted))), [3]);
-    assert_eq!(listed(older(11, Some(TxnState::Aborted))), [] as [u64; 0]);
+fn age_filter_counts_from_begin_if_unfinished_and_from_the_end_if_finished() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.advance_time(10);
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.call(begin("c", 3, &epoch(1)));
+    driver.call(abort("c", 3, &epoch(1)));
+    driver.advance_time(10);
+    let older_than = |ms, state| TxnFilter { older_than_ms: Some(ms), state, ..TxnFilter::default() };
+    let mut listed = |filter| driver.call_read_only(list_txns(filter, Page::default())).ids("items");
+    assert_eq!(listed(older_than(10, None)), [1, 2]);
+    assert_eq!(listed(older_than(11, None)), [1]);
+    assert_eq!(listed(older_than(20, None)), [1]);
+    assert_eq!(listed(older_than(21, None)), [] as [u64; 0]);
+    assert_eq!(listed(older_than(10, Some(TxnState::Aborted))), [3]);
+    assert_eq!(listed(older_than(11, Some(TxnState::Aborted))), [] as [u64; 0]);
 }
 
 #[test]
-fn pages_lead_on_to_the_end_and_a_token_is_stable_under_inserts() {
-    let mut d = three_clients();
-    let first = d.call_read_only(txns(TxnFilter::default(), page(4, None)));
+fn page_tokens_stay_valid_while_transactions_begin_and_finish() {
+    let mut driver = three_clients();
+    let first = driver.call_read_only(list_txns(TxnFilter::default(), page(4, None)));
     assert_eq!(keys(&first), [key("a1", 1), key("a1", 2), key("a1", 5), key("a2", 1)]);
-    // Whatever comes and goes meanwhile: nothing is told twice, and nothing that was there throughout is left out.
-    d.call(begin("a1", 6, &epoch(1)));
-    d.call(begin("a2", 6, &epoch(1)));
-    d.call(abort("a2", 1, &epoch(1)));
-    let second = d.call_read_only(txns(TxnFilter::default(), page(4, token(&first).as_deref())));
+    // Despite these changes, no transaction may be listed twice, and none that exists throughout may be skipped.
+    driver.call(begin("a1", 6, &epoch(1)));
+    driver.call(begin("a2", 6, &epoch(1)));
+    driver.call(abort("a2", 1, &epoch(1)));
+    let second = driver.call_read_only(list_txns(TxnFilter::default(), page(4, next_page_token(&first).as_deref())));
     assert_eq!(keys(&second), [key("a2", 2), key("a2", 5), key("a2", 6), key("b", 1)]);
-    let third = d.call_read_only(txns(TxnFilter::default(), page(4, token(&second).as_deref())));
-    assert_eq!((keys(&third), token(&third)), (vec![key("b", 2), key("b", 5)], None));
+    let third = driver.call_read_only(list_txns(TxnFilter::default(), page(4, next_page_token(&second).as_deref())));
+    assert_eq!((keys(&third), next_page_token(&third)), (vec![key("b", 2), key("b", 5)], None));
 }
 
 #[test]
-fn a_page_that_ends_with_the_last_item_has_no_token() {
-    let mut d = three_clients();
-    let told = d.call_read_only(txns(TxnFilter::default(), page(9, None)));
-    assert_eq!((keys(&told).len(), token(&told)), (9, None));
-    let told = d.call_read_only(txns(TxnFilter::default(), page(8, None)));
-    assert!(token(&told).is_some());
-    let told = d.call_read_only(clients(None, page(3, None)));
-    assert_eq!((told.field_of_each("items", "clientName").len(), token(&told)), (3, None));
+fn page_that_ends_with_the_last_item_has_no_token() {
+    let mut driver = three_clients();
+    let response = driver.call_read_only(list_txns(TxnFilter::default(), page(9, None)));
+    assert_eq!((keys(&response).len(), next_page_token(&response)), (9, None));
+    let response = driver.call_read_only(list_txns(TxnFilter::default(), page(8, None)));
+    assert!(next_page_token(&response).is_some());
+    let response = driver.call_read_only(list_clients(None, page(3, None)));
+    assert_eq!((response.field_of_each("items", "clientName").len(), next_page_token(&response)), (3, None));
 }
 
 #[test]
-fn page_size_is_50_unless_given_and_coerced() {
-    let mut d = Driver::opened_with(Limits { max_open_per_client: 2000, ..Limits::default() });
+fn page_size_defaults_to_50_and_is_clamped() {
+    let mut driver = Driver::opened_with(Limits { max_open_per_client: 2000, ..Limits::default() });
     let begins = (1..=1001).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    d.call(batch("c", begins.collect(), true));
-    let mut listed = |size: Option<u64>| {
-        let told = d.call_read_only(txns(TxnFilter::default(), Page { size, token: None }));
-        (told.ids("items").len(), token(&told).is_some())
+    driver.call(batch("c", begins.collect(), true));
+    let mut count_and_has_more = |size: Option<u64>| {
+        let response = driver.call_read_only(list_txns(TxnFilter::default(), Page { size, token: None }));
+        (response.ids("items").len(), next_page_token(&response).is_some())
     };
-    assert_eq!(listed(None), (50, true));
-    assert_eq!(listed(Some(0)), (1, true));
-    assert_eq!(listed(Some(1000)), (1000, true));
-    assert_eq!(listed(Some(u64::MAX)), (1000, true));
+    assert_eq!(count_and_has_more(None), (50, true));
+    assert_eq!(count_and_has_more(Some(0)), (1, true));
+    assert_eq!(count_and_has_more(Some(1000)), (1000, true));
+    assert_eq!(count_and_has_more(Some(u64::MAX)), (1000, true));
 }
 
 #[test]
-fn a_token_of_no_earlier_answer_is_refused() {
-    let mut d = three_clients();
+fn invalid_page_token_is_rejected() {
+    let mut driver = three_clients();
     for token in ["", "x", "a1", "a1,", &format!("a/1,{}", id_text(1)), "a1,1"] {
-        let told = d.call_read_only(txns(TxnFilter::default(), page(4, Some(token))));
-        assert_eq!(told.summary(), "400 INVALID_ARGUMENT", "{token:?}");
+        let response = driver.call_read_only(list_txns(TxnFilter::default(), page(4, Some(token))));
+        assert_eq!(response.summary(), "400 INVALID_ARGUMENT", "{token:?}");
     }
     let filter = TxnFilter { client: Some(client("b")), ..TxnFilter::default() };
-    let told = d.call_read_only(txns(filter, page(4, Some(&format!("a1,{}", id_text(1))))));
-    assert_eq!(told.summary(), "400 INVALID_ARGUMENT", "a token of another listing");
-    assert_eq!(d.call_read_only(clients(None, page(4, Some("/")))).summary(), "400 INVALID_ARGUMENT");
+    let response = driver.call_read_only(list_txns(filter, page(4, Some(&format!("a1,{}", id_text(1))))));
+    assert_eq!(response.summary(), "400 INVALID_ARGUMENT", "the token belongs to a different filter");
+    assert_eq!(driver.call_read_only(list_clients(None, page(4, Some("/")))).summary(), "400 INVALID_ARGUMENT");
 }
 
 #[test]
-fn a_step_visits_a_bounded_number_of_entries_and_a_short_page_has_a_token() {
-    let mut d = Driver::opened_with(Limits { max_open_per_client: 6000, ..Limits::default() });
+fn transaction_scan_stops_after_5000_entries_and_returns_a_token() {
+    let mut driver = Driver::opened_with(Limits { max_open_per_client: 6000, ..Limits::default() });
     let begins = (1..=5001).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    d.call(batch("c", begins.collect(), true));
-    d.call(prepare("c", 5001, &epoch(1)));
-    let first = d.call_read_only(txns(state(TxnState::Prepared), page(10, None)));
+    driver.call(batch("c", begins.collect(), true));
+    driver.call(prepare("c", 5001, &epoch(1)));
+    let first = driver.call_read_only(list_txns(in_state(TxnState::Prepared), page(10, None)));
     assert_eq!(first.ids("items"), [] as [u64; 0]);
-    let second = d.call_read_only(txns(state(TxnState::Prepared), page(10, token(&first).as_deref())));
-    assert_eq!((second.ids("items"), token(&second)), (vec![5001], None));
+    let second =
+        driver.call_read_only(list_txns(in_state(TxnState::Prepared), page(10, next_page_token(&first).as_deref())));
+    assert_eq!((second.ids("items"), next_page_token(&second)), (vec![5001], None));
 }
 
 #[test]
-fn a_listing_that_meets_a_passed_deadline_aborts_and_tells_the_truth() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
-    d.call(begin("c", 2, &json!({"epoch": 1, "timeoutMs": 10})));
-    d.advance_time(10);
-    let ticket = d.submit(txns(TxnFilter::default(), Page::default()));
-    assert_eq!(d.take_response(ticket), None, "it waits for the aborts it wrote");
-    d.seal();
-    d.sync();
-    let told = d.take_response(ticket).unwrap();
-    assert_eq!((told.ids("items"), told.field_of_each("items", "state")), (vec![1], vec!["ABORTING".to_owned()]));
-    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 ABORTED TIMEOUT preserved");
+fn listing_aborts_timed_out_transactions_before_it_reports_them() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
+    driver.call(begin("c", 2, &json!({"epoch": 1, "timeoutMs": 10})));
+    driver.advance_time(10);
+    let ticket = driver.submit(list_txns(TxnFilter::default(), Page::default()));
+    assert_eq!(driver.take_response(ticket), None, "the response waits until the aborts are synced");
+    driver.seal();
+    driver.sync();
+    let response = driver.take_response(ticket).unwrap();
+    assert_eq!(
+        (response.ids("items"), response.field_of_each("items", "state")),
+        (vec![1], vec!["ABORTING".to_owned()])
+    );
+    assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 ABORTED TIMEOUT preserved");
 }
 
 #[test]
-fn a_listed_last_commit_has_its_payload() {
-    let mut d = Driver::opened();
+fn only_the_last_commit_is_listed_with_its_payload() {
+    let mut driver = Driver::opened();
     for n in [1, 2] {
-        d.call(begin("c", n, &epoch(1)));
-        d.call(commit("c", n, &json!({"epoch": 1, "payload": "eA=="})));
+        driver.call(begin("c", n, &epoch(1)));
+        driver.call(commit("c", n, &json!({"epoch": 1, "payload": "eA=="})));
     }
-    let told = d.call_read_only(txns(state(TxnState::Committed), Page::default()));
-    assert_eq!(told.body["items"][0].get("payload"), None, "gone with the commit after it");
-    assert_eq!(told.body["items"][1]["payload"], "eA==");
+    let response = driver.call_read_only(list_txns(in_state(TxnState::Committed), Page::default()));
+    assert_eq!(response.body["items"][0].get("payload"), None, "the next commit removed this payload");
+    assert_eq!(response.body["items"][1]["payload"], "eA==");
 }
 
 #[test]
 fn clients_are_listed_by_name_with_their_counts() {
-    let mut d = three_clients();
-    let told = d.call_read_only(clients(Some("a2"), Page::default()));
+    let mut driver = three_clients();
+    let response = driver.call_read_only(list_clients(Some("a2"), Page::default()));
     assert_eq!(
-        told.body,
+        response.body,
         json!({"items": [{
             "clientName": "a2", "epoch": 1, "owner": "owner-1", "forgotten": false,
             "lastCommitted": {"txnId": id_text(5), "checkpointId": null, "endTime": "1970-01-01T00:00:00.000Z",
@@ -214,115 +222,128 @@ fn clients_are_listed_by_name_with_their_counts() {
         }]})
     );
     assert_eq!(
-        d.call_read_only(clients(None, Page::default())).field_of_each("items", "clientName"),
+        driver.call_read_only(list_clients(None, Page::default())).field_of_each("items", "clientName"),
         ["a1", "a2", "b"]
     );
     assert_eq!(
-        d.call_read_only(clients(Some("a"), Page::default())).field_of_each("items", "clientName"),
+        driver.call_read_only(list_clients(Some("a"), Page::default())).field_of_each("items", "clientName"),
         ["a1", "a2"]
     );
-    let first = d.call_read_only(clients(None, page(2, None)));
+    let first = driver.call_read_only(list_clients(None, page(2, None)));
     assert_eq!(first.field_of_each("items", "clientName"), ["a1", "a2"]);
-    d.call(open("a3", 1));
-    let second = d.call_read_only(clients(None, page(2, token(&first).as_deref())));
+    driver.call(open("a3", 1));
+    let second = driver.call_read_only(list_clients(None, page(2, next_page_token(&first).as_deref())));
     assert_eq!(
-        (second.field_of_each("items", "clientName"), token(&second)),
+        (second.field_of_each("items", "clientName"), next_page_token(&second)),
         (vec!["a3".to_owned(), "b".to_owned()], None)
     );
 }
 
 #[test]
-fn a_token_from_before_the_prefix_leads_to_the_first_name_with_it() {
-    let mut d = three_clients();
-    let told = d.call_read_only(clients(Some("b"), page(4, Some("a1"))));
-    assert_eq!((told.field_of_each("items", "clientName"), token(&told)), (vec!["b".to_owned()], None));
+fn token_before_the_prefix_resumes_at_the_first_matching_name() {
+    let mut driver = three_clients();
+    let response = driver.call_read_only(list_clients(Some("b"), page(4, Some("a1"))));
+    assert_eq!(
+        (response.field_of_each("items", "clientName"), next_page_token(&response)),
+        (vec!["b".to_owned()], None)
+    );
 }
 
 #[test]
-fn a_sink_has_the_clients_that_are_its_name_and_a_number() {
-    let mut d = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
+fn sink_filter_selects_clients_named_sink_dot_number() {
+    let mut driver = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
     for name in ["s", "s.0", "s.12", "s.x", "s.1x", "s.0.3", "sx.1", "s-0", "t.0"] {
-        d.call(open(name, 1));
+        driver.call(open(name, 1));
     }
     assert_eq!(
-        d.call_read_only(sink_clients("s", Page::default())).field_of_each("items", "clientName"),
+        driver.call_read_only(list_sink_clients("s", Page::default())).field_of_each("items", "clientName"),
         ["s.0", "s.12"]
     );
-    assert_eq!(d.call_read_only(sink_clients("s.0", Page::default())).field_of_each("items", "clientName"), ["s.0.3"]);
-    let first = d.call_read_only(sink_clients("s", page(1, None)));
+    assert_eq!(
+        driver.call_read_only(list_sink_clients("s.0", Page::default())).field_of_each("items", "clientName"),
+        ["s.0.3"]
+    );
+    let first = driver.call_read_only(list_sink_clients("s", page(1, None)));
     assert_eq!(first.field_of_each("items", "clientName"), ["s.0"]);
-    let rest = d.call_read_only(sink_clients("s", page(9, token(&first).as_deref())));
-    assert_eq!((rest.field_of_each("items", "clientName"), token(&rest)), (vec!["s.12".to_owned()], None));
+    let rest = driver.call_read_only(list_sink_clients("s", page(9, next_page_token(&first).as_deref())));
+    assert_eq!((rest.field_of_each("items", "clientName"), next_page_token(&rest)), (vec!["s.12".to_owned()], None));
 }
 
 #[test]
-fn one_step_looks_at_five_thousand_names_and_a_token_leads_on() {
-    let mut d = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
+fn client_scan_stops_after_5000_names_and_returns_a_token() {
+    let mut driver = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
     for n in 0..5_000 {
-        // One check of all for all of them, not one for each.
-        let input = Input::Request { ticket: d.next_ticket(), request: open(&format!("s.0x{n}"), 1) };
-        d.machine.step(d.now(), input, &mut Vec::new());
+        // Bypass the driver, which would check all invariants after each of these steps.
+        let input = Input::Request { ticket: driver.next_ticket(), request: open(&format!("s.0x{n}"), 1) };
+        driver.machine.step(driver.now(), input, &mut Vec::new());
     }
-    d.call(open("s.1", 1));
-    let first = d.call_read_only(sink_clients("s", Page::default()));
+    driver.call(open("s.1", 1));
+    let first = driver.call_read_only(list_sink_clients("s", Page::default()));
     assert_eq!(first.field_of_each("items", "clientName"), [] as [&str; 0]);
-    let rest = d.call_read_only(sink_clients("s", page(50, token(&first).as_deref())));
-    assert_eq!((rest.field_of_each("items", "clientName"), token(&rest)), (vec!["s.1".to_owned()], None));
+    let rest = driver.call_read_only(list_sink_clients("s", page(50, next_page_token(&first).as_deref())));
+    assert_eq!((rest.field_of_each("items", "clientName"), next_page_token(&rest)), (vec!["s.1".to_owned()], None));
 }
 
 #[test]
 fn tombstones_are_listed_as_forgotten() {
-    let mut d = Driver::opened();
-    d.call(forget("c"));
-    let told = d.call_read_only(clients(None, Page::default()));
+    let mut driver = Driver::opened();
+    driver.call(forget("c"));
+    let response = driver.call_read_only(list_clients(None, Page::default()));
     assert_eq!(
-        (told.body["items"][0]["forgotten"].clone(), told.body["items"][0]["owner"].clone()),
+        (response.body["items"][0]["forgotten"].clone(), response.body["items"][0]["owner"].clone()),
         (json!(true), Value::Null)
     );
 }
 
 #[test]
-fn a_last_commit_the_preserver_dropped_is_not_listed_among_outcomes() {
-    let mut d = Driver::opened_with(Limits { min_committed_per_client: 0, ..Limits::default() });
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(commit("c", 1, &epoch(1)));
-    d.advance_time(Limits::default().persist_time_ms);
-    d.sweep(Sweep::Expiry);
-    assert_eq!(d.call_read_only(txns(state(TxnState::Committed), Page::default())).ids("items"), [] as [u64; 0]);
-    let told = d.call_read_only(clients(None, Page::default()));
-    assert_eq!(told.body["items"][0]["lastCommitted"]["txnId"], id_text(1));
-    assert_eq!(told.body["items"][0]["counts"]["COMMITTED"], 0);
+fn last_commit_whose_outcome_has_expired_is_not_listed_as_an_outcome() {
+    let mut driver = Driver::opened_with(Limits { min_committed_per_client: 0, ..Limits::default() });
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.advance_time(Limits::default().persist_time_ms);
+    driver.sweep(Sweep::Expiry);
+    assert_eq!(
+        driver.call_read_only(list_txns(in_state(TxnState::Committed), Page::default())).ids("items"),
+        [] as [u64; 0]
+    );
+    let response = driver.call_read_only(list_clients(None, Page::default()));
+    assert_eq!(response.body["items"][0]["lastCommitted"]["txnId"], id_text(1));
+    assert_eq!(response.body["items"][0]["counts"]["COMMITTED"], 0);
 }
 
-fn names(patterns: &[&str]) -> NameSet {
+fn name_set(patterns: &[&str]) -> NameSet {
     patterns.iter().map(|pattern| pattern.parse::<NamePattern>().unwrap()).collect()
 }
 
-/// Pages of two, to the end.
-fn walk(d: &mut Driver, request: impl Fn(Page) -> Request) -> (Vec<String>, Value) {
-    let (mut found, mut last) = (Vec::new(), None);
+/// Reads a whole listing in pages of two. Returns the client name of each item, and the `visible` field, in which the
+/// response reports the permissions that filtered it.
+fn list_all_pages(driver: &mut Driver, request: impl Fn(Page) -> Request) -> (Vec<String>, Value) {
+    let mut found = Vec::new();
+    let mut token = None;
     loop {
-        let told = d.call_read_only(request(page(2, last.as_deref())));
-        found.extend(told.field_of_each("items", "clientName"));
-        last = token(&told);
-        if last.is_none() {
-            return (found, told.body.get("visible").cloned().unwrap_or_default());
+        let response = driver.call_read_only(request(page(2, token.as_deref())));
+        found.extend(response.field_of_each("items", "clientName"));
+        token = next_page_token(&response);
+        if token.is_none() {
+            return (found, response.body.get("visible").cloned().unwrap_or_default());
         }
     }
 }
 
 #[test]
-fn a_list_shows_what_its_reader_may_see_and_says_when_more_may_be_hidden() {
-    let mut d = Driver::new(Limits::default());
+fn listing_is_filtered_by_permission_and_reports_when_items_may_be_hidden() {
+    let mut driver = Driver::new(Limits::default());
     for name in ["bills.1", "orders", "orders.1", "orders.2", "orders.x", "orders2", "z"] {
-        d.call(open(name, 1));
-        d.call(begin(name, 1, &epoch(1)));
-        d.call(begin(name, 2, &epoch(1)));
-        d.call(abort(name, 2, &epoch(1)));
+        driver.call(open(name, 1));
+        driver.call(begin(name, 1, &epoch(1)));
+        driver.call(begin(name, 2, &epoch(1)));
+        driver.call(abort(name, 2, &epoch(1)));
     }
     let orders: &[&str] = &["orders.*"];
-    let (all, sink) = (ClientNames::All, ClientNames::Of(client("orders")));
-    for (patterns, which, shown, told) in [
+    let all = ClientNames::All;
+    let sink = ClientNames::Of(client("orders"));
+    // `visible` is null if the caller's permissions cover everything that the filter can select.
+    for (patterns, selection, expected_names, expected_visible) in [
         (orders, &all, &["orders.1", "orders.2", "orders.x"][..], json!(["orders.*"])),
         (orders, &ClientNames::From("orders.".to_owned()), &["orders.1", "orders.2", "orders.x"], json!(null)),
         (orders, &ClientNames::From("orders".to_owned()), &["orders.1", "orders.2", "orders.x"], json!(["orders.*"])),
@@ -332,53 +353,74 @@ fn a_list_shows_what_its_reader_may_see_and_says_when_more_may_be_hidden() {
         (&["a.*"], &all, &[], json!(["a.*"])),
         (&[], &all, &[], json!([])),
     ] {
-        let clients = |page| Request::Clients { names: which.clone(), visible: names(patterns), page };
+        let clients_request = |page| Request::Clients { names: selection.clone(), visible: name_set(patterns), page };
         assert_eq!(
-            walk(&mut d, clients),
-            (shown.iter().map(ToString::to_string).collect(), told),
-            "{patterns:?} {which:?}"
+            list_all_pages(&mut driver, clients_request),
+            (expected_names.iter().map(ToString::to_string).collect(), expected_visible),
+            "{patterns:?} {selection:?}"
         );
     }
     for state in [None, Some(TxnState::Aborted)] {
-        for (client_prefix, told) in [(None, json!(["bills.*", "orders"])), (Some("bills.".to_owned()), json!(null))] {
+        for (client_prefix, expected_visible) in
+            [(None, json!(["bills.*", "orders"])), (Some("bills.".to_owned()), json!(null))]
+        {
             let filter = TxnFilter { state, client_prefix, ..TxnFilter::default() };
-            let visible = names(&["orders", "bills.*"]);
-            let txns = |page| Request::Txns { filter: filter.clone(), visible: visible.clone(), page };
-            let shown: &[&str] = if told.is_null() { &["bills.1"] } else { &["bills.1", "orders"] };
-            assert_eq!(walk(&mut d, txns), (shown.iter().map(ToString::to_string).collect(), told), "{filter:?}");
+            let visible = name_set(&["orders", "bills.*"]);
+            let txns_request = |page| Request::Txns { filter: filter.clone(), visible: visible.clone(), page };
+            let expected_names: &[&str] =
+                if expected_visible.is_null() { &["bills.1"] } else { &["bills.1", "orders"] };
+            assert_eq!(
+                list_all_pages(&mut driver, txns_request),
+                (expected_names.iter().map(ToString::to_string).collect(), expected_visible),
+                "{filter:?}"
+            );
         }
     }
 }
 
 #[test]
-fn no_page_and_no_token_names_what_is_hidden() {
-    let mut d = Driver::new(Limits::default());
+fn neither_items_nor_tokens_reveal_a_hidden_client() {
+    let mut driver = Driver::new(Limits::default());
     for name in ["a.1", "b.1", "b.2", "c.1"] {
-        d.call(open(name, 1));
-        d.call(begin(name, 1, &epoch(1)));
+        driver.call(open(name, 1));
+        driver.call(begin(name, 1, &epoch(1)));
     }
-    let visible = names(&["a.*", "c.*"]);
-    let first =
-        d.call_read_only(Request::Clients { names: ClientNames::All, visible: visible.clone(), page: page(1, None) });
-    assert_eq!(token(&first).as_deref(), Some("a.1"));
-    let hidden = format!("b.1,{}", id_text(1));
+    let visible = name_set(&["a.*", "c.*"]);
+    let first = driver.call_read_only(Request::Clients {
+        names: ClientNames::All,
+        visible: visible.clone(),
+        page: page(1, None),
+    });
+    assert_eq!(next_page_token(&first).as_deref(), Some("a.1"));
+    let hidden_token = format!("b.1,{}", id_text(1));
     for client in [None, Some(client("b.1"))] {
         let filter = TxnFilter { client, ..TxnFilter::default() };
-        let told =
-            d.call_read_only(Request::Txns { filter: filter.clone(), visible: visible.clone(), page: Page::default() });
-        assert!(!told.body.to_string().contains("b."), "{}", told.body);
-        let told = d.call_read_only(Request::Txns { filter, visible: visible.clone(), page: page(9, Some(&hidden)) });
-        assert!(!told.body.to_string().contains("b."), "{}", told.body);
+        let response = driver.call_read_only(Request::Txns {
+            filter: filter.clone(),
+            visible: visible.clone(),
+            page: Page::default(),
+        });
+        assert!(!response.body.to_string().contains("b."), "{}", response.body);
+        let response = driver.call_read_only(Request::Txns {
+            filter,
+            visible: visible.clone(),
+            page: page(9, Some(&hidden_token)),
+        });
+        assert!(!response.body.to_string().contains("b."), "{}", response.body);
     }
 }
 
 #[test]
-fn one_id_is_found_in_every_client_across_pages() {
-    let mut d = three_clients();
-    let only = |n, token: Option<&str>| page(2, token).only_txn(id_text(n).parse().unwrap());
-    let first = d.call_read_only(txns(state(TxnState::Committed), only(3, None)));
-    let second = d.call_read_only(txns(state(TxnState::Committed), only(3, token(&first).as_deref())));
+fn id_filter_finds_the_id_in_every_client_across_pages() {
+    let mut driver = three_clients();
+    let page_for_id = |n, token: Option<&str>| page(2, token).only_txn(id_text(n).parse().unwrap());
+    let first = driver.call_read_only(list_txns(in_state(TxnState::Committed), page_for_id(3, None)));
+    let second = driver
+        .call_read_only(list_txns(in_state(TxnState::Committed), page_for_id(3, next_page_token(&first).as_deref())));
     assert_eq!((keys(&first), keys(&second)), (vec![key("a1", 3), key("a2", 3)], vec![key("b", 3)]));
-    assert_eq!(keys(&d.call_read_only(txns(TxnFilter::default(), only(2, None)))), [key("a1", 2), key("a2", 2)]);
-    assert_eq!(keys(&d.call_read_only(txns(TxnFilter::default(), only(9, None)))), []);
+    assert_eq!(
+        keys(&driver.call_read_only(list_txns(TxnFilter::default(), page_for_id(2, None)))),
+        [key("a1", 2), key("a2", 2)]
+    );
+    assert_eq!(keys(&driver.call_read_only(list_txns(TxnFilter::default(), page_for_id(9, None)))), []);
 }

@@ -1,4 +1,8 @@
-//! The rules of the protocol, shown on the state machine alone: time is an argument, the disk is a map.
+//! Tests the rules of the protocol on the state machine alone. The tests set the clock, and the disk is a map in
+//! memory.
+//!
+//! Start with `support/mod.rs`, which describes the test driver. `outcome_table.rs` shows the response to `commit` and
+//! `abort` in every state. `property/` runs generated commands and crashes. Every other module covers one subject.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 mod audit;

@@ -1,4 +1,7 @@
-//! The numbers of the metrics endpoint: what each call counts, and what is there.
+//! Tests the values behind the metrics endpoint: the counters that each request increments, and the gauges.
+//!
+//! `Stats::decided` is indexed by outcome (committed, aborted), and then by end reason, starting with CLIENT. The
+//! *preserver* retains the outcomes of finished transactions. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Gauges, Limits, Request, Stats, Sweep};
 use ratified_protocol::Outcome;
@@ -8,132 +11,135 @@ use crate::support::{
     Driver, abort, ack, begin, commit, epoch, forget, get, keep_alive, lookup, open, prepare, resolve, with_wait,
 };
 
-/// What a call changes in the counters.
+/// Runs a request, and asserts that it changes the counters exactly as `expected_change` does.
 #[track_caller]
-fn assert_counts(d: &mut Driver, request: Request, expected: impl FnOnce(&mut Stats)) {
-    let mut after = *d.machine.stats();
-    d.call(request);
-    expected(&mut after);
-    assert_eq!(*d.machine.stats(), after);
+fn assert_counts(driver: &mut Driver, request: Request, expected_change: impl FnOnce(&mut Stats)) {
+    let mut expected = *driver.machine.stats();
+    driver.call(request);
+    expected_change(&mut expected);
+    assert_eq!(*driver.machine.stats(), expected);
 }
 
 #[test]
-fn a_transaction_is_counted_when_it_begins_when_it_is_decided_and_when_its_outcome_is_written() {
-    let mut d = Driver::opened();
-    assert_counts(&mut d, begin("c", 1, &epoch(1)), |s| s.begun += 1);
-    assert_counts(&mut d, prepare("c", 1, &epoch(1)), |_| {});
-    assert_counts(&mut d, commit("c", 1, &json!({})), |s| {
-        s.decided[0][0] += 1;
-        s.preserver_appends += 1;
-        s.preserver_flush_writes += 1;
+fn transaction_is_counted_at_begin_at_its_decision_and_at_its_flush() {
+    let mut driver = Driver::opened();
+    assert_counts(&mut driver, begin("c", 1, &epoch(1)), |stats| stats.begun += 1);
+    assert_counts(&mut driver, prepare("c", 1, &epoch(1)), |_| {});
+    assert_counts(&mut driver, commit("c", 1, &json!({})), |stats| {
+        stats.decided[0][0] += 1;
+        stats.preserver_appends += 1;
+        stats.preserver_flush_writes += 1;
     });
-    assert_counts(&mut d, begin("c", 2, &json!({"epoch": 1, "participants": ["p"]})), |s| s.begun += 1);
-    assert_counts(&mut d, abort("c", 2, &epoch(1)), |s| {
-        s.decided[1][0] += 1;
-        s.preserver_appends += 1;
+    assert_counts(&mut driver, begin("c", 2, &json!({"epoch": 1, "participants": ["p"]})), |stats| stats.begun += 1);
+    assert_counts(&mut driver, abort("c", 2, &epoch(1)), |stats| {
+        stats.decided[1][0] += 1;
+        stats.preserver_appends += 1;
     });
-    assert_counts(&mut d, ack("c", 2, "p", Outcome::Aborted), |s| s.preserver_flush_writes += 1);
+    assert_counts(&mut driver, ack("c", 2, "p", Outcome::Aborted), |stats| stats.preserver_flush_writes += 1);
 }
 
 #[test]
 fn decisions_are_counted_by_reason() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
-    d.call(begin("c", 2, &epoch(1)));
-    d.call(prepare("c", 2, &json!({"epoch": 1, "preparedTimeoutMs": 10})));
-    d.call(begin("c", 3, &epoch(1)));
-    d.call(begin("c", 4, &epoch(1)));
-    d.call(prepare("c", 4, &epoch(1)));
-    d.call(begin("c", 5, &epoch(1)));
-    d.advance_time(10);
-    d.sweep(Sweep::Timeouts);
-    d.call(resolve("c", 3, "ABORT"));
-    d.call(resolve("c", 4, "COMMIT"));
-    d.call(open("c", 2));
-    // CLIENT, TIMEOUT, FENCED, OPERATOR, PREPARED_TIMEOUT, CHECK_BACK, CHECKS_EXHAUSTED
-    assert_eq!(d.machine.stats().decided, [[0, 0, 0, 1, 0, 0, 0], [0, 1, 1, 1, 1, 0, 0]]);
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.call(prepare("c", 2, &json!({"epoch": 1, "preparedTimeoutMs": 10})));
+    driver.call(begin("c", 3, &epoch(1)));
+    driver.call(begin("c", 4, &epoch(1)));
+    driver.call(prepare("c", 4, &epoch(1)));
+    driver.call(begin("c", 5, &epoch(1)));
+    driver.advance_time(10);
+    driver.sweep(Sweep::Timeouts);
+    driver.call(resolve("c", 3, "ABORT"));
+    driver.call(resolve("c", 4, "COMMIT"));
+    driver.call(open("c", 2));
+    // The columns are CLIENT, TIMEOUT, FENCED, OPERATOR, PREPARED_TIMEOUT, CHECK_BACK and CHECKS_EXHAUSTED.
+    assert_eq!(driver.machine.stats().decided, [[0, 0, 0, 1, 0, 0, 0], [0, 1, 1, 1, 1, 0, 0]]);
 }
 
 #[test]
-fn whoever_asks_about_what_is_decided_is_counted_as_a_hit_and_a_repeat_as_a_replay() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    let replay = |s: &mut Stats| s.replays += 1;
-    let hit = |s: &mut Stats| s.lookup_hits += 1;
-    let replayed_hit = |s: &mut Stats| (s.replays, s.lookup_hits) = (s.replays + 1, s.lookup_hits + 1);
-    assert_counts(&mut d, begin("c", 1, &epoch(1)), replay);
-    assert_counts(&mut d, get("c", 1), |_| {});
-    d.call(commit("c", 1, &epoch(1)));
-    assert_counts(&mut d, get("c", 1), hit);
-    assert_counts(&mut d, lookup("c", 1), hit);
-    assert_counts(&mut d, abort("c", 1, &epoch(1)), hit);
-    assert_counts(&mut d, begin("c", 1, &epoch(1)), replayed_hit);
-    assert_counts(&mut d, commit("c", 1, &epoch(1)), replayed_hit);
-    d.advance_time(Limits::default().persist_time_ms);
-    assert_eq!(d.sweep(Sweep::Expiry), 1);
-    assert_counts(&mut d, lookup("c", 1), hit);
+fn request_for_a_decided_transaction_counts_as_a_hit_and_a_retry_as_a_replay() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    let replay = |stats: &mut Stats| stats.replays += 1;
+    let hit = |stats: &mut Stats| stats.lookup_hits += 1;
+    let replayed_hit = |stats: &mut Stats| {
+        stats.replays += 1;
+        stats.lookup_hits += 1;
+    };
+    assert_counts(&mut driver, begin("c", 1, &epoch(1)), replay);
+    assert_counts(&mut driver, get("c", 1), |_| {});
+    driver.call(commit("c", 1, &epoch(1)));
+    assert_counts(&mut driver, get("c", 1), hit);
+    assert_counts(&mut driver, lookup("c", 1), hit);
+    assert_counts(&mut driver, abort("c", 1, &epoch(1)), hit);
+    assert_counts(&mut driver, begin("c", 1, &epoch(1)), replayed_hit);
+    assert_counts(&mut driver, commit("c", 1, &epoch(1)), replayed_hit);
+    driver.advance_time(Limits::default().persist_time_ms);
+    assert_eq!(driver.sweep(Sweep::Expiry), 1);
+    assert_counts(&mut driver, lookup("c", 1), hit);
 }
 
 #[test]
-fn whoever_asks_about_what_is_absent_is_counted_by_whether_it_was_ever_there() {
+fn request_for_a_missing_transaction_counts_as_expired_or_as_a_miss() {
     let limits = Limits { persist_count: 1, max_outcomes_per_client: 1, ..Limits::default() };
-    let mut d = Driver::opened_with(limits);
+    let mut driver = Driver::opened_with(limits);
     for n in [1, 2] {
-        d.call(begin("c", n, &epoch(1)));
-        d.call(abort("c", n, &epoch(1)));
+        driver.call(begin("c", n, &epoch(1)));
+        driver.call(abort("c", n, &epoch(1)));
     }
-    let expired = |s: &mut Stats| s.lookup_expired += 1;
-    let missed = |s: &mut Stats| s.lookup_misses += 1;
-    assert_eq!(d.machine.stats().evicted_by_limit, 1);
-    assert_counts(&mut d, get("c", 1), expired);
-    assert_counts(&mut d, begin("c", 1, &epoch(1)), expired);
-    assert_counts(&mut d, lookup("c", 1), expired);
-    assert_counts(&mut d, get("c", 3), missed);
-    assert_counts(&mut d, lookup("c", 3), missed);
+    let expired = |stats: &mut Stats| stats.lookup_expired += 1;
+    let missed = |stats: &mut Stats| stats.lookup_misses += 1;
+    assert_eq!(driver.machine.stats().evicted_by_limit, 1);
+    assert_counts(&mut driver, get("c", 1), expired);
+    assert_counts(&mut driver, begin("c", 1, &epoch(1)), expired);
+    assert_counts(&mut driver, lookup("c", 1), expired);
+    assert_counts(&mut driver, get("c", 3), missed);
+    assert_counts(&mut driver, lookup("c", 3), missed);
 }
 
 #[test]
-fn calls_of_an_older_owner_are_counted_as_fenced() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(prepare("c", 1, &epoch(1)));
-    d.call(open("c", 2));
-    let fenced = |s: &mut Stats| s.fenced_calls += 1;
-    assert_counts(&mut d, keep_alive("c", 1, &epoch(1)), fenced);
-    assert_counts(&mut d, abort("c", 1, &epoch(1)), fenced);
-    assert_counts(&mut d, open("c", 1), fenced);
-    assert_counts(&mut d, abort("c", 1, &epoch(3)), |_| {});
+fn requests_of_a_superseded_owner_are_counted_as_fenced() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(prepare("c", 1, &epoch(1)));
+    driver.call(open("c", 2));
+    let fenced = |stats: &mut Stats| stats.fenced_calls += 1;
+    assert_counts(&mut driver, keep_alive("c", 1, &epoch(1)), fenced);
+    assert_counts(&mut driver, abort("c", 1, &epoch(1)), fenced);
+    assert_counts(&mut driver, open("c", 1), fenced);
+    assert_counts(&mut driver, abort("c", 1, &epoch(3)), |_| {});
 }
 
-/// Client `c` with a transaction in every state and a parked commit; `gone` is a tombstone.
-fn crowded() -> Driver {
-    let mut d = Driver::opened();
-    d.call(open("gone", 1));
-    d.call(forget("gone"));
-    d.advance_time(5);
-    d.call(begin("c", 1, &epoch(1)));
-    d.advance_time(10);
-    d.call(begin("c", 2, &epoch(1)));
-    d.advance_time(5);
-    d.call(prepare("c", 2, &json!({"epoch": 1, "payload": "eA=="})));
-    d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p", "q"]})));
-    d.submit(with_wait(commit("c", 3, &json!({"epoch": 1, "payload": "eHh4"})), 1000));
-    d.call(begin("c", 4, &json!({"epoch": 1, "participants": ["p"]})));
-    d.call(abort("c", 4, &epoch(1)));
-    d.call(begin("c", 5, &epoch(1)));
-    d.call(commit("c", 5, &json!({"epoch": 1, "payload": "eHg="})));
+/// Builds client `c` with a transaction in every state and a commit that waits for acks. Client `gone` is a tombstone.
+fn with_every_state() -> Driver {
+    let mut driver = Driver::opened();
+    driver.call(open("gone", 1));
+    driver.call(forget("gone"));
+    driver.advance_time(5);
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.advance_time(10);
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.advance_time(5);
+    driver.call(prepare("c", 2, &json!({"epoch": 1, "payload": "eA=="})));
+    driver.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p", "q"]})));
+    driver.submit(with_wait(commit("c", 3, &json!({"epoch": 1, "payload": "eHh4"})), 1000));
+    driver.call(begin("c", 4, &json!({"epoch": 1, "participants": ["p"]})));
+    driver.call(abort("c", 4, &epoch(1)));
+    driver.call(begin("c", 5, &epoch(1)));
+    driver.call(commit("c", 5, &json!({"epoch": 1, "payload": "eHg="})));
     for n in [6, 7] {
-        d.call(begin("c", n, &epoch(1)));
-        d.call(abort("c", n, &epoch(1)));
+        driver.call(begin("c", n, &epoch(1)));
+        driver.call(abort("c", n, &epoch(1)));
     }
-    d.advance_time(25);
-    d
+    driver.advance_time(25);
+    driver
 }
 
 #[test]
-fn the_gauges_tell_what_is_there() {
-    let mut d = crowded();
-    let now = d.machine.gauges(d.now().uptime);
+fn gauges_describe_the_current_state() {
+    let mut driver = with_every_state();
+    let actual = driver.machine.gauges(driver.now().uptime);
     let expected = Gauges {
         clients: 1,
         tombstones: 1,
@@ -143,56 +149,63 @@ fn the_gauges_tell_what_is_there() {
         checks: 0,
         waiting: 1,
         payload_bytes: 6,
-        // Room for two of each kind.
+        // Capacity is allocated for two commits and two aborts, of 68 bytes each.
         outcome_bytes: 4 * 68,
-        transaction_bytes: now.transaction_bytes,
-        client_bytes: now.client_bytes,
+        transaction_bytes: actual.transaction_bytes,
+        client_bytes: actual.client_bytes,
         oldest_open_ms: 40,
         oldest_prepared_ms: 25,
         oldest_ending_ms: 25,
     };
-    assert_eq!(now, expected);
-    // The clock goes on where the newest batch was, which is that of the last call; nobody waits any more.
-    d.restart();
-    let (waiting, outcome_bytes) = (0, 3 * 68);
-    let expected =
-        Gauges { waiting, outcome_bytes, oldest_open_ms: 15, oldest_prepared_ms: 0, oldest_ending_ms: 0, ..expected };
-    assert_eq!(d.machine.gauges(d.now().uptime), expected);
+    assert_eq!(actual, expected);
+    // A restart resumes the clock at the last write, 25 ms earlier. It drops the waiting commit, and allocates no spare
+    // capacity for outcomes.
+    driver.restart();
+
+    let expected = Gauges {
+        waiting: 0,
+        outcome_bytes: 3 * 68,
+        oldest_open_ms: 15,
+        oldest_prepared_ms: 0,
+        oldest_ending_ms: 0,
+        ..expected
+    };
+    assert_eq!(driver.machine.gauges(driver.now().uptime), expected);
 }
 
 #[test]
-fn the_oldest_decision_that_waits_is_the_one_whose_acknowledgements_are_missing() {
-    let mut d = Driver::opened();
+fn oldest_ending_ms_is_the_age_of_the_oldest_unacknowledged_decision() {
+    let mut driver = Driver::opened();
     for n in [1, 2] {
-        d.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
-        d.call(abort("c", n, &epoch(1)));
-        d.advance_time(10);
+        driver.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
+        driver.call(abort("c", n, &epoch(1)));
+        driver.advance_time(10);
     }
-    let oldest = |d: &Driver| d.machine.gauges(d.now().uptime).oldest_ending_ms;
-    assert_eq!(oldest(&d), 20);
-    d.call(ack("c", 1, "p", Outcome::Aborted));
-    assert_eq!(oldest(&d), 10);
-    d.call(ack("c", 2, "p", Outcome::Aborted));
-    assert_eq!(oldest(&d), 0);
+    let oldest = |driver: &Driver| driver.machine.gauges(driver.now().uptime).oldest_ending_ms;
+    assert_eq!(oldest(&driver), 20);
+    driver.call(ack("c", 1, "p", Outcome::Aborted));
+    assert_eq!(oldest(&driver), 10);
+    driver.call(ack("c", 2, "p", Outcome::Aborted));
+    assert_eq!(oldest(&driver), 0);
 }
 
 #[test]
-fn what_is_held_in_memory_follows_what_is_there() {
-    let mut d = Driver::opened();
-    let one = d.machine.gauges(d.now().uptime);
-    assert!((200..=1000).contains(&one.client_bytes), "{}", one.client_bytes);
-    d.call(open("d", 1));
-    d.call(begin("d", 1, &epoch(1)));
-    let two = d.machine.gauges(d.now().uptime);
-    assert_eq!((two.client_bytes, two.outcome_bytes), (2 * one.client_bytes, 0));
-    assert!((200..=1000).contains(&two.transaction_bytes), "{}", two.transaction_bytes);
-    d.call(commit("d", 1, &epoch(1)));
-    let ended = d.machine.gauges(d.now().uptime);
-    assert_eq!((ended.transaction_bytes, ended.outcome_bytes), (0, 2 * 68));
+fn memory_gauges_follow_the_clients_transactions_and_outcomes() {
+    let mut driver = Driver::opened();
+    let one_client = driver.machine.gauges(driver.now().uptime);
+    assert!((200..=1000).contains(&one_client.client_bytes), "{}", one_client.client_bytes);
+    driver.call(open("d", 1));
+    driver.call(begin("d", 1, &epoch(1)));
+    let two_clients = driver.machine.gauges(driver.now().uptime);
+    assert_eq!((two_clients.client_bytes, two_clients.outcome_bytes), (2 * one_client.client_bytes, 0));
+    assert!((200..=1000).contains(&two_clients.transaction_bytes), "{}", two_clients.transaction_bytes);
+    driver.call(commit("d", 1, &epoch(1)));
+    let after_commit = driver.machine.gauges(driver.now().uptime);
+    assert_eq!((after_commit.transaction_bytes, after_commit.outcome_bytes), (0, 2 * 68));
 }
 
 #[test]
-fn an_empty_state_machine_has_nothing() {
-    let d = Driver::new(Limits::default());
-    assert_eq!(d.machine.gauges(d.now().uptime), Gauges::default());
+fn gauges_of_an_empty_state_machine_are_zero() {
+    let driver = Driver::new(Limits::default());
+    assert_eq!(driver.machine.gauges(driver.now().uptime), Gauges::default());
 }

@@ -1,4 +1,7 @@
-//! A store that is cut into parts, and one that is made of several.
+//! Tests the migration between a single store and the partitions of a cluster: `StorePart::split` and `join`.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Limits, Record, StorePart};
 use ratified_protocol::Outcome;
@@ -6,63 +9,72 @@ use serde_json::{Value, json};
 
 use crate::support::{Driver, ack, begin, commit, disk_of, epoch, get, lookup, open, prepare, resolve, retire};
 
-/// Each of these clients with a transaction that is committed, one that is aborted by an operator, one that is prepared, and one
-/// that waits for `p`; all at times of their own.
-fn used(clients: &[&str]) -> Driver {
-    let mut d = Driver::new(Limits::default());
+/// Gives each client four transactions: 1 COMMITTED, 2 ABORTED by an operator, 3 PREPARED, and 4 COMMITTING until `p`
+/// acknowledges. Every begin and every decision has a different time.
+fn with_clients(clients: &[&str]) -> Driver {
+    let mut driver = Driver::new(Limits::default());
     for name in clients {
-        d.call(open(name, 1));
+        driver.call(open(name, 1));
         for n in [1, 2, 3, 4] {
-            d.advance_time(10);
+            driver.advance_time(10);
             let participants = if n == 4 { json!(["p"]) } else { json!([]) };
-            d.call(begin(name, n, &json!({"epoch": 1, "participants": participants})));
+            driver.call(begin(name, n, &json!({"epoch": 1, "participants": participants})));
         }
-        d.call(prepare(name, 3, &epoch(1)));
-        for call in [commit(name, 1, &epoch(1)), resolve(name, 2, "ABORT"), commit(name, 4, &epoch(1))] {
-            d.advance_time(10);
-            assert!(d.call(call).status < 300);
+        driver.call(prepare(name, 3, &epoch(1)));
+        for request in [commit(name, 1, &epoch(1)), resolve(name, 2, "ABORT"), commit(name, 4, &epoch(1))] {
+            driver.advance_time(10);
+            assert!(driver.call(request).status < 300);
         }
     }
-    d
+    driver
 }
 
-fn kept_for(d: &mut Driver, client: &str) -> Value {
-    d.call_read_only(lookup(client, 1)).field("keptForMs")
+/// Returns for how many more milliseconds the outcome of the client's transaction 1 is guaranteed to be retained.
+fn remaining_retention(driver: &mut Driver, client: &str) -> Value {
+    driver.call_read_only(lookup(client, 1)).field("keptForMs")
 }
 
 #[test]
-fn parts_that_become_one_store_keep_what_they_have_told_its_age_and_its_order() {
-    let (mut young, mut old) = (used(&["a"]), used(&["b"]));
+fn join_keeps_each_parts_transactions_outcome_ages_and_retired_participants() {
+    let mut young = with_clients(&["a"]);
+    let mut old = with_clients(&["b"]);
+    // Each part has its own uptime. Let the two differ by an hour.
     old.advance_time(3_600_000);
     old.call(retire("gone"));
     young.call(open("c", 2));
-    let before = (kept_for(&mut young, "a"), kept_for(&mut old, "b"));
-    let mut d = Driver::from_store(Limits::default(), StorePart::join(vec![young.export_store(), old.export_store()]));
-    assert_eq!((kept_for(&mut d, "a"), kept_for(&mut d, "b")), before);
+    let before = (remaining_retention(&mut young, "a"), remaining_retention(&mut old, "b"));
+    let mut driver =
+        Driver::from_store(Limits::default(), StorePart::join(vec![young.export_store(), old.export_store()]));
+    assert_eq!((remaining_retention(&mut driver, "a"), remaining_retention(&mut driver, "b")), before);
     for name in ["a", "b"] {
-        assert_eq!(d.call_read_only(get(name, 1)).summary(), "200 COMMITTED CLIENT preserved");
-        assert_eq!(d.call_read_only(get(name, 2)).summary(), "200 ABORTED OPERATOR preserved");
-        assert_eq!(d.call_read_only(get(name, 3)).summary(), "200 PREPARED");
-        assert_eq!(d.call(ack(name, 4, "p", Outcome::Committed)).status, 200);
-        assert_eq!(d.call_read_only(get(name, 4)).summary(), "200 COMMITTED CLIENT preserved");
+        assert_eq!(driver.call_read_only(get(name, 1)).summary(), "200 COMMITTED CLIENT preserved");
+        assert_eq!(driver.call_read_only(get(name, 2)).summary(), "200 ABORTED OPERATOR preserved");
+        assert_eq!(driver.call_read_only(get(name, 3)).summary(), "200 PREPARED");
+        assert_eq!(driver.call(ack(name, 4, "p", Outcome::Committed)).status, 200);
+        assert_eq!(driver.call_read_only(get(name, 4)).summary(), "200 COMMITTED CLIENT preserved");
     }
-    let refused = d.call_read_only(begin("a", 9, &json!({"epoch": 1, "participants": ["gone"]})));
-    assert_eq!(refused.summary(), "409 PARTICIPANT_RETIRED", "one part knew it");
+    let rejection = driver.call_read_only(begin("a", 9, &json!({"epoch": 1, "participants": ["gone"]})));
+    assert_eq!(
+        rejection.summary(),
+        "409 PARTICIPANT_RETIRED",
+        "a participant that one part retired is retired in the joined store"
+    );
 }
 
 #[test]
-fn a_store_that_is_cut_and_made_whole_again_is_what_it_was() {
-    let mut d = used(&["a", "b", "c", "d"]);
-    d.call(retire("gone"));
-    // With the numbers that it has when it is made of parts.
-    let whole = StorePart::join(vec![d.export_store(), StorePart::default()]);
+fn split_followed_by_join_returns_the_original_store() {
+    let mut driver = with_clients(&["a", "b", "c", "d"]);
+    driver.call(retire("gone"));
+    // A join renumbers the records. Join once beforehand, so that both sides of the comparison have the same numbers.
+    let whole = StorePart::join(vec![driver.export_store(), StorePart::default()]);
     let parts = whole.clone().split(3, |client| usize::from(client.as_str().as_bytes()[0]) % 3);
     for part in &parts {
-        // It is a store by itself: a load refuses what does not belong together.
+        // Each part must be a valid store by itself. Recovery would reject inconsistent records.
         Driver::from_store(Limits::default(), part.clone());
     }
-    let clients = |part: &StorePart| part.records.iter().filter(|r| matches!(r, Record::Client(..))).count();
-    assert_eq!(parts.iter().map(clients).collect::<Vec<_>>(), [1, 2, 1]);
+    let count_clients =
+        |part: &StorePart| part.records.iter().filter(|record| matches!(record, Record::Client(..))).count();
+    assert_eq!(parts.iter().map(count_clients).collect::<Vec<_>>(), [1, 2, 1]);
     let joined = StorePart::join(parts);
     assert_eq!((joined.uptime, disk_of(joined.records)), (whole.uptime, disk_of(whole.records)));
 }

@@ -1,4 +1,8 @@
-//! Operators' calls can be tried without effect, and decide only what the operator has seen.
+//! Tests two safeguards of operator actions. A dry run previews an action without changing anything. `ifState` makes a
+//! `resolve` (a manual commit or abort) apply only in the state that the operator last saw.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::Request;
 use ratified_protocol::TxnState;
@@ -8,30 +12,32 @@ use crate::support::{
     Driver, begin, commit, dry_run, epoch, forget, get, open, prepare, reinstate, resolve, resolve_if, retire,
 };
 
-/// Client `c` with 1 PREPARED for checkpoint 42, 2 OPEN, 3 COMMITTING for `p`.
-fn three() -> Driver {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(prepare("c", 1, &json!({"epoch": 1, "checkpointId": 42})));
-    d.call(begin("c", 2, &epoch(1)));
-    d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p"]})));
-    d.call(commit("c", 3, &epoch(1)));
-    d
+/// Builds client `c` with transaction 1 PREPARED for checkpoint 42, 2 OPEN, and 3 COMMITTING until `p` acknowledges.
+fn with_three_txns() -> Driver {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(prepare("c", 1, &json!({"epoch": 1, "checkpointId": 42})));
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p"]})));
+    driver.call(commit("c", 3, &epoch(1)));
+    driver
 }
 
-/// What a dry run says, and how things stand: `act before after affected`.
-fn tried(d: &mut Driver, request: Request) -> (String, Value) {
-    let told = d.call_read_only(dry_run(request));
-    assert_eq!(told.status, 200, "{told:?}");
-    let run = told.field("dryRun");
-    let word = |name: &str| run[name].as_str().unwrap().to_owned();
-    (format!("{} {} {} {}", word("act"), word("before"), word("after"), run["affected"]), told.body)
+/// Sends the request as a dry run. Returns the preview as `<action> <state before> <state after> <number affected>`,
+/// and the whole response body.
+fn preview(driver: &mut Driver, request: Request) -> (String, Value) {
+    let response = driver.call_read_only(dry_run(request));
+    assert_eq!(response.status, 200, "{response:?}");
+    let preview = response.field("dryRun");
+    let field = |name: &str| preview[name].as_str().unwrap().to_owned();
+    let summary = format!("{} {} {} {}", field("act"), field("before"), field("after"), preview["affected"]);
+    (summary, response.body)
 }
 
 #[test]
-fn a_dry_run_says_what_would_be_done_and_does_nothing() {
-    let mut d = three();
-    d.call(open("idle", 1));
+fn dry_run_previews_the_action_and_changes_nothing() {
+    let mut driver = with_three_txns();
+    driver.call(open("idle", 1));
     for (request, expected) in [
         (resolve("c", 1, "COMMIT"), "RESOLVE PREPARED COMMITTED 1"),
         (resolve("c", 1, "ABORT"), "RESOLVE PREPARED ABORTED 1"),
@@ -41,17 +47,17 @@ fn a_dry_run_says_what_would_be_done_and_does_nothing() {
         (reinstate("p"), "REINSTATE ACTIVE ACTIVE 0"),
         (forget("idle"), "FORGET KNOWN FORGOTTEN 0"),
     ] {
-        assert_eq!(tried(&mut d, request).0, expected);
+        assert_eq!(preview(&mut driver, request).0, expected);
     }
-    let (_, txn) = tried(&mut d, resolve("c", 1, "ABORT"));
-    assert_eq!(txn["state"], "PREPARED", "how things stand");
-    let means = txn["dryRun"]["means"].as_str().unwrap();
-    assert!(means.contains("a job restored from checkpoint 42 fails"), "{means}");
+    let (_, txn) = preview(&mut driver, resolve("c", 1, "ABORT"));
+    assert_eq!(txn["state"], "PREPARED", "the response shows the current state");
+    let consequence = txn["dryRun"]["means"].as_str().unwrap();
+    assert!(consequence.contains("a job restored from checkpoint 42 fails"), "{consequence}");
 }
 
 #[test]
-fn a_dry_run_is_refused_as_the_act_would_be() {
-    let mut d = three();
+fn dry_run_is_rejected_like_the_real_action() {
+    let mut driver = with_three_txns();
     for (request, expected) in [
         (resolve("c", 2, "COMMIT"), "409 TXN_NOT_PREPARED: OPEN"),
         (resolve("c", 3, "ABORT"), "409 OUTCOME_COMMITTED: COMMITTING CLIENT"),
@@ -59,18 +65,21 @@ fn a_dry_run_is_refused_as_the_act_would_be() {
         (resolve("nobody", 1, "ABORT"), "404 CLIENT_NOT_FOUND"),
         (forget("c"), "409 CLIENT_BUSY"),
     ] {
-        assert_eq!(d.call_read_only(dry_run(request.clone())).summary(), expected);
-        assert_eq!(d.call_read_only(request).summary(), expected);
+        assert_eq!(driver.call_read_only(dry_run(request.clone())).summary(), expected);
+        assert_eq!(driver.call_read_only(request).summary(), expected);
     }
 }
 
 #[test]
-fn a_decision_is_made_only_in_the_state_that_the_operator_has_seen() {
-    let mut d = three();
-    let seen = |state| resolve_if("c", 2, "ABORT", Some(state));
-    assert_eq!(d.call_read_only(seen(TxnState::Prepared)).summary(), "409 INVALID_TXN_STATE: OPEN");
-    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 OPEN");
-    assert_eq!(d.call(seen(TxnState::Open)).summary(), "200 ABORTED OPERATOR preserved");
-    let again = d.call_read_only(seen(TxnState::Open)).summary();
-    assert_eq!(again, "200 ABORTED OPERATOR replayed preserved", "a repeat is told what was decided");
+fn conditional_resolve_applies_only_in_the_expected_state() {
+    let mut driver = with_three_txns();
+    let abort_if = |state| resolve_if("c", 2, "ABORT", Some(state));
+    assert_eq!(driver.call_read_only(abort_if(TxnState::Prepared)).summary(), "409 INVALID_TXN_STATE: OPEN");
+    assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 OPEN");
+    assert_eq!(driver.call(abort_if(TxnState::Open)).summary(), "200 ABORTED OPERATOR preserved");
+    let retry = driver.call_read_only(abort_if(TxnState::Open)).summary();
+    assert_eq!(
+        retry, "200 ABORTED OPERATOR replayed preserved",
+        "a retry gets the outcome, although the state has changed"
+    );
 }

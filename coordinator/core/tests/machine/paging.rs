@@ -1,4 +1,8 @@
-//! Calls that take several steps: a page of what they have to do in each.
+//! Tests the requests that can have too much work for one step: `open`, `retire`, `forget`, and listing a client's
+//! outcomes. Each step handles one *page* of that work, so other requests can run in between.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Effect, Input, Limits, Request, Sweep, Ticket};
 use ratified_protocol::{Outcome, TxnState};
@@ -9,299 +13,312 @@ use crate::support::{
     register, reinstate, retire,
 };
 
-const PAGE: usize = 2;
+const PAGE_SIZE: usize = 2;
 
-fn driver() -> Driver {
-    Driver::opened_with(Limits { page: PAGE, ..Limits::default() })
+fn with_small_pages() -> Driver {
+    Driver::opened_with(Limits { page: PAGE_SIZE, ..Limits::default() })
 }
 
-/// Client `c` with so many OPEN transactions of epoch 1, each with this participant.
-fn with_open(count: u64, participants: &[&str]) -> Driver {
-    let mut d = driver();
+/// Begins transactions 1 to `count` of client `c` at epoch 1, each with the given participants.
+fn with_open_txns(count: u64, participants: &[&str]) -> Driver {
+    let mut driver = with_small_pages();
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "participants": participants});
-    d.call(batch("c", (1..=count).map(item).collect(), true));
-    d
+    driver.call(batch("c", (1..=count).map(item).collect(), true));
+    driver
 }
 
-/// The transactions that a step has aborted, in order.
-fn aborted(effects: &[Effect]) -> Vec<String> {
-    let ended = effects.iter().filter_map(|effect| match effect {
-        Effect::Transition(t) if t.to == TxnState::Aborted => Some(t.txn_id.to_string()),
+/// Returns the ids of the transactions that became ABORTED in a step, in order.
+fn aborted_ids(effects: &[Effect]) -> Vec<String> {
+    let ids = effects.iter().filter_map(|effect| match effect {
+        Effect::Transition(transition) if transition.to == TxnState::Aborted => Some(transition.txn_id.to_string()),
         _ => None,
     });
-    ended.collect()
+    ids.collect()
 }
 
 fn ids(numbers: std::ops::RangeInclusive<u64>) -> Vec<String> {
     numbers.map(id_text).collect()
 }
 
-/// Hands a request in, and does no more than its own step.
-fn first_page(d: &mut Driver, request: Request) -> (Ticket, Vec<Effect>) {
-    let ticket = d.next_ticket();
-    let effects = d.step(Input::Request { ticket, request });
-    d.seal();
-    d.sync();
+/// Runs and syncs only the first step of a request. Returns the request's ticket and that step's effects.
+fn run_first_step(driver: &mut Driver, request: Request) -> (Ticket, Vec<Effect>) {
+    let ticket = driver.next_ticket();
+    let effects = driver.step(Input::Request { ticket, request });
+    driver.seal();
+    driver.sync();
     (ticket, effects)
 }
 
-fn next_page(d: &mut Driver) -> Vec<Effect> {
-    let effects = d.step(Input::Sweep(Sweep::Calls));
-    d.seal();
-    d.sync();
+/// Runs and syncs one more page of the request at the front of the queue. Returns that step's effects.
+fn run_next_page(driver: &mut Driver) -> Vec<Effect> {
+    let effects = driver.step(Input::Sweep(Sweep::Calls));
+    driver.seal();
+    driver.sync();
     effects
 }
 
-fn again() -> Effect {
+/// Returns the effect with which a step signals that pages remain.
+fn more_pages() -> Effect {
     Effect::SweepAgain(Sweep::Calls)
 }
 
 #[test]
-fn an_open_ends_a_page_in_a_step_and_is_answered_after_the_last() {
-    for (count, steps) in [(0, 0), (1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
-        let mut d = with_open(count, &[]);
-        let (ticket, effects) = first_page(&mut d, open("c", 2));
-        assert_eq!(aborted(&effects), ids(1..=count.min(2)));
-        let mut taken = 0;
-        let mut is_left = effects.contains(&again());
-        while is_left {
-            assert_eq!(d.take_response(ticket), None);
-            let effects = next_page(&mut d);
-            taken += 1;
-            assert_eq!(aborted(&effects), ids(2 * taken + 1..=count.min(2 * taken + 2)));
-            is_left = effects.contains(&again());
+fn open_aborts_one_page_per_step_and_responds_after_the_last() {
+    for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
+        let mut driver = with_open_txns(count, &[]);
+        let (ticket, effects) = run_first_step(&mut driver, open("c", 2));
+        assert_eq!(aborted_ids(&effects), ids(1..=count.min(2)));
+        let mut extra_steps = 0;
+        let mut has_more = effects.contains(&more_pages());
+        while has_more {
+            assert_eq!(driver.take_response(ticket), None);
+            let effects = run_next_page(&mut driver);
+            extra_steps += 1;
+            assert_eq!(aborted_ids(&effects), ids(2 * extra_steps + 1..=count.min(2 * extra_steps + 2)));
+            has_more = effects.contains(&more_pages());
         }
-        assert_eq!(taken, steps, "{count}");
-        let told = d.take_response(ticket).unwrap();
-        assert_eq!((told.field("epoch"), told.field("unfinished")), (json!(2), json!([])), "{count}");
+        assert_eq!(extra_steps, expected_extra_steps, "{count}");
+        let response = driver.take_response(ticket).unwrap();
+        assert_eq!((response.field("epoch"), response.field("unfinished")), (json!(2), json!([])), "{count}");
     }
 }
 
 #[test]
-fn the_epoch_is_raised_with_the_first_page_and_nothing_older_is_decided_otherwise() {
-    let mut d = with_open(6, &[]);
-    let (opening, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.take_response(opening), None);
-    let fenced = |told: WireResponse| (told.summary(), told.field("currentEpoch"));
-    let submit = |d: &mut Driver, request| {
-        let (ticket, _) = first_page(d, request);
-        d.take_response(ticket).unwrap()
+fn open_fences_from_its_first_page_on() {
+    let mut driver = with_open_txns(6, &[]);
+    let (opening, _) = run_first_step(&mut driver, open("c", 2));
+    assert_eq!(driver.take_response(opening), None);
+    let summary_and_epoch = |response: WireResponse| (response.summary(), response.field("currentEpoch"));
+    let respond_in_one_step = |driver: &mut Driver, request| {
+        let (ticket, _) = run_first_step(driver, request);
+        driver.take_response(ticket).unwrap()
     };
-    assert_eq!(fenced(submit(&mut d, begin("c", 9, &epoch(1)))), ("409 FENCED".to_owned(), json!(2)));
-    // Whoever meets one that is still OPEN ends it, whatever epoch it says.
-    let ended = "ABORTED FENCED preserved";
-    assert_eq!(submit(&mut d, commit("c", 6, &epoch(2))).summary(), format!("409 OUTCOME_ABORTED: {ended}"));
-    assert_eq!(submit(&mut d, prepare("c", 5, &epoch(2))).summary(), format!("409 OUTCOME_ABORTED: {ended}"));
-    assert_eq!(submit(&mut d, get("c", 4)).summary(), format!("200 {ended}"));
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    assert_eq!(d.take_response(opening).unwrap().field("epoch"), 2);
-    assert_eq!(d.call_read_only(get("c", 3)).summary(), format!("200 {ended}"));
-}
-
-#[test]
-fn a_start_goes_on_with_an_open_that_was_half_done() {
-    let mut d = with_open(5, &[]);
-    first_page(&mut d, open("c", 2));
-    d.restart();
-    assert_eq!(aborted(&d.step(Input::Sweep(Sweep::Calls))), ids(3..=4));
-    d.seal();
-    d.sync();
-    d.restart();
-    // The same call again, since it was not answered.
-    let told = d.call(open("c", 2));
-    assert_eq!((told.field("epoch"), told.field("unfinished")), (json!(2), json!([])));
-    for n in 1..=5 {
-        assert_eq!(d.call_read_only(get("c", n)).summary(), "200 ABORTED FENCED preserved", "{n}");
-    }
-}
-
-#[test]
-fn a_second_open_between_the_pages_wins_and_the_first_is_told() {
-    let mut d = with_open(5, &[]);
-    let (first, _) = first_page(&mut d, open("c", 2));
-    let (second, _) = first_page(&mut d, open("c", 3));
-    let (repeated, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.take_response(repeated).unwrap().summary(), "409 FENCED");
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    let told = d.take_response(first).unwrap();
-    assert_eq!((told.summary(), told.field("currentEpoch")), ("409 FENCED".to_owned(), json!(3)));
-    assert_eq!(d.take_response(second).unwrap().field("epoch"), 3);
-}
-
-#[test]
-fn what_is_prepared_is_looked_at_and_left_alone() {
-    let mut d = with_open(5, &[]);
-    for n in [1, 2, 4] {
-        d.call(prepare("c", n, &epoch(1)));
-    }
-    let (ticket, effects) = first_page(&mut d, open("c", 2));
-    assert_eq!(aborted(&effects), [] as [String; 0], "two were looked at");
-    assert_eq!(aborted(&next_page(&mut d)), ids(3..=3));
-    assert_eq!(aborted(&next_page(&mut d)), ids(5..=5));
-    assert_eq!(d.take_response(ticket).unwrap().ids("unfinished"), [1, 2, 4]);
-    let (again, effects) = first_page(&mut d, open("c", 2));
     assert_eq!(
-        (effects.len(), d.take_response(again).unwrap().ids("unfinished")),
+        summary_and_epoch(respond_in_one_step(&mut driver, begin("c", 9, &epoch(1)))),
+        ("409 FENCED".to_owned(), json!(2))
+    );
+    // These transactions are still OPEN. Any request for one aborts it, even a request with the new epoch.
+    let fenced = "ABORTED FENCED preserved";
+    assert_eq!(
+        respond_in_one_step(&mut driver, commit("c", 6, &epoch(2))).summary(),
+        format!("409 OUTCOME_ABORTED: {fenced}")
+    );
+    assert_eq!(
+        respond_in_one_step(&mut driver, prepare("c", 5, &epoch(2))).summary(),
+        format!("409 OUTCOME_ABORTED: {fenced}")
+    );
+    assert_eq!(respond_in_one_step(&mut driver, get("c", 4)).summary(), format!("200 {fenced}"));
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.take_response(opening).unwrap().field("epoch"), 2);
+    assert_eq!(driver.call_read_only(get("c", 3)).summary(), format!("200 {fenced}"));
+}
+
+#[test]
+fn restart_resumes_an_interrupted_open() {
+    let mut driver = with_open_txns(5, &[]);
+    run_first_step(&mut driver, open("c", 2));
+    driver.restart();
+    assert_eq!(aborted_ids(&driver.step(Input::Sweep(Sweep::Calls))), ids(3..=4));
+    driver.seal();
+    driver.sync();
+    driver.restart();
+    // The caller never got a response, so it retries.
+    let response = driver.call(open("c", 2));
+    assert_eq!((response.field("epoch"), response.field("unfinished")), (json!(2), json!([])));
+    for n in 1..=5 {
+        assert_eq!(driver.call_read_only(get("c", n)).summary(), "200 ABORTED FENCED preserved", "{n}");
+    }
+}
+
+#[test]
+fn second_open_between_pages_fences_the_first() {
+    let mut driver = with_open_txns(5, &[]);
+    let (first, _) = run_first_step(&mut driver, open("c", 2));
+    let (second, _) = run_first_step(&mut driver, open("c", 3));
+    let (retry_of_first, _) = run_first_step(&mut driver, open("c", 2));
+    assert_eq!(driver.take_response(retry_of_first).unwrap().summary(), "409 FENCED");
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    let response = driver.take_response(first).unwrap();
+    assert_eq!((response.summary(), response.field("currentEpoch")), ("409 FENCED".to_owned(), json!(3)));
+    assert_eq!(driver.take_response(second).unwrap().field("epoch"), 3);
+}
+
+#[test]
+fn open_scans_prepared_transactions_but_does_not_abort_them() {
+    let mut driver = with_open_txns(5, &[]);
+    for n in [1, 2, 4] {
+        driver.call(prepare("c", n, &epoch(1)));
+    }
+    let (ticket, effects) = run_first_step(&mut driver, open("c", 2));
+    assert_eq!(aborted_ids(&effects), [] as [String; 0], "the first page has only PREPARED transactions");
+    assert_eq!(aborted_ids(&run_next_page(&mut driver)), ids(3..=3));
+    assert_eq!(aborted_ids(&run_next_page(&mut driver)), ids(5..=5));
+    assert_eq!(driver.take_response(ticket).unwrap().ids("unfinished"), [1, 2, 4]);
+    let (retry, effects) = run_first_step(&mut driver, open("c", 2));
+    assert_eq!(
+        (effects.len(), driver.take_response(retry).unwrap().ids("unfinished")),
         (1, vec![1, 2, 4]),
-        "nothing is left to do"
+        "a retry has no effect besides its reply"
     );
 }
 
 #[test]
-fn a_retirement_leaves_a_page_in_a_step_and_is_answered_after_the_last() {
-    for (count, steps) in [(0, 0), (1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
-        let mut d = with_open(count, &["p"]);
-        d.call(commit("c", 1, &epoch(1)));
-        let (ticket, effects) = first_page(&mut d, retire("p"));
-        let mut taken = 0;
-        let mut is_left = effects.contains(&again());
-        while is_left {
-            assert_eq!(d.take_response(ticket), None);
-            taken += 1;
-            is_left = next_page(&mut d).contains(&again());
+fn retire_handles_one_page_per_step_and_responds_after_the_last() {
+    for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
+        let mut driver = with_open_txns(count, &["p"]);
+        driver.call(commit("c", 1, &epoch(1)));
+        let (ticket, effects) = run_first_step(&mut driver, retire("p"));
+        let mut extra_steps = 0;
+        let mut has_more = effects.contains(&more_pages());
+        while has_more {
+            assert_eq!(driver.take_response(ticket), None);
+            extra_steps += 1;
+            has_more = run_next_page(&mut driver).contains(&more_pages());
         }
-        assert_eq!(taken, steps, "{count}");
-        assert_eq!(d.take_response(ticket).unwrap().field("retired"), true);
+        assert_eq!(extra_steps, expected_extra_steps, "{count}");
+        assert_eq!(driver.take_response(ticket).unwrap().field("retired"), true);
         for n in 2..=count {
-            assert_eq!(d.call_read_only(get("c", n)).field("participants"), json!([]), "{n}");
+            assert_eq!(driver.call_read_only(get("c", n)).field("participants"), json!([]), "{n}");
         }
     }
 }
 
 #[test]
-fn between_the_pages_a_retired_participant_joins_nothing_and_may_still_acknowledge() {
-    let mut d = with_open(5, &["p"]);
-    d.call(commit("c", 5, &epoch(1)));
-    let (ticket, _) = first_page(&mut d, retire("p"));
-    let (joining, _) = first_page(&mut d, register("c", 4, "p", &epoch(1)));
-    assert_eq!(d.take_response(joining).unwrap().status, 200, "it takes part in that already");
-    let (beginning, _) = first_page(&mut d, begin("c", 9, &json!({"epoch": 1, "participants": ["p"]})));
-    assert_eq!(d.take_response(beginning).unwrap().summary(), "409 PARTICIPANT_RETIRED");
-    let (acking, _) = first_page(&mut d, ack("c", 5, "p", Outcome::Committed));
-    assert_eq!(d.take_response(acking).unwrap().summary(), "200 COMMITTED CLIENT preserved");
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    assert_eq!(d.take_response(ticket).unwrap().field("retired"), true);
+fn participant_being_retired_cannot_join_but_can_still_ack() {
+    let mut driver = with_open_txns(5, &["p"]);
+    driver.call(commit("c", 5, &epoch(1)));
+    let (ticket, _) = run_first_step(&mut driver, retire("p"));
+    let (joining, _) = run_first_step(&mut driver, register("c", 4, "p", &epoch(1)));
+    assert_eq!(driver.take_response(joining).unwrap().status, 200, "p is still a participant of transaction 4");
+    let (beginning, _) = run_first_step(&mut driver, begin("c", 9, &json!({"epoch": 1, "participants": ["p"]})));
+    assert_eq!(driver.take_response(beginning).unwrap().summary(), "409 PARTICIPANT_RETIRED");
+    let (acking, _) = run_first_step(&mut driver, ack("c", 5, "p", Outcome::Committed));
+    assert_eq!(driver.take_response(acking).unwrap().summary(), "200 COMMITTED CLIENT preserved");
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.take_response(ticket).unwrap().field("retired"), true);
 }
 
 #[test]
-fn a_start_goes_on_with_a_retirement_and_a_reinstatement_ends_it() {
-    let mut d = with_open(5, &["p"]);
-    d.call(commit("c", 5, &epoch(1)));
-    first_page(&mut d, retire("p"));
-    d.restart();
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    assert_eq!(d.call_read_only(get("c", 5)).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.call_read_only(get("c", 4)).field("participants"), json!([]));
+fn restart_resumes_an_interrupted_retire_and_reinstate_stops_it() {
+    let mut driver = with_open_txns(5, &["p"]);
+    driver.call(commit("c", 5, &epoch(1)));
+    run_first_step(&mut driver, retire("p"));
+    driver.restart();
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.call_read_only(get("c", 5)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.call_read_only(get("c", 4)).field("participants"), json!([]));
 
-    let mut d = with_open(5, &["p"]);
-    let (ticket, _) = first_page(&mut d, retire("p"));
-    let (_, effects) = first_page(&mut d, reinstate("p"));
-    assert!(!effects.contains(&again()));
-    next_page(&mut d);
-    assert_eq!(d.take_response(ticket).unwrap().field("retired"), false);
-    let takes_part = |d: &mut Driver, n| d.call_read_only(get("c", n)).field("participants") != json!([]);
-    assert_eq!([1, 2, 3, 4, 5].map(|n| takes_part(&mut d, n)), [false, false, true, true, true]);
+    let mut driver = with_open_txns(5, &["p"]);
+    let (ticket, _) = run_first_step(&mut driver, retire("p"));
+    let (_, effects) = run_first_step(&mut driver, reinstate("p"));
+    assert!(!effects.contains(&more_pages()));
+    run_next_page(&mut driver);
+    assert_eq!(driver.take_response(ticket).unwrap().field("retired"), false);
+    let has_participant =
+        |driver: &mut Driver, n| driver.call_read_only(get("c", n)).field("participants") != json!([]);
+    assert_eq!([1, 2, 3, 4, 5].map(|n| has_participant(&mut driver, n)), [false, false, true, true, true]);
 }
 
 #[test]
-fn a_client_is_forgotten_once_all_that_is_over_of_it_is_ended() {
-    for (count, steps) in [(0, 0), (1, 0), (2, 1), (3, 1), (4, 2), (5, 2)] {
-        let mut d = driver();
+fn forget_first_aborts_timed_out_transactions_one_page_per_step() {
+    for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 1), (3, 1), (4, 2), (5, 2)] {
+        let mut driver = with_small_pages();
         let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
-        d.call(batch("c", (1..=count).map(item).collect(), true));
-        d.advance_time(50);
-        let (ticket, effects) = first_page(&mut d, forget("c"));
-        assert_eq!(aborted(&effects), ids(1..=count.min(2)));
-        let (mut taken, mut is_left) = (0, effects.contains(&again()));
-        while is_left {
-            assert_eq!(d.take_response(ticket), None);
-            taken += 1;
-            is_left = next_page(&mut d).contains(&again());
+        driver.call(batch("c", (1..=count).map(item).collect(), true));
+        driver.advance_time(50);
+        let (ticket, effects) = run_first_step(&mut driver, forget("c"));
+        assert_eq!(aborted_ids(&effects), ids(1..=count.min(2)));
+        let mut extra_steps = 0;
+        let mut has_more = effects.contains(&more_pages());
+        while has_more {
+            assert_eq!(driver.take_response(ticket), None);
+            extra_steps += 1;
+            has_more = run_next_page(&mut driver).contains(&more_pages());
         }
-        assert_eq!(taken, steps, "{count}");
-        assert_eq!(d.take_response(ticket).unwrap().field("forgotten"), true, "{count}");
+        assert_eq!(extra_steps, expected_extra_steps, "{count}");
+        assert_eq!(driver.take_response(ticket).unwrap().field("forgotten"), true, "{count}");
     }
 }
 
 #[test]
-fn what_has_expired_between_the_pages_of_a_list_is_not_told_any_more() {
-    let limits = Limits { page: PAGE, persist_time_ms: 100, min_committed_per_client: 0, ..Limits::default() };
-    let mut d = Driver::opened_with(limits);
+fn outcome_that_expires_between_pages_is_not_listed() {
+    let limits = Limits { page: PAGE_SIZE, persist_time_ms: 100, min_committed_per_client: 0, ..Limits::default() };
+    let mut driver = Driver::opened_with(limits);
     for n in 1..=5 {
-        d.call(begin("c", n, &epoch(1)));
-        d.call(commit("c", n, &epoch(1)));
+        driver.call(begin("c", n, &epoch(1)));
+        driver.call(commit("c", n, &epoch(1)));
     }
-    let (ticket, _) = first_page(&mut d, list_outcomes("c"));
-    d.advance_time(100);
-    d.step(Input::Sweep(Sweep::Expiry));
-    let (looking, _) = first_page(&mut d, get("c", 1));
-    assert_eq!(d.take_response(looking).unwrap().summary(), "410 OUTCOME_EXPIRED");
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    let told = d.take_response(ticket).unwrap();
-    assert_eq!((told.field("outcomes"), &told.field("lastCommitted")["txnId"]), (json!([]), &json!(id_text(5))));
+    let (ticket, _) = run_first_step(&mut driver, list_outcomes("c"));
+    driver.advance_time(100);
+    driver.step(Input::Sweep(Sweep::Expiry));
+    let (getting, _) = run_first_step(&mut driver, get("c", 1));
+    assert_eq!(driver.take_response(getting).unwrap().summary(), "410 OUTCOME_EXPIRED");
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    let response = driver.take_response(ticket).unwrap();
+    assert_eq!(
+        (response.field("outcomes"), &response.field("lastCommitted")["txnId"]),
+        (json!([]), &json!(id_text(5)))
+    );
 }
 
 #[test]
-fn a_list_of_the_preserver_is_the_same_in_pages_as_in_one() {
-    let listed = |page: usize| {
-        let mut d = Driver::opened_with(Limits { page, ..Limits::default() });
+fn outcome_listing_is_the_same_for_every_page_size() {
+    let list_with_page_size = |page: usize| {
+        let mut driver = Driver::opened_with(Limits { page, ..Limits::default() });
         for n in [4, 2, 5, 1, 3] {
-            d.call(begin(
-                "c",
-                n,
-                &json!({"epoch": 1, "timeoutMs": 50, "participants": if n == 2 { vec!["p"] } else { vec![] }}),
-            ));
+            let participants = if n == 2 { vec!["p"] } else { vec![] };
+            driver.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 50, "participants": participants})));
             if n != 3 {
-                d.call(commit("c", n, &epoch(1)));
+                driver.call(commit("c", n, &epoch(1)));
             }
         }
-        d.advance_time(50);
-        d.call(list_outcomes("c")).body
+        driver.advance_time(50);
+        driver.call(list_outcomes("c")).body
     };
-    let whole: Value = listed(256);
-    assert_eq!(whole["outcomes"].as_array().unwrap().len(), 5, "what is over is ended first");
+    let single_page: Value = list_with_page_size(256);
+    assert_eq!(single_page["outcomes"].as_array().unwrap().len(), 5, "the timed-out transaction is aborted and listed");
     for page in [1, 2, 3, 4, 5, 6] {
-        assert_eq!(listed(page), whole, "{page}");
+        assert_eq!(list_with_page_size(page), single_page, "{page}");
     }
-    assert_eq!(driver().call_read_only(list_outcomes("x")).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(with_small_pages().call_read_only(list_outcomes("x")).summary(), "404 CLIENT_NOT_FOUND");
 }
 
 #[test]
-fn more_calls_on_their_way_than_may_wait_are_refused_and_done_all_the_same() {
-    let limits = Limits { page: PAGE, max_waiting: 0, ..Limits::default() };
-    let mut d = Driver::opened_with(limits);
+fn open_beyond_max_waiting_gets_429_but_completes_in_the_background() {
+    let limits = Limits { page: PAGE_SIZE, max_waiting: 0, ..Limits::default() };
+    let mut driver = Driver::opened_with(limits);
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1});
-    d.call(batch("c", (1..=5).map(item).collect(), true));
-    let (ticket, _) = first_page(&mut d, open("c", 2));
-    assert_eq!(d.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    assert_eq!(d.call_read_only(get("c", 5)).summary(), "200 ABORTED FENCED preserved");
-    assert_eq!(d.call(open("c", 2)).field("epoch"), 2, "the same call again");
+    driver.call(batch("c", (1..=5).map(item).collect(), true));
+    let (ticket, _) = run_first_step(&mut driver, open("c", 2));
+    assert_eq!(driver.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.call_read_only(get("c", 5)).summary(), "200 ABORTED FENCED preserved");
+    assert_eq!(driver.call(open("c", 2)).field("epoch"), 2, "a retry gets the result");
 }
 
 #[test]
-fn a_client_is_forgotten_even_if_nobody_may_wait_for_it() {
-    let mut d = Driver::opened_with(Limits { page: PAGE, max_waiting: 0, ..Limits::default() });
+fn forget_beyond_max_waiting_gets_429_but_completes_in_the_background() {
+    let mut driver = Driver::opened_with(Limits { page: PAGE_SIZE, max_waiting: 0, ..Limits::default() });
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
-    d.call(batch("c", (1..=3).map(item).collect(), true));
-    d.advance_time(50);
-    let (ticket, _) = first_page(&mut d, forget("c"));
-    assert_eq!(d.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
-    d.finish_paged_requests();
-    d.seal();
-    d.sync();
-    assert_eq!(d.call_read_only(forget("c")).field("forgotten"), true, "the same call again");
-    assert_eq!(d.call_read_only(get("c", 3)).summary(), "410 OUTCOME_EXPIRED");
+    driver.call(batch("c", (1..=3).map(item).collect(), true));
+    driver.advance_time(50);
+    let (ticket, _) = run_first_step(&mut driver, forget("c"));
+    assert_eq!(driver.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.call_read_only(forget("c")).field("forgotten"), true, "a retry gets the result");
+    assert_eq!(driver.call_read_only(get("c", 3)).summary(), "410 OUTCOME_EXPIRED");
 }

@@ -1,36 +1,41 @@
-//! Participants: the decisions they pull, their retirement, and waiting for something to apply.
+//! Tests participants, which poll for decisions, apply them and acknowledge them. Also tests `retire`, with which an
+//! operator stops transactions from waiting for a participant, and long polls (`waitMs`).
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Effect, Input, Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, WireResponse, abort, ack, batch, begin, commit, decisions, epoch, get, id_text, open, prepare, register,
-    reinstate, retire, with_wait,
+    Driver, WireResponse, abort, ack, batch, begin, commit, epoch, get, id_text, open, poll_decisions, prepare,
+    register, reinstate, retire, with_wait,
 };
 
-/// Ids 1..=n of client `c`, each with participant `p`.
-fn begun(n: u64) -> Driver {
-    let mut d = Driver::opened();
-    for n in 1..=n {
-        d.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
+/// Begins transactions 1 to `count` of client `c`, each with participant `p`.
+fn with_open_txns(count: u64) -> Driver {
+    let mut driver = Driver::opened();
+    for n in 1..=count {
+        driver.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
     }
-    d
+    driver
 }
 
-fn cursor(told: &WireResponse) -> String {
-    told.field("cursor").as_str().unwrap().to_owned()
+/// Returns the cursor of a poll, which is `<number of coordinator starts>.<number of the last decision returned>`.
+fn cursor(response: &WireResponse) -> String {
+    response.field("cursor").as_str().unwrap().to_owned()
 }
 
 #[test]
-fn decisions_are_told_in_the_order_they_were_made_until_they_are_acknowledged() {
-    let mut d = begun(3);
-    assert_eq!(d.call_read_only(decisions("p", None)).body, json!({"decisions": [], "cursor": "1.0"}));
-    d.call(abort("c", 3, &epoch(1)));
-    d.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-    let told = d.call_read_only(decisions("p", None));
+fn poll_returns_decisions_in_order_until_they_are_acknowledged() {
+    let mut driver = with_open_txns(3);
+    assert_eq!(driver.call_read_only(poll_decisions("p", None)).body, json!({"decisions": [], "cursor": "1.0"}));
+    driver.call(abort("c", 3, &epoch(1)));
+    driver.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+    let response = driver.call_read_only(poll_decisions("p", None));
     assert_eq!(
-        told.body,
+        response.body,
         json!({
             "decisions": [
                 {"clientName": "c", "txnId": id_text(3), "outcome": "ABORTED", "payload": null},
@@ -39,277 +44,293 @@ fn decisions_are_told_in_the_order_they_were_made_until_they_are_acknowledged() 
             "cursor": "1.2"
         })
     );
-    assert_eq!(d.call_read_only(decisions("p", None)), told, "told again until it is acknowledged");
-    d.call(ack("c", 3, "p", Aborted));
-    assert_eq!(d.call_read_only(decisions("p", None)).ids("decisions"), [1]);
-    assert_eq!(d.call_read_only(decisions("q", None)).ids("decisions"), [] as [u64; 0]);
+    assert_eq!(
+        driver.call_read_only(poll_decisions("p", None)),
+        response,
+        "unacknowledged decisions are delivered again"
+    );
+    driver.call(ack("c", 3, "p", Aborted));
+    assert_eq!(driver.call_read_only(poll_decisions("p", None)).ids("decisions"), [1]);
+    assert_eq!(driver.call_read_only(poll_decisions("q", None)).ids("decisions"), [] as [u64; 0]);
 }
 
 #[test]
-fn a_cursor_leads_to_what_is_newer() {
-    let mut d = begun(2);
-    d.call(commit("c", 2, &epoch(1)));
-    let first = d.call_read_only(decisions("p", None));
-    assert_eq!(d.call_read_only(decisions("p", Some(&cursor(&first)))).body, json!({"decisions": [], "cursor": "1.1"}));
-    d.call(commit("c", 1, &epoch(1)));
-    assert_eq!(d.call_read_only(decisions("p", Some(&cursor(&first)))).ids("decisions"), [1]);
-    assert_eq!(d.call_read_only(decisions("p", None)).ids("decisions"), [2, 1]);
+fn poll_with_a_cursor_returns_only_newer_decisions() {
+    let mut driver = with_open_txns(2);
+    driver.call(commit("c", 2, &epoch(1)));
+    let first = driver.call_read_only(poll_decisions("p", None));
+    assert_eq!(
+        driver.call_read_only(poll_decisions("p", Some(&cursor(&first)))).body,
+        json!({"decisions": [], "cursor": "1.1"})
+    );
+    driver.call(commit("c", 1, &epoch(1)));
+    assert_eq!(driver.call_read_only(poll_decisions("p", Some(&cursor(&first)))).ids("decisions"), [1]);
+    assert_eq!(driver.call_read_only(poll_decisions("p", None)).ids("decisions"), [2, 1]);
 }
 
 #[test]
-fn a_cursor_of_an_earlier_load_counts_as_absent() {
-    let mut d = begun(2);
-    d.call(commit("c", 1, &epoch(1)));
-    d.call(commit("c", 2, &epoch(1)));
-    let old = cursor(&d.call_read_only(decisions("p", None)));
-    d.restart();
-    let told = d.call_read_only(decisions("p", Some(&old)));
-    assert_eq!(told.ids("decisions"), [1, 2]);
-    assert_eq!(cursor(&told), "2.2");
+fn cursor_from_before_a_restart_is_ignored() {
+    let mut driver = with_open_txns(2);
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.call(commit("c", 2, &epoch(1)));
+    let old_cursor = cursor(&driver.call_read_only(poll_decisions("p", None)));
+    driver.restart();
+    let response = driver.call_read_only(poll_decisions("p", Some(&old_cursor)));
+    assert_eq!(response.ids("decisions"), [1, 2]);
+    assert_eq!(cursor(&response), "2.2");
 }
 
 #[test]
-fn a_malformed_cursor_is_refused() {
-    let mut d = begun(0);
+fn malformed_cursor_is_rejected() {
+    let mut driver = with_open_txns(0);
     for after in ["", "1", "x.1", "1.x", "1.2.3", "-1.0"] {
-        assert_eq!(d.call_read_only(decisions("p", Some(after))).summary(), "400 INVALID_ARGUMENT", "{after:?}");
+        assert_eq!(
+            driver.call_read_only(poll_decisions("p", Some(after))).summary(),
+            "400 INVALID_ARGUMENT",
+            "{after:?}"
+        );
     }
 }
 
 #[test]
-fn a_thousand_decisions_fit_an_answer_and_the_cursor_leads_on() {
-    let mut d = begun(0);
+fn poll_returns_at_most_1000_decisions_and_the_cursor_gets_the_rest() {
+    let mut driver = with_open_txns(0);
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
     let begin = |n| {
         let mut begin = op("begin", n);
         begin["participants"] = json!(["p"]);
         begin
     };
-    d.call(batch("c", (1..=1001).flat_map(|n| [begin(n), op("commit", n)]).collect(), true));
-    let told = d.call(decisions("p", None));
-    assert_eq!(told.ids("decisions"), (1..=1000).collect::<Vec<_>>());
-    assert_eq!(d.call_read_only(decisions("p", Some(&cursor(&told)))).ids("decisions"), [1001]);
+    driver.call(batch("c", (1..=1001).flat_map(|n| [begin(n), op("commit", n)]).collect(), true));
+    let response = driver.call(poll_decisions("p", None));
+    assert_eq!(response.ids("decisions"), (1..=1000).collect::<Vec<_>>());
+    assert_eq!(driver.call_read_only(poll_decisions("p", Some(&cursor(&response)))).ids("decisions"), [1001]);
 }
 
 #[test]
-fn a_mebibyte_of_payloads_fits_an_answer_and_the_cursor_leads_on() {
+fn poll_returns_at_most_one_mebibyte_of_payloads_and_the_cursor_gets_the_rest() {
+    // This is 64 KiB in base64, so 16 payloads reach the limit.
     let payload = format!("{}AA==", "A".repeat(4 * (65535 / 3)));
-    let mut d = begun(17);
+    let mut driver = with_open_txns(17);
     for n in 1..=17 {
-        d.submit(commit("c", n, &json!({"epoch": 1, "payload": payload})));
+        driver.submit(commit("c", n, &json!({"epoch": 1, "payload": payload})));
     }
-    let told = d.call(decisions("p", None));
-    assert_eq!(told.ids("decisions"), (1..=16).collect::<Vec<_>>());
-    assert_eq!(d.call_read_only(decisions("p", Some(&cursor(&told)))).ids("decisions"), [17]);
+    let response = driver.call(poll_decisions("p", None));
+    assert_eq!(response.ids("decisions"), (1..=16).collect::<Vec<_>>());
+    assert_eq!(driver.call_read_only(poll_decisions("p", Some(&cursor(&response)))).ids("decisions"), [17]);
 }
 
 #[test]
-fn a_poll_waits_for_the_next_decision_of_its_participant() {
-    let mut d = begun(2);
-    d.call(begin("c", 9, &json!({"epoch": 1, "participants": ["q"]})));
-    d.call(commit("c", 1, &epoch(1)));
-    let after = cursor(&d.call_read_only(decisions("p", None)));
-    let parked = d.submit(with_wait(decisions("p", Some(&after)), 1000));
-    let other = d.submit(with_wait(decisions("r", None), 1000));
-    d.call(commit("c", 9, &epoch(1)));
-    assert_eq!(d.take_response(parked), None);
-    d.submit(commit("c", 2, &epoch(1)));
-    assert_eq!(d.take_response(parked), None, "told only when the decision is durable");
-    d.seal();
-    d.sync();
-    let told = d.take_response(parked).unwrap();
-    assert_eq!((told.ids("decisions"), cursor(&told)), (vec![2], "1.3".to_owned()));
-    assert_eq!(d.take_response(other), None);
-    d.advance_time(1000);
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(other).unwrap().body, json!({"decisions": [], "cursor": "1.0"}));
+fn long_poll_waits_for_the_next_decision_of_its_own_participant() {
+    let mut driver = with_open_txns(2);
+    driver.call(begin("c", 9, &json!({"epoch": 1, "participants": ["q"]})));
+    driver.call(commit("c", 1, &epoch(1)));
+    let after = cursor(&driver.call_read_only(poll_decisions("p", None)));
+    let long_poll = driver.submit(with_wait(poll_decisions("p", Some(&after)), 1000));
+    let other_poll = driver.submit(with_wait(poll_decisions("r", None), 1000));
+    driver.call(commit("c", 9, &epoch(1)));
+    assert_eq!(driver.take_response(long_poll), None);
+    driver.submit(commit("c", 2, &epoch(1)));
+    assert_eq!(driver.take_response(long_poll), None, "the response waits until the decision is synced");
+    driver.seal();
+    driver.sync();
+    let response = driver.take_response(long_poll).unwrap();
+    assert_eq!((response.ids("decisions"), cursor(&response)), (vec![2], "1.3".to_owned()));
+    assert_eq!(driver.take_response(other_poll), None);
+    driver.advance_time(1000);
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(other_poll).unwrap().body, json!({"decisions": [], "cursor": "1.0"}));
 }
 
 #[test]
-fn a_poll_with_something_to_tell_does_not_wait() {
-    let mut d = begun(1);
-    d.call(commit("c", 1, &epoch(1)));
-    assert_eq!(d.call_read_only(with_wait(decisions("p", None), 1000)).ids("decisions"), [1]);
+fn long_poll_returns_at_once_if_a_decision_is_pending() {
+    let mut driver = with_open_txns(1);
+    driver.call(commit("c", 1, &epoch(1)));
+    assert_eq!(driver.call_read_only(with_wait(poll_decisions("p", None), 1000)).ids("decisions"), [1]);
 }
 
 #[test]
-fn a_retired_participant_is_waited_for_no_more() {
-    let mut d = begun(2);
-    d.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p", "q"]})));
-    d.call(begin("c", 4, &json!({"epoch": 1, "participants": ["q"]})));
-    d.call(prepare("c", 1, &epoch(1)));
-    d.call(commit("c", 2, &epoch(1)));
-    d.call(abort("c", 3, &epoch(1)));
-    assert_eq!(d.call(retire("p")).body, json!({"name": "p", "retired": true, "reason": "gone"}));
-    assert_eq!(d.call_read_only(get("c", 1)).field("participants"), json!([]));
-    assert_eq!(d.call_read_only(get("c", 2)).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.call_read_only(get("c", 3)).field("participants"), json!([{"name": "q", "acked": false}]));
-    assert_eq!(d.call_read_only(get("c", 4)).field("participants"), json!([{"name": "q", "acked": false}]));
-    assert_eq!(d.call_read_only(decisions("p", None)).field("decisions"), json!([]));
-    d.restart();
-    assert_eq!(d.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.call(ack("c", 3, "q", Aborted)).summary(), "200 ABORTED CLIENT preserved");
+fn transactions_stop_waiting_for_a_retired_participant() {
+    let mut driver = with_open_txns(2);
+    driver.call(begin("c", 3, &json!({"epoch": 1, "participants": ["p", "q"]})));
+    driver.call(begin("c", 4, &json!({"epoch": 1, "participants": ["q"]})));
+    driver.call(prepare("c", 1, &epoch(1)));
+    driver.call(commit("c", 2, &epoch(1)));
+    driver.call(abort("c", 3, &epoch(1)));
+    assert_eq!(driver.call(retire("p")).body, json!({"name": "p", "retired": true, "reason": "gone"}));
+    assert_eq!(driver.call_read_only(get("c", 1)).field("participants"), json!([]));
+    assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.call_read_only(get("c", 3)).field("participants"), json!([{"name": "q", "acked": false}]));
+    assert_eq!(driver.call_read_only(get("c", 4)).field("participants"), json!([{"name": "q", "acked": false}]));
+    assert_eq!(driver.call_read_only(poll_decisions("p", None)).field("decisions"), json!([]));
+    driver.restart();
+    assert_eq!(driver.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.call(ack("c", 3, "q", Aborted)).summary(), "200 ABORTED CLIENT preserved");
 }
 
 #[test]
-fn an_acknowledgement_given_before_retirement_goes_with_the_header() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p", "q"]})));
-    d.call(commit("c", 1, &epoch(1)));
-    d.call(ack("c", 1, "p", Committed));
-    d.call(retire("p"));
-    d.restart();
-    assert_eq!(d.call(ack("c", 1, "q", Committed)).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.synced.len(), 4, "client, outcome, participant, the act");
+fn ack_of_a_retired_participant_is_deleted_with_its_transaction() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p", "q"]})));
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.call(ack("c", 1, "p", Committed));
+    driver.call(retire("p"));
+    driver.restart();
+    assert_eq!(driver.call(ack("c", 1, "q", Committed)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.synced.len(), 4, "the client, the outcome, the participant and the audit record");
 }
 
 #[test]
-fn retirement_is_recorded_once_and_ends_with_reinstatement() {
-    let mut d = Driver::opened();
+fn retire_is_idempotent_and_lasts_until_reinstate() {
+    let mut driver = Driver::opened();
     let is_audit = |effect: &&Effect| matches!(effect, Effect::Audit(..));
-    assert_eq!(d.effects(retire("p")).iter().filter(is_audit).count(), 1);
-    assert_eq!(d.effects(retire("p")).len(), 1, "again: only the reply");
-    d.restart();
+    assert_eq!(driver.effects(retire("p")).iter().filter(is_audit).count(), 1);
+    assert_eq!(driver.effects(retire("p")).len(), 1, "a retry has no effect besides its reply");
+    driver.restart();
     assert_eq!(
-        d.call_read_only(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(),
+        driver.call_read_only(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(),
         "409 PARTICIPANT_RETIRED"
     );
-    assert_eq!(d.call(reinstate("p")).body, json!({"name": "p", "retired": false, "reason": "back"}));
-    assert_eq!(d.effects(reinstate("p")).len(), 1, "again: only the reply");
-    d.restart();
-    assert_eq!(d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(), "201 OPEN");
+    assert_eq!(driver.call(reinstate("p")).body, json!({"name": "p", "retired": false, "reason": "back"}));
+    assert_eq!(driver.effects(reinstate("p")).len(), 1, "a retry has no effect besides its reply");
+    driver.restart();
+    assert_eq!(driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(), "201 OPEN");
     assert_eq!(
-        d.call_read_only(reinstate("never-seen")).body,
+        driver.call_read_only(reinstate("never-seen")).body,
         json!({"name": "never-seen", "retired": false, "reason": null})
     );
 }
 
 #[test]
-fn a_reinstated_participant_joins_again_where_it_was_dropped() {
-    let mut d = begun(1);
-    d.call(retire("p"));
-    d.call(reinstate("p"));
-    assert_eq!(d.call_read_only(get("c", 1)).field("participants"), json!([]), "it stays dropped until it joins");
-    assert_eq!(d.call(register("c", 1, "p", &epoch(1))).summary(), "201 OPEN");
+fn reinstated_participant_can_rejoin_a_transaction_that_dropped_it() {
+    let mut driver = with_open_txns(1);
+    driver.call(retire("p"));
+    driver.call(reinstate("p"));
     assert_eq!(
-        d.call_read_only(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(),
+        driver.call_read_only(get("c", 1)).field("participants"),
+        json!([]),
+        "reinstate alone does not add the participant back"
+    );
+    assert_eq!(driver.call(register("c", 1, "p", &epoch(1))).summary(), "201 OPEN");
+    assert_eq!(
+        driver.call_read_only(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(),
         "200 OPEN replayed"
     );
-    assert_eq!(d.call(commit("c", 1, &epoch(1))).summary(), "202 COMMITTING CLIENT");
+    assert_eq!(driver.call(commit("c", 1, &epoch(1))).summary(), "202 COMMITTING CLIENT");
 }
 
 #[test]
-fn commit_and_abort_wait_for_the_acknowledgements() {
-    let mut d = begun(2);
-    let committing = d.submit(with_wait(commit("c", 1, &epoch(1)), 500));
-    let aborting = d.submit(with_wait(abort("c", 2, &epoch(1)), 500));
-    let getting = d.submit(with_wait(get("c", 1), 500));
-    let again = d.submit(with_wait(commit("c", 1, &epoch(1)), 500));
-    d.seal();
-    d.sync();
-    d.submit(ack("c", 1, "p", Committed));
-    assert_eq!(d.take_response(committing), None, "terminal is told when it is durable");
-    d.seal();
-    d.sync();
-    assert_eq!(d.take_response(committing).unwrap().summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.take_response(again).unwrap().summary(), "200 COMMITTED CLIENT replayed preserved");
-    assert_eq!(d.take_response(getting).unwrap().summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.take_response(aborting), None);
-    d.call(ack("c", 2, "p", Aborted));
-    assert_eq!(d.take_response(aborting).unwrap().summary(), "200 ABORTED CLIENT preserved");
+fn commit_abort_and_get_with_wait_ms_wait_for_the_acks() {
+    let mut driver = with_open_txns(2);
+    let committing = driver.submit(with_wait(commit("c", 1, &epoch(1)), 500));
+    let aborting = driver.submit(with_wait(abort("c", 2, &epoch(1)), 500));
+    let getting = driver.submit(with_wait(get("c", 1), 500));
+    let retrying = driver.submit(with_wait(commit("c", 1, &epoch(1)), 500));
+    driver.seal();
+    driver.sync();
+    driver.submit(ack("c", 1, "p", Committed));
+    assert_eq!(driver.take_response(committing), None, "the response waits until the last ack is synced");
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.take_response(committing).unwrap().summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.take_response(retrying).unwrap().summary(), "200 COMMITTED CLIENT replayed preserved");
+    assert_eq!(driver.take_response(getting).unwrap().summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.take_response(aborting), None);
+    driver.call(ack("c", 2, "p", Aborted));
+    assert_eq!(driver.take_response(aborting).unwrap().summary(), "200 ABORTED CLIENT preserved");
 }
 
 #[test]
-fn at_the_end_of_the_wait_the_current_state_is_answered() {
-    let mut d = begun(3);
-    let committing = d.submit(with_wait(commit("c", 1, &epoch(1)), 500));
-    let aborting = d.submit(with_wait(abort("c", 2, &epoch(1)), 500));
-    let ending = d.submit(with_wait(get("c", 1), 500));
-    let open = d.submit(with_wait(get("c", 3), 500));
-    assert_eq!(d.machine.next_deadline().map(ratified_core::Uptime::as_millis), Some(500));
-    d.now_ms = 499;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_released(), []);
-    d.now_ms = 500;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(committing).unwrap().summary(), "202 COMMITTING CLIENT");
-    assert_eq!(d.take_response(aborting).unwrap().summary(), "202 ABORTING CLIENT");
-    assert_eq!(d.take_response(ending).unwrap().summary(), "200 COMMITTING CLIENT");
-    assert_eq!(d.take_response(open).unwrap().summary(), "200 OPEN");
+fn long_poll_returns_the_current_state_at_its_timeout() {
+    let mut driver = with_open_txns(3);
+    let committing = driver.submit(with_wait(commit("c", 1, &epoch(1)), 500));
+    let aborting = driver.submit(with_wait(abort("c", 2, &epoch(1)), 500));
+    let getting_decided = driver.submit(with_wait(get("c", 1), 500));
+    let getting_open = driver.submit(with_wait(get("c", 3), 500));
+    assert_eq!(driver.machine.next_deadline().map(ratified_core::Uptime::as_millis), Some(500));
+    driver.now_ms = 499;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_released(), []);
+    driver.now_ms = 500;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(committing).unwrap().summary(), "202 COMMITTING CLIENT");
+    assert_eq!(driver.take_response(aborting).unwrap().summary(), "202 ABORTING CLIENT");
+    assert_eq!(driver.take_response(getting_decided).unwrap().summary(), "200 COMMITTING CLIENT");
+    assert_eq!(driver.take_response(getting_open).unwrap().summary(), "200 OPEN");
 }
 
 #[test]
-fn a_wait_is_cut_to_30_seconds() {
-    let mut d = begun(1);
-    d.call(prepare("c", 1, &epoch(1)));
-    let ticket = d.submit(with_wait(get("c", 1), u64::MAX));
-    d.now_ms = 29_999;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(ticket), None);
-    d.now_ms = 30_000;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(ticket).unwrap().summary(), "200 PREPARED");
+fn wait_ms_is_capped_at_30_seconds() {
+    let mut driver = with_open_txns(1);
+    driver.call(prepare("c", 1, &epoch(1)));
+    let ticket = driver.submit(with_wait(get("c", 1), u64::MAX));
+    driver.now_ms = 29_999;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(ticket), None);
+    driver.now_ms = 30_000;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(ticket).unwrap().summary(), "200 PREPARED");
 }
 
 #[test]
-fn refusals_and_terminal_states_do_not_wait() {
-    let mut d = begun(1);
-    assert_eq!(d.call_read_only(with_wait(commit("c", 1, &epoch(7)), 500)).summary(), "409 EPOCH_UNKNOWN: OPEN");
-    assert_eq!(d.call_read_only(with_wait(get("c", 7), 500)).summary(), "404 TXN_NOT_FOUND");
-    d.call(abort("c", 1, &epoch(1)));
+fn rejections_and_finished_transactions_return_without_waiting() {
+    let mut driver = with_open_txns(1);
+    assert_eq!(driver.call_read_only(with_wait(commit("c", 1, &epoch(7)), 500)).summary(), "409 EPOCH_UNKNOWN: OPEN");
+    assert_eq!(driver.call_read_only(with_wait(get("c", 7), 500)).summary(), "404 TXN_NOT_FOUND");
+    driver.call(abort("c", 1, &epoch(1)));
     assert_eq!(
-        d.call_read_only(with_wait(commit("c", 1, &epoch(1)), 500)).summary(),
+        driver.call_read_only(with_wait(commit("c", 1, &epoch(1)), 500)).summary(),
         "409 OUTCOME_ABORTED: ABORTING CLIENT"
     );
-    d.call(ack("c", 1, "p", Aborted));
-    assert_eq!(d.call_read_only(with_wait(get("c", 1), 500)).summary(), "200 ABORTED CLIENT preserved");
+    driver.call(ack("c", 1, "p", Aborted));
+    assert_eq!(driver.call_read_only(with_wait(get("c", 1), 500)).summary(), "200 ABORTED CLIENT preserved");
 }
 
 #[test]
-fn a_get_that_waits_hears_of_the_deadline() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
-    let ticket = d.submit(with_wait(get("c", 1), 500));
-    d.now_ms = 100;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.take_response(ticket).unwrap().summary(), "200 ABORTED TIMEOUT preserved");
+fn waiting_get_wakes_when_the_transaction_times_out() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
+    let ticket = driver.submit(with_wait(get("c", 1), 500));
+    driver.now_ms = 100;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.take_response(ticket).unwrap().summary(), "200 ABORTED TIMEOUT preserved");
 }
 
 #[test]
-fn beyond_max_waiting_the_current_state_is_answered_at_once() {
-    let mut d = Driver::opened_with(Limits { max_waiting: 1, ..Limits::default() });
-    d.call(begin("c", 1, &epoch(1)));
-    let parked = d.submit(with_wait(get("c", 1), 500));
-    assert_eq!(d.call(with_wait(get("c", 1), 500)).summary(), "200 OPEN");
-    assert_eq!(d.call(with_wait(decisions("p", None), 500)).field("decisions"), json!([]));
-    d.call(abort("c", 1, &epoch(1)));
-    assert_eq!(d.take_response(parked).unwrap().summary(), "200 ABORTED CLIENT preserved");
-    let parked = d.submit(with_wait(decisions("p", None), 500));
-    assert_eq!(d.take_response(parked), None, "there is room again");
+fn long_poll_beyond_max_waiting_returns_the_current_state_at_once() {
+    let mut driver = Driver::opened_with(Limits { max_waiting: 1, ..Limits::default() });
+    driver.call(begin("c", 1, &epoch(1)));
+    let long_poll = driver.submit(with_wait(get("c", 1), 500));
+    assert_eq!(driver.call(with_wait(get("c", 1), 500)).summary(), "200 OPEN");
+    assert_eq!(driver.call(with_wait(poll_decisions("p", None), 500)).field("decisions"), json!([]));
+    driver.call(abort("c", 1, &epoch(1)));
+    assert_eq!(driver.take_response(long_poll).unwrap().summary(), "200 ABORTED CLIENT preserved");
+    let long_poll = driver.submit(with_wait(poll_decisions("p", None), 500));
+    assert_eq!(driver.take_response(long_poll), None, "the first long poll has ended, so this one may wait");
 }
 
 #[test]
-fn a_crash_answers_nobody_who_waits() {
-    let mut d = begun(1);
-    let ticket = d.submit(with_wait(commit("c", 1, &epoch(1)), 500));
-    d.seal();
-    d.sync();
-    d.crash(0);
-    d.call(ack("c", 1, "p", Committed));
-    assert_eq!(d.take_response(ticket), None);
-    assert_eq!(d.machine.gauges(d.now().uptime).waiting, 0);
+fn crash_drops_waiting_requests_without_a_response() {
+    let mut driver = with_open_txns(1);
+    let ticket = driver.submit(with_wait(commit("c", 1, &epoch(1)), 500));
+    driver.seal();
+    driver.sync();
+    driver.crash(0);
+    driver.call(ack("c", 1, "p", Committed));
+    assert_eq!(driver.take_response(ticket), None);
+    assert_eq!(driver.machine.gauges(driver.now().uptime).waiting, 0);
 }
 
 #[test]
-fn fencing_wakes_who_waits() {
-    let mut d = begun(1);
-    let getting = d.submit(with_wait(get("c", 1), 500));
-    let polling = d.submit(with_wait(decisions("p", None), 500));
-    d.call(open("c", 2));
-    assert_eq!(d.take_response(polling).unwrap().ids("decisions"), [1]);
-    assert_eq!(d.take_response(getting), None, "not terminal yet");
-    d.step(Input::Sweep(Sweep::Gc));
-    d.call(retire("p"));
-    assert_eq!(d.take_response(getting).unwrap().summary(), "200 ABORTED FENCED preserved");
-    assert_eq!(d.call_read_only(decisions("p", None)).field("decisions"), Value::Array(Vec::new()));
+fn abort_by_a_new_owner_wakes_waiting_requests() {
+    let mut driver = with_open_txns(1);
+    let getting = driver.submit(with_wait(get("c", 1), 500));
+    let polling = driver.submit(with_wait(poll_decisions("p", None), 500));
+    driver.call(open("c", 2));
+    assert_eq!(driver.take_response(polling).unwrap().ids("decisions"), [1]);
+    assert_eq!(driver.take_response(getting), None, "the transaction still awaits an ack");
+    driver.step(Input::Sweep(Sweep::Gc));
+    driver.call(retire("p"));
+    assert_eq!(driver.take_response(getting).unwrap().summary(), "200 ABORTED FENCED preserved");
+    assert_eq!(driver.call_read_only(poll_decisions("p", None)).field("decisions"), Value::Array(Vec::new()));
 }

@@ -1,4 +1,8 @@
-//! From records back to a state machine: what goes on, what gets a new period, and what is refused.
+//! Tests recovery, which rebuilds the state machine from stored records after a restart. Decided transactions resume,
+//! timeouts start over, and inconsistent records make recovery fail.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{
     ClientRecord, DecisionRecord, Key, LastCommittedRecord, Limits, Origin, OutcomeRecord, ParticipantEntry, Record,
@@ -8,181 +12,199 @@ use ratified_protocol::{EndReason, Epoch, Outcome, TimeoutMs, TxnState, WallTime
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, batch, begin, client, commit, decisions, epoch, get, id, id_text, incarnation, list_outcomes,
-    open, participant, prepare, recover, retire, text,
+    Driver, abort, ack, batch, begin, client, commit, epoch, get, id, id_text, incarnation, list_outcomes, open,
+    participant, poll_decisions, prepare, recover, retire, text,
 };
 
-/// One transaction in each live state, with a deadline where it can have one; outcomes; a retired participant.
-fn crowded() -> Driver {
-    let mut d = Driver::opened();
+/// Builds client `c` with these transactions, and retires a participant named `gone`:
+///
+/// - 1 is COMMITTED, and 2 is ABORTED.
+/// - 3 is PREPARED with a timeout of 500 ms, and 7 is OPEN with a timeout of 1000 ms.
+/// - 6 is COMMITTING and waits for `p`. 5 was decided after it, is ABORTING, and waits for `p` and `q`.
+fn with_every_state() -> Driver {
+    let mut driver = Driver::opened();
     for n in [1, 2, 3] {
-        d.call(begin("c", n, &epoch(1)));
+        driver.call(begin("c", n, &epoch(1)));
     }
-    d.call(commit("c", 1, &epoch(1)));
-    d.call(abort("c", 2, &epoch(1)));
-    d.call(prepare("c", 3, &json!({"epoch": 1, "payload": "eA==", "preparedTimeoutMs": 500})));
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.call(abort("c", 2, &epoch(1)));
+    driver.call(prepare("c", 3, &json!({"epoch": 1, "payload": "eA==", "preparedTimeoutMs": 500})));
     for n in [5, 6, 7] {
-        d.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 1000, "participants": ["p", "q"]})));
+        driver.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 1000, "participants": ["p", "q"]})));
     }
-    d.call(commit("c", 6, &json!({"epoch": 1, "checkpointId": 6, "payload": "eQ=="})));
-    d.call(abort("c", 5, &epoch(1)));
-    d.call(ack("c", 6, "q", Outcome::Committed));
-    d.call(retire("gone"));
-    d
+    driver.call(commit("c", 6, &json!({"epoch": 1, "checkpointId": 6, "payload": "eQ=="})));
+    driver.call(abort("c", 5, &epoch(1)));
+    driver.call(ack("c", 6, "q", Outcome::Committed));
+    driver.call(retire("gone"));
+    driver
 }
 
 #[test]
-fn recovering_twice_is_recovering_once() {
-    let mut d = crowded();
-    d.seal();
-    let once = recover(d.limits, 2, 50, d.machine.records()).unwrap();
-    let twice = recover(d.limits, 2, 50, once.0.records()).unwrap();
-    assert_eq!((once.1, twice.1), (Vec::new(), Vec::new()), "nothing has to be written");
-    assert_eq!(once.0.records(), twice.0.records());
-    assert_eq!(once.0.records(), d.machine.records());
-    assert_eq!((once.0.revision(), once.0.uptime()), (twice.0.revision(), Uptime::from_millis(50)));
+fn recovery_is_idempotent() {
+    let mut driver = with_every_state();
+    driver.seal();
+    let (once, first_writes) = recover(driver.limits, 2, 50, driver.machine.records()).unwrap();
+    let (twice, second_writes) = recover(driver.limits, 2, 50, once.records()).unwrap();
+    assert_eq!((first_writes, second_writes), (Vec::new(), Vec::new()), "recovery needs no writes");
+    assert_eq!(once.records(), twice.records());
+    assert_eq!(once.records(), driver.machine.records());
+    assert_eq!((once.revision(), once.uptime()), (twice.revision(), Uptime::from_millis(50)));
 }
 
 #[test]
-fn the_order_of_the_records_does_not_matter() {
-    let d = crowded();
-    let mut records = d.machine.records();
+fn records_can_be_loaded_in_any_order() {
+    let driver = with_every_state();
+    let mut records = driver.machine.records();
     let expected = records.clone();
     records.reverse();
-    assert_eq!(recover(d.limits, 2, 0, records).unwrap().0.records(), expected);
+    assert_eq!(recover(driver.limits, 2, 0, records).unwrap().0.records(), expected);
 }
 
 #[test]
-fn endings_go_on_without_any_client() {
-    let mut d = crowded();
-    d.restart();
-    let told = d.call_read_only(decisions("p", None));
-    assert_eq!(told.ids("decisions"), [6, 5], "in the order they were decided");
-    assert_eq!(told.field_of_each("decisions", "outcome"), ["COMMITTED", "ABORTED"]);
-    assert_eq!(told.body["decisions"][0]["payload"], "eQ==");
-    assert_eq!(d.call_read_only(decisions("q", None)).ids("decisions"), [5], "an acknowledgement survives");
-    assert_eq!(d.call(ack("c", 6, "p", Outcome::Committed)).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.call_read_only(get("c", 6)).field("payload"), "eQ==");
+fn decided_transactions_finish_after_a_restart_without_their_client() {
+    let mut driver = with_every_state();
+    driver.restart();
+    let response = driver.call_read_only(poll_decisions("p", None));
+    assert_eq!(response.ids("decisions"), [6, 5], "decisions keep their order");
+    assert_eq!(response.field_of_each("decisions", "outcome"), ["COMMITTED", "ABORTED"]);
+    assert_eq!(response.body["decisions"][0]["payload"], "eQ==");
+    assert_eq!(
+        driver.call_read_only(poll_decisions("q", None)).ids("decisions"),
+        [5],
+        "the ack of transaction 6 survives"
+    );
+    assert_eq!(driver.call(ack("c", 6, "p", Outcome::Committed)).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.call_read_only(get("c", 6)).field("payload"), "eQ==");
 }
 
 #[test]
-fn a_recovered_ending_counts_as_its_outcome_at_once() {
-    let mut d = crowded();
-    d.restart();
-    let told = d.call_read_only(list_outcomes("c"));
-    assert_eq!(told.ids("outcomes"), [6, 5, 2, 1]);
-    assert_eq!(told.field_of_each("outcomes", "outcome"), ["COMMITTED", "ABORTED", "ABORTED", "COMMITTED"]);
-    assert_eq!(told.body["lastCommitted"]["checkpointId"], 6);
-    assert_eq!(d.call_read_only(abort("c", 6, &json!({}))).summary(), "409 OUTCOME_COMMITTED: COMMITTING CLIENT");
+fn recovered_decision_counts_as_an_outcome_at_once() {
+    let mut driver = with_every_state();
+    driver.restart();
+    let response = driver.call_read_only(list_outcomes("c"));
+    assert_eq!(response.ids("outcomes"), [6, 5, 2, 1]);
+    assert_eq!(response.field_of_each("outcomes", "outcome"), ["COMMITTED", "ABORTED", "ABORTED", "COMMITTED"]);
+    assert_eq!(response.body["lastCommitted"]["checkpointId"], 6);
+    assert_eq!(driver.call_read_only(abort("c", 6, &json!({}))).summary(), "409 OUTCOME_COMMITTED: COMMITTING CLIENT");
 }
 
 #[test]
-fn open_and_prepared_with_a_timeout_get_one_full_new_period() {
-    let mut d = crowded();
-    d.advance_time(400);
-    d.call(begin("c", 9, &epoch(1)));
-    d.restart();
-    assert_eq!(d.now_ms, 400);
-    assert_eq!(d.call_read_only(get("c", 7)).field("deadlineInMs"), 1000);
-    assert_eq!(d.call_read_only(get("c", 3)).field("deadlineInMs"), 500);
-    d.now_ms = 899;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 3)).summary(), "200 PREPARED");
-    d.now_ms = 900;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 3)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
-    d.now_ms = 1400;
-    assert_eq!(d.call(get("c", 7)).summary(), "200 ABORTING TIMEOUT");
+fn restart_renews_the_timeouts_of_open_and_prepared_transactions() {
+    let mut driver = with_every_state();
+    driver.advance_time(400);
+    // This write stores the uptime, from which the clock resumes.
+    driver.call(begin("c", 9, &epoch(1)));
+    driver.restart();
+    assert_eq!(driver.now_ms, 400);
+    assert_eq!(driver.call_read_only(get("c", 7)).field("deadlineInMs"), 1000);
+    assert_eq!(driver.call_read_only(get("c", 3)).field("deadlineInMs"), 500);
+    driver.now_ms = 899;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 3)).summary(), "200 PREPARED");
+    driver.now_ms = 900;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 3)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
+    driver.now_ms = 1400;
+    assert_eq!(driver.call(get("c", 7)).summary(), "200 ABORTING TIMEOUT");
 }
 
 #[test]
-fn prepared_without_a_timeout_is_held_over_any_number_of_restarts() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 1})));
-    d.call(prepare("c", 1, &epoch(1)));
+fn prepared_transaction_without_a_timeout_survives_any_number_of_restarts() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 1})));
+    driver.call(prepare("c", 1, &epoch(1)));
     for _ in 0..20 {
-        d.restart();
-        d.advance_time(1_000_000);
-        d.sweep(Sweep::Timeouts);
-        assert_eq!(d.call_read_only(get("c", 1)).field("deadlineInMs"), Value::Null);
+        driver.restart();
+        driver.advance_time(1_000_000);
+        driver.sweep(Sweep::Timeouts);
+        assert_eq!(driver.call_read_only(get("c", 1)).field("deadlineInMs"), Value::Null);
     }
 }
 
 #[test]
-fn numbers_go_on_where_they_were() {
-    let mut d = crowded();
-    d.restart();
-    d.call(begin("c", 8, &json!({"epoch": 1, "participants": ["p"]})));
-    d.call(commit("c", 8, &epoch(1)));
-    assert_eq!(d.call_read_only(decisions("p", None)).ids("decisions"), [6, 5, 8], "the newest decision is told last");
-    d.call(begin("c", 4, &epoch(1)));
-    d.call(abort("c", 4, &epoch(1)));
+fn sequence_numbers_and_epochs_continue_after_a_restart() {
+    let mut driver = with_every_state();
+    driver.restart();
+    driver.call(begin("c", 8, &json!({"epoch": 1, "participants": ["p"]})));
+    driver.call(commit("c", 8, &epoch(1)));
     assert_eq!(
-        d.call_read_only(list_outcomes("c")).ids("outcomes"),
-        [8, 6, 5, 4, 2, 1],
-        "the newest end is listed first"
+        driver.call_read_only(poll_decisions("p", None)).ids("decisions"),
+        [6, 5, 8],
+        "the new decision comes last"
     );
-    assert_eq!(d.call(open("c", 2)).field("epoch"), 2);
+    driver.call(begin("c", 4, &epoch(1)));
+    driver.call(abort("c", 4, &epoch(1)));
+    assert_eq!(
+        driver.call_read_only(list_outcomes("c")).ids("outcomes"),
+        [8, 6, 5, 4, 2, 1],
+        "decisions that await acks come first, then the transaction that finished last"
+    );
+    assert_eq!(driver.call(open("c", 2)).field("epoch"), 2);
 }
 
 #[test]
-fn a_lower_limit_trims_what_was_kept_and_raises_the_watermark_before_anything_is_served() {
-    let mut d = Driver::opened();
+fn recovery_trims_outcomes_to_a_lowered_limit_and_raises_the_watermark() {
+    let mut driver = Driver::opened();
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
-    d.call(batch("c", (1..=9).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
-    d.limits = Limits { persist_count: 2, max_outcomes_per_client: 3, ..d.limits };
-    d.restart();
-    let told = d.call_read_only(list_outcomes("c"));
-    assert_eq!((told.ids("outcomes"), told.field("evictedThrough")), (vec![9, 8, 7], json!(id_text(6))));
-    assert_eq!(d.machine.stats().evicted_by_limit, 6);
-    assert_eq!(d.synced.len(), 4, "and it is written");
+    driver.call(batch("c", (1..=9).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
+    driver.limits = Limits { persist_count: 2, max_outcomes_per_client: 3, ..driver.limits };
+    driver.restart();
+    let response = driver.call_read_only(list_outcomes("c"));
+    assert_eq!((response.ids("outcomes"), response.field("evictedThrough")), (vec![9, 8, 7], json!(id_text(6))));
+    assert_eq!(driver.machine.stats().evicted_by_limit, 6);
+    assert_eq!(driver.synced.len(), 4, "only the client and three outcomes remain on disk");
 }
 
 #[test]
-fn an_ending_that_waits_for_nobody_is_ended_by_the_load() {
-    let mut client_record = a_client();
-    client_record.last_committed = Some(last(1));
-    let header = TransactionRecord { participants: Vec::new(), ..header(TxnState::Committing) };
-    let records = [Record::Client(client("c"), client_record), Record::Transaction(client("c"), id(1), header)];
+fn recovery_finishes_a_decided_transaction_that_awaits_no_ack() {
+    let mut client_record = valid_client();
+    client_record.last_committed = Some(last_commit(1));
+    let txn_record = TransactionRecord { participants: Vec::new(), ..valid_txn(TxnState::Committing) };
+    let records = [Record::Client(client("c"), client_record), Record::Transaction(client("c"), id(1), txn_record)];
     let (machine, writes) = recover(Limits::default(), 2, 5, records).unwrap();
-    assert_eq!(writes.len(), 3, "outcome, client, and the header is deleted: {writes:?}");
+    assert_eq!(
+        writes.len(),
+        3,
+        "expected writes of the outcome and the client, and a delete of the transaction: {writes:?}"
+    );
     let keys: Vec<_> = machine.records().iter().map(Record::key).collect();
     assert_eq!(keys, [Key::Client(client("c")), Key::Outcome(client("c"), id(1))]);
     check_invariants(&machine).unwrap();
 }
 
 #[test]
-fn a_crash_at_any_point_of_the_chain_is_driven_on_to_the_same_end() {
-    for kept in 0..=4 {
-        let mut d = Driver::opened();
-        d.submit(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
-        d.seal();
-        d.submit(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-        d.seal();
-        d.submit(commit("c", 1, &json!({})));
-        d.seal();
-        d.submit(ack("c", 1, "p", Outcome::Committed));
-        d.seal();
-        assert_eq!(d.unsynced_batches(), 4);
-        d.crash(kept);
-        let stood = [
+fn retries_reach_the_same_outcome_after_a_crash_at_any_stage() {
+    for surviving_batches in 0..=4 {
+        let mut driver = Driver::opened();
+        driver.submit(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
+        driver.seal();
+        driver.submit(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+        driver.seal();
+        driver.submit(commit("c", 1, &json!({})));
+        driver.seal();
+        driver.submit(ack("c", 1, "p", Outcome::Committed));
+        driver.seal();
+        assert_eq!(driver.unsynced_batches(), 4);
+        driver.crash(surviving_batches);
+        let state_after_crash = [
             "404 TXN_NOT_FOUND",
             "200 OPEN",
             "200 PREPARED",
             "200 COMMITTING CLIENT",
             "200 COMMITTED CLIENT preserved",
         ];
-        assert_eq!(d.call_read_only(get("c", 1)).summary(), stood[kept]);
-        // Whoever goes on with the same requests comes to the same end.
-        d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
-        d.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-        d.call(commit("c", 1, &json!({})));
-        d.call(ack("c", 1, "p", Outcome::Committed));
-        assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 COMMITTED CLIENT preserved");
+        assert_eq!(driver.call_read_only(get("c", 1)).summary(), state_after_crash[surviving_batches]);
+        // The caller does not know how far it got, so it sends all its requests again.
+        driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
+        driver.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+        driver.call(commit("c", 1, &json!({})));
+        driver.call(ack("c", 1, "p", Outcome::Committed));
+        assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 COMMITTED CLIENT preserved");
     }
 }
 
-fn a_client() -> ClientRecord {
+/// Returns the record of a client at epoch 2 that has no transactions.
+fn valid_client() -> ClientRecord {
     ClientRecord {
         epoch: Epoch::new(2),
         incarnations: vec![incarnation(1), incarnation(2)],
@@ -199,7 +221,7 @@ fn a_client() -> ClientRecord {
     }
 }
 
-fn last(n: u64) -> LastCommittedRecord {
+fn last_commit(n: u64) -> LastCommittedRecord {
     LastCommittedRecord {
         txn_id: id(n),
         checkpoint_id: None,
@@ -208,7 +230,8 @@ fn last(n: u64) -> LastCommittedRecord {
     }
 }
 
-fn header(state: TxnState) -> TransactionRecord {
+/// Returns the record of a transaction at epoch 2 with participant `p`.
+fn valid_txn(state: TxnState) -> TransactionRecord {
     let decision = state.outcome().map(|_| DecisionRecord { reason: EndReason::Client, number: 1 });
     let entry = ParticipantEntry { name: participant("p"), at_begin: true, retired: false };
     TransactionRecord {
@@ -229,7 +252,8 @@ fn header(state: TxnState) -> TransactionRecord {
     }
 }
 
-fn outcome(outcome: Outcome, termination: u64) -> OutcomeRecord {
+/// Returns an outcome. `termination` is its position in the order in which transactions finished.
+fn outcome_record(outcome: Outcome, termination: u64) -> OutcomeRecord {
     OutcomeRecord {
         outcome,
         end_reason: EndReason::Client,
@@ -240,163 +264,178 @@ fn outcome(outcome: Outcome, termination: u64) -> OutcomeRecord {
     }
 }
 
-fn client_is(change: impl FnOnce(&mut ClientRecord)) -> Record {
-    let mut record = a_client();
+/// Returns the record of client `c`: [`valid_client`] after `change`.
+fn client_with(change: impl FnOnce(&mut ClientRecord)) -> Record {
+    let mut record = valid_client();
     change(&mut record);
     Record::Client(client("c"), record)
 }
 
-fn header_is(n: u64, state: TxnState, change: impl FnOnce(&mut TransactionRecord)) -> Record {
-    let mut record = header(state);
+/// Returns the record of transaction `n`: [`valid_txn`] after `change`.
+fn txn_with(n: u64, state: TxnState, change: impl FnOnce(&mut TransactionRecord)) -> Record {
+    let mut record = valid_txn(state);
     change(&mut record);
     Record::Transaction(client("c"), id(n), record)
 }
 
-fn outcome_is(n: u64, kind: Outcome, termination: u64) -> Record {
-    Record::Outcome(client("c"), id(n), outcome(kind, termination))
+fn outcome_of(n: u64, kind: Outcome, termination: u64) -> Record {
+    Record::Outcome(client("c"), id(n), outcome_record(kind, termination))
 }
 
 fn payload_of(n: u64) -> Record {
     Record::Payload(client("c"), id(n), "x".into())
 }
 
-fn ack_of(n: u64, who: &str) -> Record {
-    Record::Ack(client("c"), id(n), participant(who))
+fn ack_of(n: u64, participant_name: &str) -> Record {
+    Record::Ack(client("c"), id(n), participant(participant_name))
 }
 
-fn refusal(records: Vec<Record>) -> Option<String> {
-    recover(Limits::default(), 2, 0, records).err().map(|e| e.to_string())
+/// Returns the error with which recovery rejects the records, or `None` if it accepts them.
+fn recovery_error(records: Vec<Record>) -> Option<String> {
+    recover(Limits::default(), 2, 0, records).err().map(|error| error.to_string())
 }
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one table")]
-fn contradictions_are_refused_and_the_place_is_named() {
+fn recovery_rejects_inconsistent_records_and_names_the_location() {
     use Outcome::{Aborted, Committed};
     use TxnState::{Aborting, Committing, Open, Prepared};
-    let same = |_: &mut ClientRecord| {};
-    let as_is = |_: &mut TransactionRecord| {};
-    let committed = |n: u64| move |c: &mut ClientRecord| c.last_committed = Some(last(n));
+    let unchanged_client = |_: &mut ClientRecord| {};
+    let unchanged_txn = |_: &mut TransactionRecord| {};
+    let with_last_commit = |n: u64| move |record: &mut ClientRecord| record.last_committed = Some(last_commit(n));
     let txn = format!("transaction c/{}", id(1));
-    let ended = format!("outcome c/{}", id(1));
+    let outcome = format!("outcome c/{}", id(1));
     let cases: Vec<(Vec<Record>, String)> = vec![
-        (vec![header_is(1, Open, as_is)], format!("{txn}: its client is missing")),
-        (vec![outcome_is(1, Aborted, 1)], format!("{ended}: its client is missing")),
-        (vec![client_is(same), payload_of(1)], format!("payload c/{}: no other record references this one", id(1))),
-        (vec![client_is(same), ack_of(1, "p")], format!("ack c/{}: its transaction is missing", id(1))),
+        (vec![txn_with(1, Open, unchanged_txn)], format!("{txn}: its client is missing")),
+        (vec![outcome_of(1, Aborted, 1)], format!("{outcome}: its client is missing")),
         (
-            vec![client_is(same), header_is(1, TxnState::Aborted, as_is)],
+            vec![client_with(unchanged_client), payload_of(1)],
+            format!("payload c/{}: no other record references this one", id(1)),
+        ),
+        (vec![client_with(unchanged_client), ack_of(1, "p")], format!("ack c/{}: its transaction is missing", id(1))),
+        (
+            vec![client_with(unchanged_client), txn_with(1, TxnState::Aborted, unchanged_txn)],
             format!("{txn}: a finished transaction is stored as a live one"),
         ),
         (
-            vec![client_is(same), header_is(1, Aborting, |t| t.decision = None)],
+            vec![client_with(unchanged_client), txn_with(1, Aborting, |record| record.decision = None)],
             format!("{txn}: its state and its decision contradict each other"),
         ),
         (
-            vec![client_is(same), header_is(1, Open, |t| t.epoch = Epoch::new(3))],
+            vec![client_with(unchanged_client), txn_with(1, Open, |record| record.epoch = Epoch::new(3))],
             format!("{txn}: its epoch is greater than its client's"),
         ),
         (
-            vec![client_is(same), header_is(1, Committing, as_is)],
+            vec![client_with(unchanged_client), txn_with(1, Committing, unchanged_txn)],
             format!("{txn}: the committed transaction is newer than its client's last commit"),
         ),
         (
-            vec![client_is(committed(1)), header_is(1, Prepared, as_is)],
+            vec![client_with(with_last_commit(1)), txn_with(1, Prepared, unchanged_txn)],
             format!("{txn}: an uncommitted transaction is recorded as its client's last commit"),
         ),
         (
-            vec![client_is(|c| c.forgotten = true), header_is(1, Prepared, as_is)],
+            vec![client_with(|record| record.forgotten = true), txn_with(1, Prepared, unchanged_txn)],
             format!("{txn}: its client was forgotten"),
         ),
         (
-            vec![client_is(same), header_is(1, Aborting, |t| t.decision.as_mut().unwrap().number = u64::MAX)],
+            vec![
+                client_with(unchanged_client),
+                txn_with(1, Aborting, |record| record.decision.as_mut().unwrap().number = u64::MAX),
+            ],
             format!("{txn}: decision sequence number is at the maximum"),
         ),
         (
-            vec![client_is(same), header_is(0, Aborting, as_is), header_is(1, Aborting, as_is)],
+            vec![
+                client_with(unchanged_client),
+                txn_with(0, Aborting, unchanged_txn),
+                txn_with(1, Aborting, unchanged_txn),
+            ],
             format!("{txn}: duplicate decision sequence number"),
         ),
         (
-            vec![client_is(same), header_is(1, Open, as_is), payload_of(1)],
+            vec![client_with(unchanged_client), txn_with(1, Open, unchanged_txn), payload_of(1)],
             format!("{txn}: an OPEN transaction has a payload"),
         ),
         (
-            vec![client_is(same), header_is(1, Prepared, as_is), ack_of(1, "p")],
+            vec![client_with(unchanged_client), txn_with(1, Prepared, unchanged_txn), ack_of(1, "p")],
             format!("{txn}: an undecided transaction has an acknowledgement"),
         ),
         (
-            vec![client_is(same), header_is(1, Aborting, as_is), ack_of(1, "q")],
+            vec![client_with(unchanged_client), txn_with(1, Aborting, unchanged_txn), ack_of(1, "q")],
             format!("{txn}: the transaction has an acknowledgement from a non-participant"),
         ),
         (
             vec![
-                client_is(same),
-                header_is(1, Open, |t| t.participants.push(ParticipantEntry { ..t.participants[0].clone() })),
+                client_with(unchanged_client),
+                txn_with(1, Open, |record| {
+                    record.participants.push(ParticipantEntry { ..record.participants[0].clone() })
+                }),
             ],
             format!("{txn}: its participants are not sorted"),
         ),
         (
-            vec![client_is(same), header_is(1, Aborting, as_is), outcome_is(1, Aborted, 1)],
-            format!("{ended}: its transaction is still live"),
+            vec![client_with(unchanged_client), txn_with(1, Aborting, unchanged_txn), outcome_of(1, Aborted, 1)],
+            format!("{outcome}: its transaction is still live"),
         ),
         (
-            vec![client_is(same), outcome_is(0, Aborted, 1), outcome_is(1, Aborted, 1)],
-            format!("{ended}: duplicate termination sequence number"),
+            vec![client_with(unchanged_client), outcome_of(0, Aborted, 1), outcome_of(1, Aborted, 1)],
+            format!("{outcome}: duplicate termination sequence number"),
         ),
         (
-            vec![client_is(same), outcome_is(1, Aborted, u64::MAX)],
-            format!("{ended}: termination sequence number is at the maximum"),
+            vec![client_with(unchanged_client), outcome_of(1, Aborted, u64::MAX)],
+            format!("{outcome}: termination sequence number is at the maximum"),
         ),
         (
-            vec![client_is(same), outcome_is(1, Committed, 1)],
-            format!("{ended}: the committed transaction is newer than its client's last commit"),
+            vec![client_with(unchanged_client), outcome_of(1, Committed, 1)],
+            format!("{outcome}: the committed transaction is newer than its client's last commit"),
         ),
         (
-            vec![client_is(committed(1)), outcome_is(1, Aborted, 1)],
-            format!("{ended}: an aborted transaction is recorded as its client's last commit"),
+            vec![client_with(with_last_commit(1)), outcome_of(1, Aborted, 1)],
+            format!("{outcome}: an aborted transaction is recorded as its client's last commit"),
         ),
         (
-            vec![client_is(|c| c.forgotten = true), outcome_is(1, Aborted, 1)],
-            format!("{ended}: its client was forgotten"),
+            vec![client_with(|record| record.forgotten = true), outcome_of(1, Aborted, 1)],
+            format!("{outcome}: its client was forgotten"),
         ),
         (
-            vec![client_is(|c| {
-                c.forgotten = true;
-                c.last_committed = Some(last(1));
+            vec![client_with(|record| {
+                record.forgotten = true;
+                record.last_committed = Some(last_commit(1));
             })],
             "client c: a forgotten client has a last commit".to_owned(),
         ),
         (
-            vec![client_is(|c| {
-                c.forgotten = true;
-                c.newest_txn_id = Some(id(1));
+            vec![client_with(|record| {
+                record.forgotten = true;
+                record.newest_txn_id = Some(id(1));
             })],
             "client c: a forgotten client's evictedThrough is below its newest transaction id".to_owned(),
         ),
     ];
     for (records, expected) in cases {
-        assert_eq!(refusal(records), Some(expected));
+        assert_eq!(recovery_error(records), Some(expected));
     }
 }
 
 #[test]
-fn a_key_given_twice_is_refused() {
-    let twice = refusal(vec![client_is(|_| {}), client_is(|_| {})]).unwrap();
-    assert_eq!(twice, "Client(\"c\"): duplicate record");
+fn recovery_rejects_a_duplicate_key() {
+    let error = recovery_error(vec![client_with(|_| {}), client_with(|_| {})]).unwrap();
+    assert_eq!(error, "Client(\"c\"): duplicate record");
 }
 
 #[test]
-fn what_belongs_together_is_taken() {
+fn recovery_accepts_consistent_records() {
     use Outcome::{Aborted, Committed};
     use TxnState::{Committing, Open, Prepared};
     let records = vec![
-        client_is(|c| c.last_committed = Some(last(3))),
-        header_is(1, Open, |_| {}),
-        header_is(2, Prepared, |t| t.epoch = Epoch::new(1)),
+        client_with(|record| record.last_committed = Some(last_commit(3))),
+        txn_with(1, Open, |_| {}),
+        txn_with(2, Prepared, |record| record.epoch = Epoch::new(1)),
         payload_of(2),
-        header_is(3, Committing, |_| {}),
+        txn_with(3, Committing, |_| {}),
         payload_of(3),
-        outcome_is(4, Aborted, 9),
-        outcome_is(0, Committed, 7),
+        outcome_of(4, Aborted, 9),
+        outcome_of(0, Committed, 7),
     ];
     let (machine, writes): (StateMachine, _) = recover(Limits::default(), 2, 0, records).unwrap();
     assert_eq!(writes, []);

@@ -1,4 +1,8 @@
-//! What is unfinished, the longest first, with who holds it, what it waits for and what can be done; and participants.
+//! Tests two listings for operators. `GET /v1/stuck` lists unfinished transactions, longest waiting first, with their
+//! owner and the operator's choices. `GET /v1/participants` lists the parties that must acknowledge decisions.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Page, Request, StuckFilter};
 use ratified_protocol::{
@@ -8,88 +12,92 @@ use ratified_protocol::{
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, WireResponse, abort, ack, begin, commit, decisions, epoch, keep_alive, open, page, prepare, reinstate,
+    Driver, WireResponse, abort, ack, begin, commit, epoch, keep_alive, open, page, poll_decisions, prepare, reinstate,
     resolve, retire,
 };
 
-fn stuck(older_than_ms: u64, prefix: &str, page: Page) -> Request {
+fn list_stuck(older_than_ms: u64, prefix: &str, page: Page) -> Request {
     let client_prefix = prefix.to_owned();
     Request::Stuck { filter: StuckFilter { older_than_ms, client_prefix }, visible: NameSet::all(), page }
 }
 
-fn participants(prefix: &str, page: Page) -> Request {
+fn list_participants(prefix: &str, page: Page) -> Request {
     Request::Participants { prefix: prefix.to_owned(), visible: NameSet::all(), page }
 }
 
-/// The same list, for somebody who may be shown these names only.
-fn shown(patterns: &[&str], mut request: Request) -> Request {
+/// Restricts a listing to a caller that may read only the names that match `patterns`.
+fn with_permissions(patterns: &[&str], mut request: Request) -> Request {
     let names = patterns.iter().map(|pattern| pattern.parse().unwrap()).collect();
     match &mut request {
         Request::Stuck { visible, .. } | Request::Participants { visible, .. } => *visible = names,
-        other => panic!("{other:?} is no list"),
+        other => panic!("{other:?} is not a listing"),
     }
     request
 }
 
-fn items(told: &WireResponse) -> Vec<Value> {
-    told.body["items"].as_array().unwrap().clone()
+fn items(response: &WireResponse) -> Vec<Value> {
+    response.body["items"].as_array().unwrap().clone()
 }
 
-/// `client number sinceMs waitsFor`
-fn short(told: &WireResponse) -> Vec<String> {
+/// Returns each stuck transaction as `<client> <transaction number> <ms waited> <what it waits for>`.
+fn item_summaries(response: &WireResponse) -> Vec<String> {
     let line = |item: &Value| {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
-        let (txn, kind) = (&item["txn"], text(&item["waitsFor"]["kind"]));
-        format!(
-            "{} {} {} {kind}",
-            text(&txn["clientName"]),
-            text(&txn["txnId"]).trim_start_matches(['0', '-', '7', '8']),
-            item["sinceMs"]
-        )
+        let txn = &item["txn"];
+        let waits_for = text(&item["waitsFor"]["kind"]);
+        let txn_id = text(&txn["txnId"]);
+        // Strip the prefix that all test ids share, `00000000-0000-7000-8000-`, and the number's leading zeros.
+        let number = txn_id.trim_start_matches(['0', '-', '7', '8']);
+        format!("{} {number} {} {waits_for}", text(&txn["clientName"]), item["sinceMs"])
     };
-    items(told).iter().map(line).collect()
+    items(response).iter().map(line).collect()
 }
 
-/// At 1000: `a` has 1 OPEN since 500; `b` has 2 PREPARED since 300, 3 COMMITTING since 400.
-fn unfinished() -> Driver {
-    let mut d = Driver::new(ratified_core::Limits::default());
-    d.call(open("a", 1));
-    d.call(open("b", 1));
-    d.call(begin("b", 2, &epoch(1)));
-    d.call(begin("b", 3, &json!({"epoch": 1, "participants": ["p", "q", "r"]})));
-    d.advance_time(300);
-    d.call(prepare("b", 2, &json!({"epoch": 1, "checkpointId": 42, "payload": "AAAA"})));
-    d.advance_time(100);
-    d.call(commit("b", 3, &epoch(1)));
-    d.call(ack("b", 3, "q", Committed));
-    d.advance_time(100);
-    d.call(begin("a", 1, &epoch(1)));
-    d.advance_time(500);
-    d
+/// Builds this state, and advances the clock to 1000:
+///
+/// - Client `a` has transaction 1, OPEN since 500.
+/// - Client `b` has transaction 2, PREPARED since 300.
+/// - Client `b` has transaction 3, COMMITTING since 400. Of its participants `p`, `q` and `r`, only `q` has
+///   acknowledged.
+fn with_unfinished_txns() -> Driver {
+    let mut driver = Driver::new(ratified_core::Limits::default());
+    driver.call(open("a", 1));
+    driver.call(open("b", 1));
+    driver.call(begin("b", 2, &epoch(1)));
+    driver.call(begin("b", 3, &json!({"epoch": 1, "participants": ["p", "q", "r"]})));
+    driver.advance_time(300);
+    driver.call(prepare("b", 2, &json!({"epoch": 1, "checkpointId": 42, "payload": "AAAA"})));
+    driver.advance_time(100);
+    driver.call(commit("b", 3, &epoch(1)));
+    driver.call(ack("b", 3, "q", Committed));
+    driver.advance_time(100);
+    driver.call(begin("a", 1, &epoch(1)));
+    driver.advance_time(500);
+    driver
 }
 
 #[test]
-fn the_longest_in_their_state_come_first() {
-    let mut d = unfinished();
+fn longest_waiting_transactions_come_first() {
+    let mut driver = with_unfinished_txns();
     let all = ["b 2 700 JOB_COMMIT", "b 3 600 ACKS", "a 1 500 JOB"];
-    assert_eq!(short(&d.call_read_only(stuck(0, "", Page::default()))), all);
-    assert_eq!(short(&d.call_read_only(stuck(600, "", Page::default()))), all[..2]);
-    assert_eq!(short(&d.call_read_only(stuck(601, "", Page::default()))), all[..1]);
-    assert_eq!(short(&d.call_read_only(stuck(0, "a", Page::default()))), all[2..]);
+    assert_eq!(item_summaries(&driver.call_read_only(list_stuck(0, "", Page::default()))), all);
+    assert_eq!(item_summaries(&driver.call_read_only(list_stuck(600, "", Page::default()))), all[..2]);
+    assert_eq!(item_summaries(&driver.call_read_only(list_stuck(601, "", Page::default()))), all[..1]);
+    assert_eq!(item_summaries(&driver.call_read_only(list_stuck(0, "a", Page::default()))), all[2..]);
     let mut token = None;
-    for (at, one) in all.iter().enumerate() {
-        let told = d.call_read_only(stuck(0, "", page(1, token.as_deref())));
-        assert_eq!(short(&told), [*one]);
-        token = told.field("nextPageToken").as_str().map(str::to_owned);
-        assert_eq!(token.is_some(), at < 2);
+    for (index, expected) in all.iter().enumerate() {
+        let response = driver.call_read_only(list_stuck(0, "", page(1, token.as_deref())));
+        assert_eq!(item_summaries(&response), [*expected]);
+        token = response.field("nextPageToken").as_str().map(str::to_owned);
+        assert_eq!(token.is_some(), index < 2);
     }
-    assert_eq!(d.call_read_only(stuck(0, "", page(1, Some("x")))).summary(), "400 INVALID_ARGUMENT");
+    assert_eq!(driver.call_read_only(list_stuck(0, "", page(1, Some("x")))).summary(), "400 INVALID_ARGUMENT");
 }
 
 #[test]
-fn one_item_says_who_since_when_waiting_for_what_and_what_each_choice_does() {
-    let mut d = unfinished();
-    let all = items(&d.call_read_only(stuck(0, "", Page::default())));
+fn item_shows_the_owner_the_awaited_event_and_the_operators_choices() {
+    let mut driver = with_unfinished_txns();
+    let all = items(&driver.call_read_only(list_stuck(0, "", Page::default())));
     let prepared = &all[0];
     assert_eq!(
         (&prepared["owner"], &prepared["openedBy"], &prepared["clientSeenMs"]),
@@ -114,40 +122,42 @@ fn one_item_says_who_since_when_waiting_for_what_and_what_each_choice_does() {
 }
 
 #[test]
-fn a_client_is_seen_by_its_own_calls_and_forgotten_as_seen_by_a_restart() {
-    let mut d = unfinished();
-    let seen = |d: &mut Driver| items(&d.call_read_only(stuck(0, "a", Page::default())))[0]["clientSeenMs"].clone();
-    assert_eq!(seen(&mut d), 500);
-    d.call_read_only(keep_alive("a", 1, &epoch(1)));
-    assert_eq!(seen(&mut d), 0);
-    d.advance_time(5);
-    d.call_read_only(keep_alive("a", 1, &epoch(9)));
-    assert_eq!(seen(&mut d), 5, "a stranger's call");
-    d.restart();
-    assert_eq!(seen(&mut d), Value::Null);
-    assert_eq!(items(&d.call_read_only(stuck(0, "a", Page::default())))[0]["openedBy"], "10.0.0.7");
+fn last_seen_time_follows_the_current_owner_and_is_cleared_by_a_restart() {
+    let mut driver = with_unfinished_txns();
+    let ms_since_seen = |driver: &mut Driver| {
+        items(&driver.call_read_only(list_stuck(0, "a", Page::default())))[0]["clientSeenMs"].clone()
+    };
+    assert_eq!(ms_since_seen(&mut driver), 500);
+    driver.call_read_only(keep_alive("a", 1, &epoch(1)));
+    assert_eq!(ms_since_seen(&mut driver), 0);
+    driver.advance_time(5);
+    driver.call_read_only(keep_alive("a", 1, &epoch(9)));
+    assert_eq!(ms_since_seen(&mut driver), 5, "a request with the wrong epoch does not count");
+    driver.restart();
+    assert_eq!(ms_since_seen(&mut driver), Value::Null);
+    assert_eq!(items(&driver.call_read_only(list_stuck(0, "a", Page::default())))[0]["openedBy"], "10.0.0.7");
 }
 
 #[test]
-fn what_is_over_by_itself_is_not_stuck() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
-    d.advance_time(100);
-    assert_eq!(short(&d.call(stuck(0, "", Page::default()))), [""; 0]);
+fn timed_out_transaction_is_not_stuck() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
+    driver.advance_time(100);
+    assert_eq!(item_summaries(&driver.call(list_stuck(0, "", Page::default()))), [""; 0]);
 }
 
 #[test]
-fn participants_are_listed_with_what_waits_for_them() {
-    let mut d = unfinished();
-    d.call_read_only(decisions("r", None));
-    d.call_read_only(decisions("idle", None));
-    d.call(retire("gone"));
-    d.call(retire("back"));
-    d.call(reinstate("back"));
-    d.advance_time(50);
-    let told = d.call_read_only(participants("", Page::default()));
-    assert_eq!(told.field_of_each("items", "name"), ["back", "gone", "idle", "p", "q", "r"]);
-    let all = items(&told);
+fn participants_are_listed_with_their_pending_acks() {
+    let mut driver = with_unfinished_txns();
+    driver.call_read_only(poll_decisions("r", None));
+    driver.call_read_only(poll_decisions("idle", None));
+    driver.call(retire("gone"));
+    driver.call(retire("back"));
+    driver.call(reinstate("back"));
+    driver.advance_time(50);
+    let response = driver.call_read_only(list_participants("", Page::default()));
+    assert_eq!(response.field_of_each("items", "name"), ["back", "gone", "idle", "p", "q", "r"]);
+    let all = items(&response);
     assert_eq!(
         all[5],
         json!({
@@ -160,93 +170,112 @@ fn participants_are_listed_with_what_waits_for_them() {
         (&all[1]["retired"], &all[1]["reason"], &all[1]["lastPollMs"]),
         (&json!(true), &json!("gone"), &json!(null))
     );
-    let first = d.call_read_only(participants("", page(4, None)));
+    let first = driver.call_read_only(list_participants("", page(4, None)));
     assert_eq!(first.field("nextPageToken"), "p");
-    assert_eq!(d.call_read_only(participants("", page(4, Some("p")))).field_of_each("items", "name"), ["q", "r"]);
-    assert_eq!(d.call_read_only(participants("g", Page::default())).field_of_each("items", "name"), ["gone"]);
+    assert_eq!(
+        driver.call_read_only(list_participants("", page(4, Some("p")))).field_of_each("items", "name"),
+        ["q", "r"]
+    );
+    assert_eq!(driver.call_read_only(list_participants("g", Page::default())).field_of_each("items", "name"), ["gone"]);
 }
 
 #[test]
-fn lists_are_cut_to_what_their_caller_may_see_and_say_so() {
-    let mut d = unfinished();
-    let told = d.call_read_only(shown(&["a", "c.*"], stuck(0, "", Page::default())));
-    assert_eq!((short(&told), told.field("visible")), (vec!["a 1 500 JOB".to_owned()], json!(["a", "c.*"])));
-    let told = d.call_read_only(shown(&["a"], stuck(0, "b", Page::default())));
-    assert_eq!((short(&told), told.field("visible")), (vec![], json!(["a"])));
-    assert_eq!(d.call_read_only(shown(&["b.*", "*"], stuck(0, "b", Page::default()))).field("visible"), Value::Null);
+fn listings_are_filtered_by_permission_and_report_the_filter() {
+    let mut driver = with_unfinished_txns();
+    let response = driver.call_read_only(with_permissions(&["a", "c.*"], list_stuck(0, "", Page::default())));
+    assert_eq!(
+        (item_summaries(&response), response.field("visible")),
+        (vec!["a 1 500 JOB".to_owned()], json!(["a", "c.*"]))
+    );
+    let response = driver.call_read_only(with_permissions(&["a"], list_stuck(0, "b", Page::default())));
+    assert_eq!((item_summaries(&response), response.field("visible")), (vec![], json!(["a"])));
+    assert_eq!(
+        driver.call_read_only(with_permissions(&["b.*", "*"], list_stuck(0, "b", Page::default()))).field("visible"),
+        Value::Null
+    );
 
-    let mut seen = Vec::new();
+    let mut listed = Vec::new();
     let mut token = None;
     loop {
-        let told = d.call_read_only(shown(&["p", "r", "z"], participants("", page(1, token.as_deref()))));
-        assert_eq!(told.field("visible"), json!(["p", "r", "z"]));
-        seen.extend(told.field_of_each("items", "name"));
-        token = told.field("nextPageToken").as_str().map(str::to_owned);
+        let response =
+            driver.call_read_only(with_permissions(&["p", "r", "z"], list_participants("", page(1, token.as_deref()))));
+        assert_eq!(response.field("visible"), json!(["p", "r", "z"]));
+        listed.extend(response.field_of_each("items", "name"));
+        token = response.field("nextPageToken").as_str().map(str::to_owned);
         if token.is_none() {
             break;
         }
     }
-    assert_eq!(seen, ["p", "r"], "and not q");
+    assert_eq!(listed, ["p", "r"], "q is hidden");
 }
 
 #[test]
-fn no_token_names_what_is_hidden_however_much_lies_between() {
-    let mut d = Driver::new(ratified_core::Limits::default());
-    // All since the same moment, and then one that is hidden from the other moment on.
+fn page_tokens_never_reveal_a_hidden_client() {
+    let mut driver = Driver::new(ratified_core::Limits::default());
+    // The caller may not read `b.*`. Those transactions sort between the visible ones, both by name and by time.
     for name in ["a.1", "b.1", "b.2", "c.1"] {
-        d.call(open(name, 1));
-        d.call(begin(name, 1, &epoch(1)));
+        driver.call(open(name, 1));
+        driver.call(begin(name, 1, &epoch(1)));
     }
-    d.advance_time(1);
-    d.call(open("b.3", 1));
-    d.call(begin("b.3", 1, &epoch(1)));
-    d.advance_time(1);
-    d.call(begin("a.1", 2, &epoch(1)));
-    let (mut seen, mut token) = (Vec::new(), None);
+    driver.advance_time(1);
+    driver.call(open("b.3", 1));
+    driver.call(begin("b.3", 1, &epoch(1)));
+    driver.advance_time(1);
+    driver.call(begin("a.1", 2, &epoch(1)));
+    let mut listed = Vec::new();
+    let mut token = None;
     loop {
-        let told = d.call_read_only(shown(&["a.*", "c.*"], stuck(0, "", page(1, token.as_deref()))));
-        assert!(!told.body.to_string().contains("b."), "{}", told.body);
-        seen.extend(short(&told));
-        token = told.field("nextPageToken").as_str().map(str::to_owned);
+        let response =
+            driver.call_read_only(with_permissions(&["a.*", "c.*"], list_stuck(0, "", page(1, token.as_deref()))));
+        assert!(!response.body.to_string().contains("b."), "{}", response.body);
+        listed.extend(item_summaries(&response));
+        token = response.field("nextPageToken").as_str().map(str::to_owned);
         if token.is_none() {
             break;
         }
     }
-    assert_eq!(seen, ["a.1 1 2 JOB", "c.1 1 2 JOB", "a.1 2 0 JOB"]);
-    // Where a page ended at its bound among hidden ones, it goes on with the next name that may be shown.
+    assert_eq!(listed, ["a.1 1 2 JOB", "c.1 1 2 JOB", "a.1 2 0 JOB"]);
+    // A scan that reaches its limit among hidden clients returns a token like these: `<since>,<first name to
+    // consider>`.
     for (token, next) in [("0,c.", "c.1 1 2 JOB"), ("1,0", "a.1 2 0 JOB")] {
-        assert_eq!(short(&d.call_read_only(shown(&["a.*", "c.*"], stuck(0, "", page(1, Some(token)))))), [next]);
+        assert_eq!(
+            item_summaries(
+                &driver.call_read_only(with_permissions(&["a.*", "c.*"], list_stuck(0, "", page(1, Some(token)))))
+            ),
+            [next]
+        );
     }
 }
 
 #[test]
-fn of_the_last_polls_ten_thousand_are_remembered() {
-    let mut d = Driver::opened();
+fn poll_times_are_kept_for_the_last_10000_participants() {
+    let mut driver = Driver::opened();
     for n in 0..10_001 {
-        d.submit(decisions(&format!("p{n:05}"), None));
-        d.advance_time(1);
+        driver.submit(poll_decisions(&format!("p{n:05}"), None));
+        driver.advance_time(1);
     }
-    let told = d.call_read_only(participants("p0000", page(1, None)));
-    assert_eq!(told.field_of_each("items", "name"), ["p00001"]);
+    let response = driver.call_read_only(list_participants("p0000", page(1, None)));
+    assert_eq!(response.field_of_each("items", "name"), ["p00001"]);
 }
 
 #[test]
-fn an_aborted_or_resolved_transaction_stays_stuck_until_it_is_acknowledged() {
+fn decided_transaction_stays_stuck_until_it_is_acknowledged() {
     for (decision, outcome) in [
         (resolve("c", 1, "ABORT"), Aborted),
         (abort("c", 1, &epoch(1)), Aborted),
         (resolve("c", 1, "COMMIT"), Committed),
     ] {
-        let mut d = Driver::opened();
-        d.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
-        d.call(prepare("c", 1, &epoch(1)));
-        d.advance_time(90_000);
-        d.call(decision);
-        let listed = |d: &mut Driver| short(&d.call_read_only(stuck(60_000, "", Page::default())));
-        assert_eq!(listed(&mut d), ["c 1 90000 ACKS"]);
-        d.restart();
-        assert_eq!(listed(&mut d), ["c 1 90000 ACKS"]);
-        d.call(ack("c", 1, "p", outcome));
-        assert_eq!(listed(&mut d), [""; 0]);
+        let mut driver = Driver::opened();
+        driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
+        driver.call(prepare("c", 1, &epoch(1)));
+        driver.advance_time(90_000);
+        driver.call(decision);
+        let listed =
+            |driver: &mut Driver| item_summaries(&driver.call_read_only(list_stuck(60_000, "", Page::default())));
+        assert_eq!(listed(&mut driver), ["c 1 90000 ACKS"]);
+        driver.restart();
+        assert_eq!(listed(&mut driver), ["c 1 90000 ACKS"]);
+        driver.call(ack("c", 1, "p", outcome));
+        assert_eq!(listed(&mut driver), [""; 0]);
     }
 }

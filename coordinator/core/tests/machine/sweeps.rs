@@ -1,200 +1,200 @@
-//! Sweeps, and races between a deadline and a request.
+//! Tests the sweeps, which are periodic cleanups: they abort timed-out transactions, remove old outcomes, and reduce
+//! idle clients to tombstones. Also tests the races between a deadline and a request.
+//!
+//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
+//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
 
 use ratified_core::{Effect, Input, Limits, Sweep, Uptime};
 use ratified_protocol::Outcome::Aborted;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, abort, ack, batch, begin, clients, commit, epoch, get, id_text, keep_alive, list_outcomes, open, page,
+    Driver, abort, ack, batch, begin, commit, epoch, get, id_text, keep_alive, list_clients, list_outcomes, open, page,
     prepare,
 };
 
 const TIMEOUT_MS: u64 = 1000;
 
-fn begun_at_0() -> Driver {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": TIMEOUT_MS})));
-    d
+/// Begins transaction 1 of client `c` at time 0, so that its deadline is `TIMEOUT_MS`.
+fn with_open_txn() -> Driver {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": TIMEOUT_MS})));
+    driver
 }
 
 #[test]
-fn a_commit_before_the_deadline_wins_and_at_or_after_it_loses_to_the_timeout() {
-    for (arrival_ms, to_commit, then_to_get) in [
+fn commit_succeeds_before_the_deadline_and_fails_from_the_deadline_on() {
+    for (arrival_ms, expected_commit, expected_get) in [
         (999, "200 COMMITTED CLIENT preserved", "200 COMMITTED CLIENT preserved"),
         (1000, "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved", "200 ABORTED TIMEOUT preserved"),
         (1001, "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved", "200 ABORTED TIMEOUT preserved"),
     ] {
-        // Without a sweep, with one just before, and with one just after: there is one winner.
-        for (before, after) in [(false, false), (true, false), (false, true), (true, true)] {
-            let mut d = begun_at_0();
-            d.now_ms = arrival_ms;
-            if before {
-                d.sweep(Sweep::Timeouts);
+        // The result must not depend on whether a sweep runs just before or just after the commit.
+        for (sweep_before, sweep_after) in [(false, false), (true, false), (false, true), (true, true)] {
+            let mut driver = with_open_txn();
+            driver.now_ms = arrival_ms;
+            if sweep_before {
+                driver.sweep(Sweep::Timeouts);
             }
-            let ticket = d.submit(commit("c", 1, &epoch(1)));
-            if after {
-                d.sweep(Sweep::Timeouts);
+            let ticket = driver.submit(commit("c", 1, &epoch(1)));
+            if sweep_after {
+                driver.sweep(Sweep::Timeouts);
             }
-            d.seal();
-            d.sync();
-            assert_eq!(d.take_response(ticket).unwrap().summary(), to_commit, "at {arrival_ms}");
-            assert_eq!(d.call_read_only(get("c", 1)).summary(), then_to_get, "at {arrival_ms}");
+            driver.seal();
+            driver.sync();
+            assert_eq!(driver.take_response(ticket).unwrap().summary(), expected_commit, "at {arrival_ms}");
+            assert_eq!(driver.call_read_only(get("c", 1)).summary(), expected_get, "at {arrival_ms}");
         }
     }
 }
 
 #[test]
-fn every_call_that_meets_a_passed_deadline_writes_the_abort_first() {
-    type Call = fn(&str, u64, &Value) -> ratified_core::Request;
-    let getting: Call = |name, n, _| get(name, n);
-    for (call, expected) in [
-        (getting, "200 ABORTED TIMEOUT preserved"),
+fn every_request_for_a_timed_out_transaction_aborts_it_first() {
+    type BuildRequest = fn(&str, u64, &Value) -> ratified_core::Request;
+    let get_ignoring_body: BuildRequest = |name, n, _| get(name, n);
+    for (build_request, expected) in [
+        (get_ignoring_body, "200 ABORTED TIMEOUT preserved"),
         (abort, "200 ABORTED TIMEOUT replayed preserved"),
         (begin, "200 ABORTED TIMEOUT replayed preserved"),
         (prepare, "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved"),
         (keep_alive, "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved"),
         (commit, "409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved"),
     ] {
-        let mut d = begun_at_0();
-        d.now_ms = TIMEOUT_MS;
-        let ticket = d.submit(call("c", 1, &epoch(1)));
-        assert_eq!(d.take_response(ticket), None, "it waits for the sync of the abort");
-        d.seal();
-        d.sync();
-        assert_eq!(d.take_response(ticket).unwrap().summary(), expected);
+        let mut driver = with_open_txn();
+        driver.now_ms = TIMEOUT_MS;
+        let ticket = driver.submit(build_request("c", 1, &epoch(1)));
+        assert_eq!(driver.take_response(ticket), None, "the response waits until the abort is synced");
+        driver.seal();
+        driver.sync();
+        assert_eq!(driver.take_response(ticket).unwrap().summary(), expected);
     }
 }
 
 #[test]
-fn a_request_is_judged_at_its_arrival_not_at_its_place_in_the_queue() {
-    let mut d = begun_at_0();
-    d.call(begin("c", 2, &epoch(1)));
-    d.now_ms = 1500;
-    d.call(keep_alive("c", 2, &epoch(1)));
-    d.now_ms = 999;
-    assert_eq!(d.call(commit("c", 1, &epoch(1))).summary(), "200 COMMITTED CLIENT preserved");
-    assert_eq!(d.machine.uptime(), Uptime::from_millis(1500), "the clock of the store never goes back");
+fn request_is_evaluated_at_its_arrival_time() {
+    let mut driver = with_open_txn();
+    driver.call(begin("c", 2, &epoch(1)));
+    driver.now_ms = 1500;
+    driver.call(keep_alive("c", 2, &epoch(1)));
+    // The commit arrived before the deadline, but was delayed in the server's queue.
+    driver.now_ms = 999;
+    assert_eq!(driver.call(commit("c", 1, &epoch(1))).summary(), "200 COMMITTED CLIENT preserved");
+    assert_eq!(driver.machine.uptime(), Uptime::from_millis(1500), "the stored uptime never decreases");
 }
 
 #[test]
-fn the_sweep_aborts_at_the_deadline_and_never_before() {
-    let mut d = begun_at_0();
-    assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(TIMEOUT_MS)));
-    d.now_ms = TIMEOUT_MS - 1;
-    assert_eq!(d.step(Input::Sweep(Sweep::Timeouts)), []);
-    d.now_ms = TIMEOUT_MS;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED TIMEOUT preserved");
-    assert_eq!(d.machine.next_deadline(), None);
-    assert_eq!(d.step(Input::Sweep(Sweep::Timeouts)), [], "two at once are one");
+fn timeout_sweep_aborts_at_the_deadline_and_not_before() {
+    let mut driver = with_open_txn();
+    assert_eq!(driver.machine.next_deadline(), Some(Uptime::from_millis(TIMEOUT_MS)));
+    driver.now_ms = TIMEOUT_MS - 1;
+    assert_eq!(driver.step(Input::Sweep(Sweep::Timeouts)), []);
+    driver.now_ms = TIMEOUT_MS;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(driver.machine.next_deadline(), None);
+    assert_eq!(driver.step(Input::Sweep(Sweep::Timeouts)), [], "a second sweep has nothing to do");
 }
 
 #[test]
-fn a_timed_out_transaction_with_participants_is_aborting_until_they_acknowledge() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
-    d.advance_time(10);
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTING TIMEOUT");
-    d.advance_time(1_000_000_000);
+fn timed_out_transaction_stays_aborting_until_its_participants_acknowledge() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
+    driver.advance_time(10);
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 ABORTING TIMEOUT");
+    driver.advance_time(1_000_000_000);
     for sweep in Sweep::ALL {
-        d.sweep(sweep);
+        driver.sweep(sweep);
     }
     assert_eq!(
-        d.call_read_only(get("c", 1)).summary(),
+        driver.call_read_only(get("c", 1)).summary(),
         "200 ABORTING TIMEOUT",
-        "no sweep touches a header with a missing ack"
+        "no sweep removes a transaction with a missing ack"
     );
-    assert_eq!(d.call(ack("c", 1, "p", Aborted)).summary(), "200 ABORTED TIMEOUT preserved");
+    assert_eq!(driver.call(ack("c", 1, "p", Aborted)).summary(), "200 ABORTED TIMEOUT preserved");
 }
 
 #[test]
-fn no_sweep_ever_touches_a_prepared_transaction() {
-    let mut d = Driver::opened_with(Limits { client_retention_ms: Some(1), ..Limits::default() });
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
-    d.call(prepare("c", 1, &epoch(1)));
-    assert_eq!(d.machine.next_deadline(), None);
-    d.advance_time(u64::from(u32::MAX) * 1000);
+fn prepared_transaction_without_a_timeout_survives_every_sweep() {
+    let mut driver = Driver::opened_with(Limits { client_retention_ms: Some(1), ..Limits::default() });
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10})));
+    driver.call(prepare("c", 1, &epoch(1)));
+    assert_eq!(driver.machine.next_deadline(), None);
+    driver.advance_time(u64::from(u32::MAX) * 1000);
     for sweep in Sweep::ALL {
-        assert_eq!(d.step(Input::Sweep(sweep)), []);
+        assert_eq!(driver.step(Input::Sweep(sweep)), []);
     }
-    d.restart();
-    d.advance_time(u64::from(u32::MAX) * 1000);
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
+    driver.restart();
+    driver.advance_time(u64::from(u32::MAX) * 1000);
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT preserved");
 }
 
 #[test]
-fn a_prepared_timeout_runs_from_prepare_and_aborts_at_its_end() {
-    let mut d = begun_at_0();
-    d.advance_time(400);
-    d.call(prepare("c", 1, &json!({"epoch": 1, "preparedTimeoutMs": 5000})));
-    d.now_ms = 5399;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 PREPARED");
-    d.now_ms = 5400;
-    d.sweep(Sweep::Timeouts);
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
+fn prepared_timeout_counts_from_prepare() {
+    let mut driver = with_open_txn();
+    driver.advance_time(400);
+    driver.call(prepare("c", 1, &json!({"epoch": 1, "preparedTimeoutMs": 5000})));
+    driver.now_ms = 5399;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 PREPARED");
+    driver.now_ms = 5400;
+    driver.sweep(Sweep::Timeouts);
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 ABORTED PREPARED_TIMEOUT preserved");
 }
 
 #[test]
-fn sweeps_are_paged_and_ask_to_be_run_again() {
-    let mut d = Driver::opened();
-    let ops = |op: &str, timeout: bool| {
-        let item = |n: u64| {
-            let mut item = json!({"op": op, "txnId": id_text(n), "epoch": 1});
-            if timeout {
-                item["timeoutMs"] = json!(n);
-            }
-            item
-        };
-        (1..=300).map(item).collect()
-    };
-    d.call(batch("c", ops("begin", true), true));
-    d.advance_time(300);
-    let effects = d.step(Input::Sweep(Sweep::Timeouts));
+fn sweep_handles_one_page_per_step_and_requests_another_step() {
+    let mut driver = Driver::opened();
+    // Transaction `n` times out at time `n`.
+    let begins = (1..=300).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": n}));
+    driver.call(batch("c", begins.collect(), true));
+    driver.advance_time(300);
+    let effects = driver.step(Input::Sweep(Sweep::Timeouts));
     assert_eq!(effects.last(), Some(&Effect::SweepAgain(Sweep::Timeouts)));
-    let ended = effects.iter().filter(|e| matches!(e, Effect::Transition(t) if t.to.is_terminal())).count();
-    assert_eq!(ended, 256, "oldest deadline first, one page");
-    assert_eq!(d.machine.next_deadline(), Some(Uptime::from_millis(257)));
-    assert_eq!(d.sweep(Sweep::Timeouts), 1);
-    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes").len(), 300);
+    let aborted =
+        effects.iter().filter(|effect| matches!(effect, Effect::Transition(change) if change.to.is_terminal())).count();
+    assert_eq!(aborted, 256, "one step aborts one page, earliest deadline first");
+    assert_eq!(driver.machine.next_deadline(), Some(Uptime::from_millis(257)));
+    assert_eq!(driver.sweep(Sweep::Timeouts), 1);
+    assert_eq!(driver.call_read_only(list_outcomes("c")).ids("outcomes").len(), 300);
 
-    d.advance_time(Limits::default().gc_retention_ms);
-    assert_eq!(d.sweep(Sweep::Gc), 1, "236 of 300 are surplus");
-    assert_eq!(d.call_read_only(list_outcomes("c")).ids("outcomes"), (237..=300).rev().collect::<Vec<_>>());
-    d.advance_time(Limits::default().persist_time_ms);
-    assert_eq!(d.sweep(Sweep::Expiry), 1);
-    assert_eq!(d.call_read_only(list_outcomes("c")).field("outcomes"), json!([]));
+    driver.advance_time(Limits::default().gc_retention_ms);
+    assert_eq!(driver.sweep(Sweep::Gc), 1, "the 236 outcomes beyond the newest 64 fit in one step");
+    assert_eq!(driver.call_read_only(list_outcomes("c")).ids("outcomes"), (237..=300).rev().collect::<Vec<_>>());
+    driver.advance_time(Limits::default().persist_time_ms);
+    assert_eq!(driver.sweep(Sweep::Expiry), 1);
+    assert_eq!(driver.call_read_only(list_outcomes("c")).field("outcomes"), json!([]));
 }
 
 #[test]
-fn expired_outcomes_beyond_a_page_follow_in_the_next_step() {
-    let mut d = Driver::opened();
+fn expiry_beyond_one_page_continues_in_the_next_step() {
+    let mut driver = Driver::opened();
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
-    d.call(batch("c", (1..=257).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
-    d.advance_time(Limits::default().persist_time_ms);
-    assert_eq!(d.sweep(Sweep::Expiry), 2);
-    assert_eq!(d.machine.stats().expired, 257);
+    driver.call(batch("c", (1..=257).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
+    driver.advance_time(Limits::default().persist_time_ms);
+    assert_eq!(driver.sweep(Sweep::Expiry), 2);
+    assert_eq!(driver.machine.stats().expired, 257);
 }
 
 #[test]
-fn a_sweep_with_nothing_due_has_no_effect_whatever_there_is() {
-    let mut d = Driver::opened();
+fn sweep_has_no_effect_when_nothing_is_due() {
+    let mut driver = Driver::opened();
     let begins = (1..=1000).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    d.call(batch("c", begins.collect(), true));
-    let revision = d.machine.revision();
+    driver.call(batch("c", begins.collect(), true));
+    let revision = driver.machine.revision();
     for sweep in Sweep::ALL {
-        assert_eq!(d.step(Input::Sweep(sweep)), []);
+        assert_eq!(driver.step(Input::Sweep(sweep)), []);
     }
-    assert_eq!(d.machine.revision(), revision);
+    assert_eq!(driver.machine.revision(), revision);
 }
 
-const RETENTION_MS: u64 = 1000;
+const CLIENT_RETENTION_MS: u64 = 1000;
 
+/// Opens client `c` with limits under which idle clients and all outcomes expire quickly.
 fn with_client_retention() -> Driver {
     Driver::opened_with(Limits {
-        client_retention_ms: Some(RETENTION_MS),
+        client_retention_ms: Some(CLIENT_RETENTION_MS),
         persist_time_ms: 100,
         gc_retention_ms: 0,
         min_committed_per_client: 0,
@@ -202,70 +202,71 @@ fn with_client_retention() -> Driver {
     })
 }
 
-fn is_tombstone(d: &mut Driver) -> bool {
-    d.call_read_only(clients(Some("c"), page(1, None))).body["items"][0]["forgotten"] == Value::Bool(true)
+/// Returns whether client `c` is forgotten, so that only its epoch and its id watermark remain.
+fn is_tombstone(driver: &mut Driver) -> bool {
+    driver.call_read_only(list_clients(Some("c"), page(1, None))).body["items"][0]["forgotten"] == Value::Bool(true)
 }
 
 #[test]
-fn an_idle_client_shrinks_to_a_tombstone_after_its_retention() {
-    let mut d = with_client_retention();
-    d.now_ms = RETENTION_MS - 1;
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d));
-    d.now_ms = RETENTION_MS;
-    d.sweep(Sweep::IdleClients);
-    assert!(is_tombstone(&mut d));
-    assert_eq!(d.call_read_only(begin("c", 1, &epoch(1))).summary(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(d.call(open("c", 2)).field("epoch"), 2, "its epoch goes on");
+fn idle_client_becomes_a_tombstone_after_its_retention() {
+    let mut driver = with_client_retention();
+    driver.now_ms = CLIENT_RETENTION_MS - 1;
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver));
+    driver.now_ms = CLIENT_RETENTION_MS;
+    driver.sweep(Sweep::IdleClients);
+    assert!(is_tombstone(&mut driver));
+    assert_eq!(driver.call_read_only(begin("c", 1, &epoch(1))).summary(), "404 CLIENT_NOT_FOUND");
+    assert_eq!(driver.call(open("c", 2)).field("epoch"), 2, "the epoch continues from the tombstone");
 }
 
 #[test]
-fn a_client_with_anything_left_is_not_idle() {
-    let mut d = with_client_retention();
-    d.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100_000})));
-    d.now_ms = 50_000;
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d), "an unfinished transaction");
-    d.call(abort("c", 1, &epoch(1)));
-    d.now_ms = 60_000;
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d), "an outcome");
-    d.sweep(Sweep::Expiry);
-    d.now_ms = 60_999;
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d), "idle since the outcome expired");
-    d.now_ms = 61_000;
-    d.sweep(Sweep::IdleClients);
-    assert!(is_tombstone(&mut d));
-    assert_eq!(d.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
+fn client_with_a_transaction_or_an_outcome_is_not_idle() {
+    let mut driver = with_client_retention();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100_000})));
+    driver.now_ms = 50_000;
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver), "the client has an unfinished transaction");
+    driver.call(abort("c", 1, &epoch(1)));
+    driver.now_ms = 60_000;
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver), "the client has an outcome");
+    driver.sweep(Sweep::Expiry);
+    driver.now_ms = 60_999;
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver), "the idle time counts from the outcome's expiry");
+    driver.now_ms = 61_000;
+    driver.sweep(Sweep::IdleClients);
+    assert!(is_tombstone(&mut driver));
+    assert_eq!(driver.call_read_only(get("c", 1)).summary(), "410 OUTCOME_EXPIRED");
 }
 
 #[test]
-fn a_last_commit_keeps_its_client_for_ever() {
-    let mut d = with_client_retention();
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(commit("c", 1, &epoch(1)));
-    d.advance_time(1_000_000);
-    d.sweep(Sweep::Expiry);
-    d.advance_time(1_000_000);
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d));
-    assert_eq!(d.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed");
+fn client_that_has_committed_never_becomes_idle() {
+    let mut driver = with_client_retention();
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(commit("c", 1, &epoch(1)));
+    driver.advance_time(1_000_000);
+    driver.sweep(Sweep::Expiry);
+    driver.advance_time(1_000_000);
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver));
+    assert_eq!(driver.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed");
 }
 
 #[test]
-fn idle_clients_are_found_again_after_a_restart() {
-    let mut d = with_client_retention();
-    d.restart();
-    d.now_ms = RETENTION_MS;
-    d.sweep(Sweep::IdleClients);
-    assert!(is_tombstone(&mut d));
+fn idle_client_is_still_swept_after_a_restart() {
+    let mut driver = with_client_retention();
+    driver.restart();
+    driver.now_ms = CLIENT_RETENTION_MS;
+    driver.sweep(Sweep::IdleClients);
+    assert!(is_tombstone(&mut driver));
 }
 
 #[test]
-fn by_default_clients_are_kept_for_ever() {
-    let mut d = Driver::opened();
-    d.advance_time(u64::MAX / 2);
-    d.sweep(Sweep::IdleClients);
-    assert!(!is_tombstone(&mut d));
+fn clients_are_kept_forever_by_default() {
+    let mut driver = Driver::opened();
+    driver.advance_time(u64::MAX / 2);
+    driver.sweep(Sweep::IdleClients);
+    assert!(!is_tombstone(&mut driver));
 }

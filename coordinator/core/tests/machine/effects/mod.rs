@@ -1,4 +1,7 @@
-//! One test per transition: the exact list of effects, those of the seal included.
+//! Tests the exact effects of each change of state: its log events in order, and then the writes of its batch.
+//!
+//! A transaction has a transaction record until it finishes, and an outcome record afterwards. Most tests follow
+//! transaction 1 of client `c`, which begins at time 0 and changes at time 10. `support/mod.rs` describes the driver.
 
 mod operator_actions;
 
@@ -18,23 +21,27 @@ use crate::support::{
     open, open_with_generation, participant, prepare, register, reinstate, replies, resolve, retire, text,
 };
 
-/// The effects without replies, and the replies in short: ticket, revision, `status state`.
-fn split(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
-    let told = |(ticket, after, answer): (Ticket, Revision, _)| {
-        (ticket.0, after.0, WireResponse::from_answer(answer).status.to_string())
+/// Separates the replies from the other effects. Returns each reply as its ticket, the revision that it waits for, and
+/// its status code.
+fn split_replies(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
+    let summarize = |(ticket, after, response): (Ticket, Revision, _)| {
+        (ticket.0, after.0, WireResponse::from_answer(response).status.to_string())
     };
-    let answers = replies(&effects).into_iter().map(told).collect();
-    (effects.into_iter().filter(|e| !matches!(e, Effect::Reply { .. })).collect(), answers)
+    let reply_summaries = replies(&effects).into_iter().map(summarize).collect();
+    let other_effects = effects.into_iter().filter(|effect| !matches!(effect, Effect::Reply { .. })).collect();
+    (other_effects, reply_summaries)
 }
 
-/// Runs a request as the `n`th one and `n`th step that changes something; its reply waits for just that step.
-fn assert_effects(d: &mut Driver, request: Request, status: u16, expected: &[Effect]) {
-    let before = d.machine.revision().0;
-    let ticket = d.clone().next_ticket().0;
-    let (effects, answers) = split(d.effects(request));
+/// Runs a request, and asserts its status and its effects besides the reply. Also asserts that the request raises the
+/// revision by one, and that the reply waits for exactly that revision.
+fn assert_effects(driver: &mut Driver, request: Request, status: u16, expected: &[Effect]) {
+    let previous_revision = driver.machine.revision().0;
+    // The clone predicts the request's ticket without using it up.
+    let ticket = driver.clone().next_ticket().0;
+    let (effects, reply_summaries) = split_replies(driver.effects(request));
     assert_eq!(effects, expected);
-    assert_eq!(answers, [(ticket, before + 1, status.to_string())]);
-    assert_eq!(d.machine.revision().0, before + 1, "one step");
+    assert_eq!(reply_summaries, [(ticket, previous_revision + 1, status.to_string())]);
+    assert_eq!(driver.machine.revision().0, previous_revision + 1, "the request takes one revision");
 }
 
 fn put(record: Record) -> Effect {
@@ -45,7 +52,8 @@ fn delete(key: Key) -> Effect {
     Effect::Persist(Write::Delete(key))
 }
 
-fn moved(n: u64, from: Option<TxnState>, to: TxnState, reason: Option<EndReason>) -> Effect {
+/// Returns the log event for a change of state of transaction `n`.
+fn transition(n: u64, from: Option<TxnState>, to: TxnState, reason: Option<EndReason>) -> Effect {
     Effect::Transition(Transition { client: client("c"), txn_id: id(n), from, to, reason })
 }
 
@@ -53,7 +61,7 @@ fn wall(ms: u64) -> WallTime {
     WallTime::from_unix_millis(ms)
 }
 
-/// The record of client `c`, opened once at 0 and rewritten at 10.
+/// Returns the record of client `c` at epoch 1 after transaction 1 has begun, as written at time 10.
 fn client_record() -> ClientRecord {
     ClientRecord {
         epoch: Epoch::FIRST,
@@ -75,7 +83,8 @@ fn put_client(record: ClientRecord) -> Effect {
     put(Record::Client(client("c"), record))
 }
 
-fn committed_at_10(checkpoint: Option<u64>) -> ClientRecord {
+/// Returns [`client_record`] with transaction 1 as its last commit, at time 10.
+fn client_after_commit(checkpoint: Option<u64>) -> ClientRecord {
     let last = LastCommittedRecord {
         txn_id: id(1),
         checkpoint_id: checkpoint.map(CheckpointId::new),
@@ -85,12 +94,12 @@ fn committed_at_10(checkpoint: Option<u64>) -> ClientRecord {
     ClientRecord { last_committed: Some(last), ..client_record() }
 }
 
-fn entry(name: &str) -> ParticipantEntry {
+fn participant_entry(name: &str) -> ParticipantEntry {
     ParticipantEntry { name: participant(name), at_begin: true, retired: false }
 }
 
-/// A header begun at 0 with participant `p`.
-fn header(state: TxnState) -> TransactionRecord {
+/// Returns the record of a transaction that began at time 0 with participant `p`.
+fn txn_record(state: TxnState) -> TransactionRecord {
     TransactionRecord {
         state,
         epoch: Epoch::FIRST,
@@ -99,7 +108,7 @@ fn header(state: TxnState) -> TransactionRecord {
         require_prepare: false,
         checkpoint_id: None,
         labels: ratified_protocol::Labels::default(),
-        participants: vec![entry("p")],
+        participants: vec![participant_entry("p")],
         begin_time: wall(0),
         prepare_time: None,
         begun: Uptime::from_millis(0),
@@ -109,51 +118,52 @@ fn header(state: TxnState) -> TransactionRecord {
     }
 }
 
-fn ownership(after: u64, epoch: u64, previous: Option<&str>, event: OwnershipEvent) -> Effect {
+/// Returns an ownership event of client `c`, which is logged once `revision` is synced.
+fn ownership_event(revision: u64, epoch: u64, previous_owner: Option<&str>, event: OwnershipEvent) -> Effect {
     let ownership = Ownership {
         client: client("c"),
         epoch: Epoch::new(epoch),
         owner: Some(text(&format!("owner-{epoch}"))),
-        previous_owner: previous.map(text),
+        previous_owner: previous_owner.map(text),
         event,
     };
-    Effect::Ownership { after: Revision(after), ownership }
+    Effect::Ownership { after: Revision(revision), ownership }
 }
 
-fn opened(after: u64, epoch: u64, previous: Option<&str>) -> Effect {
-    ownership(after, epoch, previous, OwnershipEvent::Opened { generation: None })
+fn opened_event(revision: u64, epoch: u64, previous_owner: Option<&str>) -> Effect {
+    ownership_event(revision, epoch, previous_owner, OwnershipEvent::Opened { generation: None })
 }
 
-fn put_header(record: TransactionRecord) -> Effect {
+fn put_txn(record: TransactionRecord) -> Effect {
     put(Record::Transaction(client("c"), id(1), record))
 }
 
-fn decided(state: TxnState, reason: EndReason) -> TransactionRecord {
-    TransactionRecord { decision: Some(DecisionRecord { reason, number: 1 }), ..header(state) }
+fn decided_record(state: TxnState, reason: EndReason) -> TransactionRecord {
+    TransactionRecord { decision: Some(DecisionRecord { reason, number: 1 }), ..txn_record(state) }
 }
 
-fn put_outcome(outcome: Outcome, end_reason: EndReason, checkpoint: Option<u64>, at: u64) -> Effect {
+fn put_outcome(outcome: Outcome, end_reason: EndReason, checkpoint: Option<u64>, end_ms: u64) -> Effect {
     let record = OutcomeRecord {
         outcome,
         end_reason,
         checkpoint_id: checkpoint.map(CheckpointId::new),
-        end_time: wall(at),
-        ended: Uptime::from_millis(at),
+        end_time: wall(end_ms),
+        ended: Uptime::from_millis(end_ms),
         termination: 1,
     };
     put(Record::Outcome(client("c"), id(1), record))
 }
 
-fn delete_header() -> Effect {
+fn delete_txn() -> Effect {
     delete(Key::Transaction(client("c"), id(1)))
 }
 
-/// Client `c` with id 1 begun at 0; now it is 10.
-fn begun(participants: &[&str]) -> Driver {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &json!({"epoch": 1, "participants": participants})));
-    d.advance_time(10);
-    d
+/// Begins transaction 1 of client `c` at time 0, and advances the clock to 10.
+fn with_open_txn(participants: &[&str]) -> Driver {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &json!({"epoch": 1, "participants": participants})));
+    driver.advance_time(10);
+    driver
 }
 
 const OPEN: Option<TxnState> = Some(TxnState::Open);
@@ -161,16 +171,16 @@ const PREPARED: Option<TxnState> = Some(TxnState::Prepared);
 const CLIENT: Option<EndReason> = Some(EndReason::Client);
 
 #[test]
-fn open_writes_the_client() {
-    let mut d = Driver::new(ratified_core::Limits::default());
-    d.advance_time(10);
+fn open_writes_the_client_record() {
+    let mut driver = Driver::new(ratified_core::Limits::default());
+    driver.advance_time(10);
     let record = ClientRecord { newest_txn_id: None, ..client_record() };
-    assert_effects(&mut d, open("c", 1), 200, &[opened(1, 1, None), put_client(record)]);
+    assert_effects(&mut driver, open("c", 1), 200, &[opened_event(1, 1, None), put_client(record)]);
 }
 
 #[test]
-fn open_of_a_new_owner_writes_the_client_and_the_fenced() {
-    let mut d = begun(&["p"]);
+fn takeover_writes_the_new_epoch_and_aborts_the_open_transaction() {
+    let mut driver = with_open_txn(&["p"]);
     let record = ClientRecord {
         epoch: Epoch::new(2),
         incarnations: vec![incarnation(1), incarnation(2)],
@@ -179,259 +189,261 @@ fn open_of_a_new_owner_writes_the_client_and_the_fenced() {
         ..client_record()
     };
     assert_effects(
-        &mut d,
+        &mut driver,
         open("c", 2),
         200,
         &[
-            opened(3, 2, Some("owner-1")),
-            moved(1, OPEN, TxnState::Aborting, Some(EndReason::Fenced)),
+            opened_event(3, 2, Some("owner-1")),
+            transition(1, OPEN, TxnState::Aborting, Some(EndReason::Fenced)),
             put_client(record),
-            put_header(decided(TxnState::Aborting, EndReason::Fenced)),
+            put_txn(decided_record(TxnState::Aborting, EndReason::Fenced)),
         ],
     );
 }
 
-fn effects_without_reply(d: &mut Driver, request: Request) -> Vec<Effect> {
-    split(d.effects(request)).0
+fn effects_without_reply(driver: &mut Driver, request: Request) -> Vec<Effect> {
+    split_replies(driver.effects(request)).0
 }
 
 #[test]
-fn a_refused_owner_is_told_with_both_owners_and_waits_for_the_open_that_superseded_it() {
-    let mut d = Driver::opened();
-    d.call(begin("c", 1, &epoch(1)));
-    d.call(open("c", 2));
+fn fenced_request_logs_both_owners_once_the_takeover_is_synced() {
+    let mut driver = Driver::opened();
+    driver.call(begin("c", 1, &epoch(1)));
+    driver.call(open("c", 2));
     let given = Epoch::FIRST;
-    let fenced = [ownership(3, 2, Some("owner-1"), OwnershipEvent::CallFenced { given })];
-    assert_eq!(effects_without_reply(&mut d, begin("c", 2, &epoch(1))), fenced);
-    let refused = OwnershipEvent::OpenFenced { by: Some(text("owner-1")), generation: None };
+    let fenced = [ownership_event(3, 2, Some("owner-1"), OwnershipEvent::CallFenced { given })];
+    assert_eq!(effects_without_reply(&mut driver, begin("c", 2, &epoch(1))), fenced);
+    let rejected_open = OwnershipEvent::OpenFenced { by: Some(text("owner-1")), generation: None };
     assert_eq!(
-        effects_without_reply(&mut d, open("c", 1)),
-        [ownership(3, 2, Some("owner-1"), refused)],
+        effects_without_reply(&mut driver, open("c", 1)),
+        [ownership_event(3, 2, Some("owner-1"), rejected_open)],
         "a superseded incarnation"
     );
-    let refused = OwnershipEvent::OpenFenced { by: Some(text("owner-4")), generation: Some(Generation::new(6)) };
-    d.call(open_with_generation("c", 3, 7));
+    let rejected_open = OwnershipEvent::OpenFenced { by: Some(text("owner-4")), generation: Some(Generation::new(6)) };
+    driver.call(open_with_generation("c", 3, 7));
     assert_eq!(
-        effects_without_reply(&mut d, open_with_generation("c", 4, 6)),
-        [ownership(4, 3, Some("owner-2"), refused)],
+        effects_without_reply(&mut driver, open_with_generation("c", 4, 6)),
+        [ownership_event(4, 3, Some("owner-2"), rejected_open)],
         "a smaller generation"
     );
-    assert_eq!(d.machine.stats().fenced_calls, 3);
+    assert_eq!(driver.machine.stats().fenced_calls, 3);
 }
 
 #[test]
-fn begin_writes_the_header() {
-    let mut d = Driver::opened();
+fn begin_writes_the_transaction_record() {
+    let mut driver = Driver::opened();
     assert_effects(
-        &mut d,
+        &mut driver,
         begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})),
         201,
-        &[moved(1, None, TxnState::Open, None), put_header(header(TxnState::Open))],
+        &[transition(1, None, TxnState::Open, None), put_txn(txn_record(TxnState::Open))],
     );
 }
 
 #[test]
-fn prepare_writes_header_and_payload() {
-    let mut d = begun(&["p"]);
+fn prepare_writes_the_transaction_record_and_the_payload() {
+    let mut driver = with_open_txn(&["p"]);
     let record = TransactionRecord {
         checkpoint_id: Some(CheckpointId::new(4)),
         prepared_timeout_ms: TimeoutMs::try_from(70).ok(),
         prepare_time: Some(wall(10)),
         prepared: Some(Uptime::from_millis(10)),
-        ..header(TxnState::Prepared)
+        ..txn_record(TxnState::Prepared)
     };
     assert_effects(
-        &mut d,
+        &mut driver,
         prepare("c", 1, &json!({"epoch": 1, "checkpointId": 4, "payload": "eA==", "preparedTimeoutMs": 70})),
         200,
         &[
-            moved(1, OPEN, TxnState::Prepared, None),
-            put_header(record),
+            transition(1, OPEN, TxnState::Prepared, None),
+            put_txn(record),
             put(Record::Payload(client("c"), id(1), "x".into())),
         ],
     );
 }
 
 #[test]
-fn keep_alive_and_get_only_reply() {
-    let mut d = begun(&[]);
+fn keep_alive_and_get_write_nothing() {
+    let mut driver = with_open_txn(&[]);
     for request in [keep_alive("c", 1, &epoch(1)), get("c", 1)] {
-        let (effects, answers) = split(d.effects(request));
+        let (effects, reply_summaries) = split_replies(driver.effects(request));
         assert_eq!(effects, []);
-        assert_eq!(answers.len(), 1);
-        assert_eq!(answers[0].1, 2, "it depends on begin, the second step");
+        assert_eq!(reply_summaries.len(), 1);
+        assert_eq!(reply_summaries[0].1, 2, "the reply depends on begin, which has revision 2");
     }
 }
 
 #[test]
-fn registration_writes_the_header() {
-    let mut d = begun(&["p"]);
-    let mut record = header(TxnState::Open);
-    record.participants.push(ParticipantEntry { at_begin: false, ..entry("q") });
-    assert_effects(&mut d, register("c", 1, "q", &epoch(1)), 201, &[put_header(record)]);
+fn register_writes_the_transaction_record() {
+    let mut driver = with_open_txn(&["p"]);
+    let mut record = txn_record(TxnState::Open);
+    record.participants.push(ParticipantEntry { at_begin: false, ..participant_entry("q") });
+    assert_effects(&mut driver, register("c", 1, "q", &epoch(1)), 201, &[put_txn(record)]);
 }
 
 #[test]
-fn a_commit_with_participants_writes_decision_and_last_commit() {
-    let mut d = begun(&["p"]);
+fn commit_with_participants_writes_the_decision_and_the_last_commit() {
+    let mut driver = with_open_txn(&["p"]);
     let record = TransactionRecord {
         checkpoint_id: Some(CheckpointId::new(4)),
-        ..decided(TxnState::Committing, EndReason::Client)
+        ..decided_record(TxnState::Committing, EndReason::Client)
     };
     assert_effects(
-        &mut d,
+        &mut driver,
         commit("c", 1, &json!({"epoch": 1, "checkpointId": 4, "payload": "eA=="})),
         202,
         &[
-            moved(1, OPEN, TxnState::Committing, CLIENT),
-            put_client(committed_at_10(Some(4))),
-            put_header(record),
+            transition(1, OPEN, TxnState::Committing, CLIENT),
+            put_client(client_after_commit(Some(4))),
+            put_txn(record),
             put(Record::Payload(client("c"), id(1), "x".into())),
         ],
     );
 }
 
 #[test]
-fn a_commit_without_participants_decides_flushes_and_ends_in_one_batch() {
-    let mut d = begun(&[]);
+fn commit_without_participants_finishes_in_one_batch() {
+    let mut driver = with_open_txn(&[]);
     assert_effects(
-        &mut d,
+        &mut driver,
         commit("c", 1, &json!({"epoch": 1, "checkpointId": 4, "payload": "eA=="})),
         200,
         &[
-            moved(1, OPEN, TxnState::Committing, CLIENT),
-            moved(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
+            transition(1, OPEN, TxnState::Committing, CLIENT),
+            transition(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
             put_outcome(Outcome::Committed, EndReason::Client, Some(4), 10),
-            put_client(committed_at_10(Some(4))),
-            delete_header(),
+            put_client(client_after_commit(Some(4))),
+            delete_txn(),
             put(Record::Payload(client("c"), id(1), "x".into())),
         ],
     );
 }
 
 #[test]
-fn a_commit_of_prepared_leaves_the_last_commits_payload_where_it_is() {
-    let mut d = begun(&[]);
-    d.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+fn commit_of_a_prepared_transaction_keeps_its_stored_payload() {
+    let mut driver = with_open_txn(&[]);
+    driver.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
     assert_effects(
-        &mut d,
+        &mut driver,
         commit("c", 1, &json!({})),
         200,
         &[
-            moved(1, PREPARED, TxnState::Committing, CLIENT),
-            moved(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
+            transition(1, PREPARED, TxnState::Committing, CLIENT),
+            transition(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
             put_outcome(Outcome::Committed, EndReason::Client, None, 10),
-            put_client(committed_at_10(None)),
-            delete_header(),
+            put_client(client_after_commit(None)),
+            delete_txn(),
         ],
     );
 }
 
 #[test]
-fn an_abort_of_prepared_drops_header_and_payload() {
-    let mut d = begun(&[]);
-    d.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+fn abort_of_a_prepared_transaction_deletes_its_record_and_payload() {
+    let mut driver = with_open_txn(&[]);
+    driver.call(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
     assert_effects(
-        &mut d,
+        &mut driver,
         abort("c", 1, &epoch(1)),
         200,
         &[
-            moved(1, PREPARED, TxnState::Aborting, CLIENT),
-            moved(1, Some(TxnState::Aborting), TxnState::Aborted, CLIENT),
+            transition(1, PREPARED, TxnState::Aborting, CLIENT),
+            transition(1, Some(TxnState::Aborting), TxnState::Aborted, CLIENT),
             put_outcome(Outcome::Aborted, EndReason::Client, None, 10),
-            delete_header(),
+            delete_txn(),
             delete(Key::Payload(client("c"), id(1))),
         ],
     );
 }
 
 #[test]
-fn an_abort_with_participants_writes_the_decision() {
-    let mut d = begun(&["p"]);
+fn abort_with_participants_writes_the_decision() {
+    let mut driver = with_open_txn(&["p"]);
     assert_effects(
-        &mut d,
+        &mut driver,
         abort("c", 1, &epoch(1)),
         202,
-        &[moved(1, OPEN, TxnState::Aborting, CLIENT), put_header(decided(TxnState::Aborting, EndReason::Client))],
-    );
-}
-
-#[test]
-fn an_acknowledgement_is_a_record_of_its_own_and_the_last_one_ends_the_transaction() {
-    let mut d = begun(&["p", "q"]);
-    d.call(commit("c", 1, &epoch(1)));
-    let acked = |who: &str| (client("c"), id(1), participant(who));
-    let (name, txn, who) = acked("q");
-    assert_effects(&mut d, ack("c", 1, "q", Outcome::Committed), 200, &[put(Record::Ack(name, txn, who))]);
-    d.advance_time(5);
-    let mut record = committed_at_10(None);
-    record.written = Uptime::from_millis(15);
-    record.last_committed.as_mut().unwrap().end_time = wall(15);
-    let (name, txn, who) = acked("q");
-    assert_effects(
-        &mut d,
-        ack("c", 1, "p", Outcome::Committed),
-        200,
         &[
-            moved(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
-            put_outcome(Outcome::Committed, EndReason::Client, None, 15),
-            put_client(record),
-            delete_header(),
-            delete(Key::Ack(name, txn, who)),
+            transition(1, OPEN, TxnState::Aborting, CLIENT),
+            put_txn(decided_record(TxnState::Aborting, EndReason::Client)),
         ],
     );
 }
 
 #[test]
-fn a_newer_commit_deletes_the_payload_of_the_one_before() {
-    let mut d = begun(&[]);
-    d.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-    d.call(begin("c", 2, &epoch(1)));
-    let effects = d.effects(commit("c", 2, &json!({"epoch": 1, "payload": "eQ=="})));
+fn each_ack_has_its_own_record_and_the_last_ack_finishes_the_transaction() {
+    let mut driver = with_open_txn(&["p", "q"]);
+    driver.call(commit("c", 1, &epoch(1)));
+    let ack_record = Record::Ack(client("c"), id(1), participant("q"));
+    assert_effects(&mut driver, ack("c", 1, "q", Outcome::Committed), 200, &[put(ack_record)]);
+    driver.advance_time(5);
+    let mut record = client_after_commit(None);
+    record.written = Uptime::from_millis(15);
+    record.last_committed.as_mut().unwrap().end_time = wall(15);
+
+    assert_effects(
+        &mut driver,
+        ack("c", 1, "p", Outcome::Committed),
+        200,
+        &[
+            transition(1, Some(TxnState::Committing), TxnState::Committed, CLIENT),
+            put_outcome(Outcome::Committed, EndReason::Client, None, 15),
+            put_client(record),
+            delete_txn(),
+            delete(Key::Ack(client("c"), id(1), participant("q"))),
+        ],
+    );
+}
+
+#[test]
+fn newer_commit_deletes_the_previous_commits_payload() {
+    let mut driver = with_open_txn(&[]);
+    driver.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+    driver.call(begin("c", 2, &epoch(1)));
+    let effects = driver.effects(commit("c", 2, &json!({"epoch": 1, "payload": "eQ=="})));
     assert!(effects.contains(&delete(Key::Payload(client("c"), id(1)))));
     assert!(effects.contains(&put(Record::Payload(client("c"), id(2), "y".into()))));
 }
 
 #[test]
-fn a_deadline_writes_the_abort() {
-    let mut d = begun(&["p"]);
-    d.now_ms = 60_000;
-    let mut effects = d.step(Input::Sweep(Sweep::Timeouts));
-    effects.extend(d.seal().into_iter().map(Effect::Persist));
-    d.sync();
+fn timeout_sweep_writes_the_abort() {
+    let mut driver = with_open_txn(&["p"]);
+    driver.now_ms = 60_000;
+    let mut effects = driver.step(Input::Sweep(Sweep::Timeouts));
+    effects.extend(driver.seal().into_iter().map(Effect::Persist));
+    driver.sync();
     assert_eq!(
         effects,
         [
-            moved(1, OPEN, TxnState::Aborting, Some(EndReason::Timeout)),
-            put_header(decided(TxnState::Aborting, EndReason::Timeout))
+            transition(1, OPEN, TxnState::Aborting, Some(EndReason::Timeout)),
+            put_txn(decided_record(TxnState::Aborting, EndReason::Timeout))
         ]
     );
 }
 
 #[test]
 fn expiry_deletes_the_outcome_and_raises_the_watermark_in_the_same_batch() {
-    let mut d = begun(&[]);
-    d.call(abort("c", 1, &epoch(1)));
-    d.advance_time(72 * 3_600_000);
-    let now = d.now();
-    assert_eq!(d.step(Input::Sweep(Sweep::Expiry)), []);
+    let mut driver = with_open_txn(&[]);
+    driver.call(abort("c", 1, &epoch(1)));
+    driver.advance_time(72 * 3_600_000);
+    let now = driver.now();
+    assert_eq!(driver.step(Input::Sweep(Sweep::Expiry)), []);
     let Now { uptime, .. } = now;
     let record = ClientRecord { evicted_through: Some(id(1)), written: uptime, ..client_record() };
     assert_eq!(
-        d.seal(),
+        driver.seal(),
         [Write::Put(Record::Client(client("c"), record)), Write::Delete(Key::Outcome(client("c"), id(1)))]
     );
-    d.sync();
+    driver.sync();
 }
 
 #[test]
-fn a_batch_tells_the_keys_it_has_touched_until_it_is_sealed() {
-    let mut d = Driver::opened();
-    assert_eq!(d.machine.dirty_keys().count(), 0);
-    d.submit(begin("c", 1, &epoch(1)));
-    d.submit(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
-    let keys: Vec<_> = d.machine.dirty_keys().cloned().collect();
+fn dirty_keys_lists_the_changed_keys_until_the_batch_is_sealed() {
+    let mut driver = Driver::opened();
+    assert_eq!(driver.machine.dirty_keys().count(), 0);
+    driver.submit(begin("c", 1, &epoch(1)));
+    driver.submit(prepare("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
+    let keys: Vec<_> = driver.machine.dirty_keys().cloned().collect();
     assert_eq!(keys, [Key::Transaction(client("c"), id(1)), Key::Payload(client("c"), id(1))]);
-    d.seal();
-    assert_eq!(d.machine.dirty_keys().count(), 0);
+    driver.seal();
+    assert_eq!(driver.machine.dirty_keys().count(), 0);
 }

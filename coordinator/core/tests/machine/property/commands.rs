@@ -1,5 +1,8 @@
-//! Random commands: several clients, ids close to the newest one, stale and future epochs, late duplicates, sweeps,
-//! and crashes.
+//! Generates the commands of the property tests: requests from several clients, sweeps (background cleanups), syncs and
+//! crashes. The requests include wrong epochs and late duplicates.
+//!
+//! A command gives its transaction id and epoch relative to the client's current ones, so that most requests reach an
+//! existing transaction. `Run` in `mod.rs` turns them into absolute values.
 
 use proptest::prelude::*;
 use ratified_core::{Request, Sweep, TxnFilter};
@@ -11,7 +14,7 @@ use crate::support::{self, id_text};
 pub(super) const CLIENTS: [&str; 3] = ["a", "b", "c"];
 pub(super) const PARTICIPANTS: [&str; 2] = ["p", "q"];
 
-/// Which epoch a call carries, seen from the client's current one.
+/// The epoch of a request, relative to the client's current epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum EpochChoice {
     Current,
@@ -20,7 +23,7 @@ pub(super) enum EpochChoice {
     Missing,
 }
 
-/// A call about one transaction.
+/// An operation on one transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Op {
     Begin {
@@ -30,21 +33,23 @@ pub(super) enum Op {
     },
     Prepare {
         timeout_ms: Option<u64>,
-        payload: bool,
+        has_payload: bool,
         has_check_back: bool,
     },
     Commit {
-        payload: bool,
+        has_payload: bool,
     },
     Abort,
     KeepAlive,
+    /// Adds this participant.
     Register(&'static str),
     Ack {
         participant: &'static str,
         matches_decision: bool,
     },
+    /// An operator's decision: COMMIT or ABORT.
     Resolve(&'static str),
-    /// An answer to a check, by its number.
+    /// A producer's response to the check-back with this number: COMMIT, ABORT or UNKNOWN.
     Check {
         answer: &'static str,
         number: u64,
@@ -53,20 +58,21 @@ pub(super) enum Op {
     Lookup,
 }
 
-/// One step of a case.
+/// One action of a test case.
 #[derive(Debug, Clone)]
 pub(super) enum Command {
-    /// `above` is counted from the client's newest id.
+    /// An operation on the transaction whose number is the client's newest one plus `id_offset`.
     Txn {
         client: &'static str,
-        above: i64,
-        claim: EpochChoice,
+        id_offset: i64,
+        epoch: EpochChoice,
         op: Op,
         wait_ms: u64,
     },
     Batch {
         client: &'static str,
-        claim: EpochChoice,
+        epoch: EpochChoice,
+        /// Each operation, with its id offset.
         items: Vec<(i64, Op)>,
         ordered: bool,
     },
@@ -76,40 +82,41 @@ pub(super) enum Command {
         create: bool,
     },
     Forget(&'static str),
-    Preserver(&'static str),
-    Decisions {
-        who: &'static str,
+    ListOutcomes(&'static str),
+    PollDecisions {
+        participant: &'static str,
         wait_ms: u64,
     },
-    /// Asks for what group `g` is asked for.
-    Checks {
+    /// Polls for the check-backs of group `g`.
+    PollChecks {
         wait_ms: u64,
     },
     Retire(&'static str),
     Reinstate(&'static str),
-    Txns(Option<TxnState>),
-    Clients,
+    ListTxns(Option<TxnState>),
+    ListClients,
     Sweep(Sweep),
     AdvanceTime(u64),
     Seal,
     SyncOne,
     Sync,
-    /// Dies; of the unsynced batches at most this many survive.
+    /// Crashes. At most this many of the unsynced batches survive.
     Crash(usize),
-    /// Dies with this many surviving, and once more while loading, before they were made durable.
+    /// Crashes twice. The second crash comes during recovery, before the surviving batches are synced, so it can lose
+    /// more of them. Each number is the most batches that survive that crash.
     CrashTwice(usize, usize),
 }
 
-/// Two that are busy, and one that is mostly in the way.
+/// Picks one of two busy clients, or rarely a third, which usually exceeds `max_clients`.
 fn client() -> impl Strategy<Value = &'static str> {
     prop_oneof![6 => Just(CLIENTS[0]), 3 => Just(CLIENTS[1]), 1 => Just(CLIENTS[2])]
 }
 
-fn who() -> impl Strategy<Value = &'static str> {
+fn participant() -> impl Strategy<Value = &'static str> {
     prop::sample::select(PARTICIPANTS.to_vec())
 }
 
-fn claim() -> impl Strategy<Value = EpochChoice> {
+fn epoch_choice() -> impl Strategy<Value = EpochChoice> {
     prop_oneof![
         12 => Just(EpochChoice::Current),
         1 => Just(EpochChoice::Older),
@@ -128,15 +135,19 @@ fn begin() -> impl Strategy<Value = Op> {
         .prop_map(|(timeout_ms, participants, require_prepare)| Op::Begin { timeout_ms, participants, require_prepare })
 }
 
+/// Generates any operation except `begin`.
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         7 => (prop::option::weighted(0.3, Just(50)), prop::bool::weighted(0.7), prop::bool::weighted(0.5))
-            .prop_map(|(timeout_ms, payload, has_check_back)| Op::Prepare { timeout_ms, payload, has_check_back }),
-        8 => prop::bool::weighted(0.2).prop_map(|payload| Op::Commit { payload }),
+            .prop_map(|(timeout_ms, has_payload, has_check_back)| Op::Prepare {
+                timeout_ms, has_payload, has_check_back
+            }),
+        8 => prop::bool::weighted(0.2).prop_map(|has_payload| Op::Commit { has_payload }),
         4 => Just(Op::Abort),
         2 => Just(Op::KeepAlive),
-        2 => who().prop_map(Op::Register),
-        10 => (who(), prop::bool::weighted(0.9)).prop_map(|(participant, matches_decision)| Op::Ack { participant, matches_decision }),
+        2 => participant().prop_map(Op::Register),
+        10 => (participant(), prop::bool::weighted(0.9))
+            .prop_map(|(participant, matches_decision)| Op::Ack { participant, matches_decision }),
         2 => prop::sample::select(vec!["COMMIT", "ABORT"]).prop_map(Op::Resolve),
         3 => (prop::sample::select(vec!["COMMIT", "ABORT", "UNKNOWN", "UNKNOWN"]), 1_u64..4)
             .prop_map(|(answer, number)| Op::Check { answer, number }),
@@ -145,44 +156,46 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// An operation and how far above the newest id it aims: mostly at a new one to begin it, and at a recent one
-/// otherwise.
-fn aimed() -> impl Strategy<Value = (i64, Op)> {
-    let to_begin = prop_oneof![6 => Just(1_i64), 1 => Just(0), 2 => -6_i64..0, 1 => 2_i64..4];
-    let otherwise = prop_oneof![8 => Just(0_i64), 4 => Just(-1), 6 => -6_i64..-1, 1 => Just(1)];
-    prop_oneof![2 => (to_begin, begin()), 5 => (otherwise, op())]
+/// Generates an id offset and an operation. A `begin` usually targets the next new id, and any other operation a recent
+/// one.
+fn targeted_op() -> impl Strategy<Value = (i64, Op)> {
+    let begin_offset = prop_oneof![6 => Just(1_i64), 1 => Just(0), 2 => -6_i64..0, 1 => 2_i64..4];
+    let other_offset = prop_oneof![8 => Just(0_i64), 4 => Just(-1), 6 => -6_i64..-1, 1 => Just(1)];
+    prop_oneof![2 => (begin_offset, begin()), 5 => (other_offset, op())]
 }
 
-/// What a batch may hold.
+/// Generates an item of a batch. An operation that batches do not support becomes a `get`.
 fn batch_item() -> impl Strategy<Value = (i64, Op)> {
-    aimed().prop_map(|(above, op)| match op {
-        Op::KeepAlive | Op::Register(_) | Op::Resolve(_) | Op::Check { .. } | Op::Lookup => (above, Op::Get),
-        op => (above, op),
+    targeted_op().prop_map(|(id_offset, op)| match op {
+        Op::KeepAlive | Op::Register(_) | Op::Resolve(_) | Op::Check { .. } | Op::Lookup => (id_offset, Op::Get),
+        op => (id_offset, op),
     })
 }
 
 fn request() -> impl Strategy<Value = Command> {
     prop_oneof![
-        40 => (client(), aimed(), claim(), wait_ms()).prop_map(|(client, (above, op), claim, wait_ms)| {
-            Command::Txn { client, above, claim, op, wait_ms }
-        }),
-        4 => (client(), claim(), prop::collection::vec(batch_item(), 0..6), any::<bool>()).prop_map(
-            |(client, claim, items, ordered)| Command::Batch { client, claim, items, ordered }
+        40 => (client(), targeted_op(), epoch_choice(), wait_ms()).prop_map(
+            |(client, (id_offset, op), epoch, wait_ms)| Command::Txn { client, id_offset, epoch, op, wait_ms }
+        ),
+        4 => (client(), epoch_choice(), prop::collection::vec(batch_item(), 0..6), any::<bool>()).prop_map(
+            |(client, epoch, items, ordered)| Command::Batch { client, epoch, items, ordered }
         ),
         3 => (client(), 1_u128..7, prop::bool::weighted(0.8))
             .prop_map(|(client, incarnation, create)| Command::Open { client, incarnation, create }),
         1 => client().prop_map(Command::Forget),
-        1 => client().prop_map(Command::Preserver),
-        2 => (who(), wait_ms()).prop_map(|(who, wait_ms)| Command::Decisions { who, wait_ms }),
-        1 => wait_ms().prop_map(|wait_ms| Command::Checks { wait_ms }),
-        1 => who().prop_map(Command::Retire),
-        3 => who().prop_map(Command::Reinstate),
-        1 => prop::option::of(prop::sample::select(TxnState::ALL.to_vec())).prop_map(Command::Txns),
-        1 => Just(Command::Clients),
+        1 => client().prop_map(Command::ListOutcomes),
+        2 => (participant(), wait_ms())
+            .prop_map(|(participant, wait_ms)| Command::PollDecisions { participant, wait_ms }),
+        1 => wait_ms().prop_map(|wait_ms| Command::PollChecks { wait_ms }),
+        1 => participant().prop_map(Command::Retire),
+        3 => participant().prop_map(Command::Reinstate),
+        1 => prop::option::of(prop::sample::select(TxnState::ALL.to_vec())).prop_map(Command::ListTxns),
+        1 => Just(Command::ListClients),
     ]
 }
 
-fn surroundings() -> impl Strategy<Value = Command> {
+/// Generates an event other than a request.
+fn server_event() -> impl Strategy<Value = Command> {
     prop_oneof![
         10 => prop::sample::select(Sweep::ALL.to_vec()).prop_map(Command::Sweep),
         6 => (1_u64..30).prop_map(Command::AdvanceTime),
@@ -194,30 +207,31 @@ fn surroundings() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// A case: every client is opened, then anything goes.
+/// Generates a test case. It opens the two busy clients and syncs, and then runs arbitrary commands.
 pub(super) fn case() -> impl Strategy<Value = Vec<Command>> {
-    prop::collection::vec(prop_oneof![7 => request(), 3 => surroundings()], 80..280).prop_map(|commands| {
+    prop::collection::vec(prop_oneof![7 => request(), 3 => server_event()], 80..280).prop_map(|commands| {
         let open = |client| Command::Open { client, incarnation: 1, create: true };
-        CLIENTS.into_iter().take(2).map(open).chain([Command::Seal, Command::Sync]).chain(commands).collect()
+        let setup = CLIENTS.into_iter().take(2).map(open).chain([Command::Seal, Command::Sync]);
+        setup.chain(commands).collect()
     })
 }
 
 impl Op {
-    /// The body of the call; `decided` is what an honest acknowledgement says.
+    /// Returns the request body. `decided` is the outcome that a correct acknowledgement names.
     pub(super) fn body(&self, epoch: Option<u64>, decided: Outcome) -> Value {
         let mut body = match self {
             Self::Begin { timeout_ms, participants, require_prepare } => {
                 json!({"timeoutMs": timeout_ms, "participants": participants, "requirePrepare": require_prepare})
             }
-            Self::Prepare { timeout_ms, payload, has_check_back: asks } => {
+            Self::Prepare { timeout_ms, has_payload, has_check_back } => {
                 let check_back = json!({"group": "g", "afterMs": 10, "everyMs": 15, "maxChecks": 2});
-                json!({"preparedTimeoutMs": timeout_ms, "payload": payload.then_some("eA=="), "checkpointId": 7,
-                    "checkBack": asks.then_some(check_back)})
+                json!({"preparedTimeoutMs": timeout_ms, "payload": has_payload.then_some("eA=="),
+                    "checkpointId": 7, "checkBack": has_check_back.then_some(check_back)})
             }
-            Self::Commit { payload } => json!({"payload": payload.then_some("eA==")}),
-            Self::Ack { participant: who, matches_decision: truly } => {
-                let told = if *truly { decided } else { other(decided) };
-                return json!({"participant": who, "outcome": told});
+            Self::Commit { has_payload } => json!({"payload": has_payload.then_some("eA==")}),
+            Self::Ack { participant, matches_decision } => {
+                let outcome = if *matches_decision { decided } else { opposite(decided) };
+                return json!({"participant": participant, "outcome": outcome});
             }
             Self::Get | Self::Lookup | Self::Resolve(_) | Self::Check { .. } => return json!({}),
             Self::Abort | Self::KeepAlive | Self::Register(_) => json!({}),
@@ -226,6 +240,7 @@ impl Op {
         body
     }
 
+    /// Returns this operation as a request of its own, for transaction `n`.
     pub(super) fn request(&self, client: &str, n: u64, epoch: Option<u64>, decided: Outcome) -> Request {
         let body = self.body(epoch, decided);
         match self {
@@ -234,19 +249,21 @@ impl Op {
             Self::Commit { .. } => support::commit(client, n, &body),
             Self::Abort => support::abort(client, n, &body),
             Self::KeepAlive => support::keep_alive(client, n, &body),
-            Self::Register(who) => support::register(client, n, who, &body),
-            Self::Ack { participant: who, matches_decision: truly } => {
-                support::ack(client, n, who, if *truly { decided } else { other(decided) })
+            Self::Register(participant) => support::register(client, n, participant, &body),
+            Self::Ack { participant, matches_decision } => {
+                let outcome = if *matches_decision { decided } else { opposite(decided) };
+                support::ack(client, n, participant, outcome)
             }
             Self::Resolve(outcome) => support::resolve(client, n, outcome),
-            Self::Check { answer, number } => support::check(client, n, answer, Some(*number)),
+            Self::Check { answer, number } => support::respond_to_check(client, n, answer, Some(*number)),
             Self::Get => support::get(client, n),
             Self::Lookup => support::lookup(client, n),
         }
     }
 
-    pub(super) fn item(&self, n: u64, epoch: Option<u64>, decided: Outcome) -> Value {
-        let mut item = self.body(epoch, decided);
+    /// Returns this operation as an item of a batch, for transaction `n`.
+    pub(super) fn batch_operation(&self, n: u64, epoch: Option<u64>, decided: Outcome) -> Value {
+        let mut operation = self.body(epoch, decided);
         let name = match self {
             Self::Begin { .. } => "begin",
             Self::Prepare { .. } => "prepare",
@@ -255,24 +272,24 @@ impl Op {
             Self::Ack { .. } => "ack",
             _ => "get",
         };
-        item["op"] = json!(name);
-        item["txnId"] = json!(id_text(n));
-        item
+        operation["op"] = json!(name);
+        operation["txnId"] = json!(id_text(n));
+        operation
     }
 
-    /// Only these may wait.
+    /// Returns whether the operation supports `waitMs`.
     pub(super) fn can_wait(&self) -> bool {
         matches!(self, Self::Commit { .. } | Self::Abort | Self::Get)
     }
 }
 
-fn other(outcome: Outcome) -> Outcome {
+fn opposite(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Committed => Outcome::Aborted,
         Outcome::Aborted => Outcome::Committed,
     }
 }
 
-pub(super) fn listing(state: Option<TxnState>) -> Request {
-    support::txns(TxnFilter { state, ..TxnFilter::default() }, support::page(100, None))
+pub(super) fn list_txns_in_state(state: Option<TxnState>) -> Request {
+    support::list_txns(TxnFilter { state, ..TxnFilter::default() }, support::page(100, None))
 }

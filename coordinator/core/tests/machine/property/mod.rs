@@ -1,5 +1,10 @@
-//! Random commands against the state machine: every invariant after every step, an oracle outside, and a crash at every batch
-//! boundary with every suffix of the unsynced batches lost.
+//! Property tests. They run generated commands (`commands.rs`) against the state machine, and check that:
+//!
+//! - every step (one request or background sweep) makes only permitted changes (`step_invariants.rs`);
+//! - no response contradicts an earlier response or the disk (`oracle.rs`);
+//! - an immediate retry of a request changes nothing;
+//! - the store recovers from a crash at every batch boundary, however many of the unsynced batches are lost;
+//! - in the end, every transaction finishes unless it is PREPARED without a timeout.
 
 mod commands;
 mod oracle;
@@ -28,7 +33,7 @@ use crate::{
     support::{Driver, WireResponse, client, id, recover, replies, wire_response::id_number},
 };
 
-/// Everything small and short, so that limits, eviction, expiry and tombstones happen all the time.
+/// Small limits and short retention periods, so that rejections, evictions, expiry and tombstones are frequent.
 const LIMITS: Limits = Limits {
     persist_count: 1,
     persist_time_ms: 80,
@@ -45,17 +50,20 @@ const LIMITS: Limits = Limits {
     page: 3,
 };
 
-/// How often what was reached.
-type Reached = BTreeMap<String, usize>;
+/// How often each kind of response or event has occurred.
+type Coverage = BTreeMap<String, usize>;
 
+/// The execution of one test case.
 struct Run {
     driver: Driver,
     oracle: Oracle,
+    /// The records in memory after the latest step.
     current: Snapshot,
+    /// The time at which each transaction should time out. The test computes this independently of the state machine.
     deadlines: BTreeMap<TxnKey, u64>,
-    /// Clients that were asked to be forgotten while calls are on their way.
-    forgetting: BTreeSet<ClientName>,
-    reached: Reached,
+    /// The clients for which a `forget`, which can take several steps, may still be in progress.
+    pending_forgets: BTreeSet<ClientName>,
+    coverage: Coverage,
 }
 
 impl Run {
@@ -65,43 +73,54 @@ impl Run {
             oracle: Oracle::default(),
             current: Snapshot::default(),
             deadlines: BTreeMap::new(),
-            forgetting: BTreeSet::new(),
-            reached: Reached::new(),
+            pending_forgets: BTreeSet::new(),
+            coverage: Coverage::new(),
         }
     }
 
-    fn reach(&mut self, what: impl Into<String>) {
-        *self.reached.entry(what.into()).or_default() += 1;
+    fn count(&mut self, label: impl Into<String>) {
+        *self.coverage.entry(label.into()).or_default() += 1;
+    }
+
+    fn apply_all(&mut self, commands: &[Command]) {
+        for command in commands {
+            self.apply(command);
+        }
     }
 
     fn apply(&mut self, command: &Command) {
         match command {
-            Command::Txn { client, above, claim, op, wait_ms } => self.txn(client, *above, *claim, op, *wait_ms),
-            Command::Batch { client, claim, items, ordered } => self.batch(client, *claim, items, *ordered),
+            Command::Txn { client, id_offset, epoch, op, wait_ms } => {
+                self.send_txn_op(client, *id_offset, *epoch, op, *wait_ms)
+            }
+            Command::Batch { client, epoch, items, ordered } => self.send_batch(client, *epoch, items, *ordered),
             Command::Open { client: name, incarnation, create } => {
                 let request = support::open_with(name, *incarnation, *create);
-                let asked = RequestInfo { incarnation: Some(*incarnation), ..asked_of(Some(name)) };
-                self.request(request, StepInput::Open(client(name)), asked);
+                let info = RequestInfo { incarnation: Some(*incarnation), ..request_info(Some(name)) };
+                self.send(request, StepInput::Open(client(name)), info);
             }
             Command::Forget(name) => {
-                self.forgetting.insert(client(name));
-                self.request(support::forget(name), StepInput::Forget(client(name)), asked_of(Some(name)));
+                self.pending_forgets.insert(client(name));
+                self.send(support::forget(name), StepInput::Forget(client(name)), request_info(Some(name)));
             }
-            Command::Preserver(name) => {
-                self.request(support::list_outcomes(name), StepInput::Other, asked_of(Some(name)))
+            Command::ListOutcomes(name) => {
+                self.send(support::list_outcomes(name), StepInput::Other, request_info(Some(name)))
             }
-            Command::Decisions { who, wait_ms } => {
-                self.other(support::with_wait(support::decisions(who, None), *wait_ms));
+            Command::PollDecisions { participant, wait_ms } => {
+                self.send_other(support::with_wait(support::poll_decisions(participant, None), *wait_ms));
             }
-            Command::Checks { wait_ms } => self.other(support::with_wait(support::checks("g", None), *wait_ms)),
-            Command::Retire(who) => self.other(support::retire(who)),
-            Command::Reinstate(who) => self.other(support::reinstate(who)),
-            Command::Txns(state) => self.other(commands::listing(*state)),
-            Command::Clients => self.other(support::clients(None, support::page(10, None))),
+            Command::PollChecks { wait_ms } => {
+                self.send_other(support::with_wait(support::poll_checks("g", None), *wait_ms))
+            }
+            Command::Retire(participant) => self.send_other(support::retire(participant)),
+            Command::Reinstate(participant) => self.send_other(support::reinstate(participant)),
+            Command::ListTxns(state) => self.send_other(commands::list_txns_in_state(*state)),
+            Command::ListClients => self.send_other(support::list_clients(None, support::page(10, None))),
             Command::Sweep(Sweep::Calls) => {
-                let effects = self.step(Input::Sweep(Sweep::Calls), &StepInput::PagedRequests(self.forgetting.clone()));
+                let effects =
+                    self.step(Input::Sweep(Sweep::Calls), &StepInput::PagedRequests(self.pending_forgets.clone()));
                 if !effects.contains(&Effect::SweepAgain(Sweep::Calls)) {
-                    self.forgetting.clear();
+                    self.pending_forgets.clear();
                 }
             }
             Command::Sweep(sweep) => drop(self.step(Input::Sweep(*sweep), &StepInput::Other)),
@@ -109,31 +128,33 @@ impl Run {
             Command::Seal => self.seal(),
             Command::SyncOne => drop(self.sync_one()),
             Command::Sync => while self.sync_one() {},
-            Command::Crash(kept) => self.crash(*kept),
+            Command::Crash(surviving_batches) => self.crash(*surviving_batches),
             Command::CrashTwice(first, second) => {
-                // What the first load read is not durable yet when the process dies again.
+                // The batches that the first recovery read are still unsynced, so the second crash can lose them.
                 self.driver.clone().crash(*first);
                 self.crash((*first).min(*second));
-                self.reach("second crash");
+                self.count("second crash");
             }
         }
     }
 
-    fn other(&mut self, request: Request) {
-        self.request(request, StepInput::Other, asked_of(None));
+    /// Sends a request that concerns no particular client.
+    fn send_other(&mut self, request: Request) {
+        self.send(request, StepInput::Other, request_info(None));
     }
 
-    /// The id this far above the newest one.
-    fn key(&self, name: &str, above: i64) -> TxnKey {
+    /// Returns the transaction whose number is the client's newest one plus `id_offset`, but at least 1.
+    fn txn_key(&self, name: &str, id_offset: i64) -> TxnKey {
         let name = client(name);
         let newest = self.current.clients.get(&name).and_then(|record| record.newest_txn_id);
         let newest = newest.map_or(0, |id| i64::try_from(id_number(&id.to_string())).unwrap());
-        (name, id(u64::try_from((newest + above).max(1)).unwrap()))
+        (name, id(u64::try_from((newest + id_offset).max(1)).unwrap()))
     }
 
-    fn epoch(&self, key: &TxnKey, claim: EpochChoice) -> Option<u64> {
+    /// Returns the epoch to send, or `None` to omit it.
+    fn epoch(&self, key: &TxnKey, epoch_choice: EpochChoice) -> Option<u64> {
         let current = self.current.epoch(&key.0);
-        match claim {
+        match epoch_choice {
             EpochChoice::Current => Some(current),
             EpochChoice::Older => Some(current.saturating_sub(1)),
             EpochChoice::Newer => Some(current + 1),
@@ -141,82 +162,97 @@ impl Run {
         }
     }
 
-    fn txn(&mut self, name: &str, above: i64, claim: EpochChoice, op: &Op, wait_ms: u64) {
-        let key = self.key(name, above);
-        let epoch = self.epoch(&key, claim);
+    fn send_txn_op(&mut self, name: &str, id_offset: i64, epoch_choice: EpochChoice, op: &Op, wait_ms: u64) {
+        let key = self.txn_key(name, id_offset);
+        let epoch = self.epoch(&key, epoch_choice);
         let decided = self.current.decided(&key).unwrap_or(Outcome::Committed);
         let mut request = op.request(name, id_number(&key.1.to_string()), epoch, decided);
         if op.can_wait() {
             request = support::with_wait(request, wait_ms);
         }
-        let asked =
-            RequestInfo { key: Some(key.clone()), is_begin: matches!(op, Op::Begin { .. }), ..asked_of(Some(name)) };
-        self.request(request, StepInput::Txn { key, op: op.clone(), epoch }, asked);
+        let info = RequestInfo {
+            key: Some(key.clone()),
+            is_begin: matches!(op, Op::Begin { .. }),
+            ..request_info(Some(name))
+        };
+        self.send(request, StepInput::Txn { key, op: op.clone(), epoch }, info);
     }
 
-    fn batch(&mut self, name: &str, claim: EpochChoice, items: &[(i64, Op)], ordered: bool) {
-        let epoch = self.epoch(&self.key(name, 0), claim);
-        let keyed: Vec<_> = items.iter().map(|(above, op)| (self.key(name, *above), op.clone())).collect();
+    fn send_batch(&mut self, name: &str, epoch_choice: EpochChoice, items: &[(i64, Op)], ordered: bool) {
+        let epoch = self.epoch(&self.txn_key(name, 0), epoch_choice);
+        let keyed: Vec<_> = items.iter().map(|(id_offset, op)| (self.txn_key(name, *id_offset), op.clone())).collect();
         let item = |(key, op): &(TxnKey, Op)| {
             let decided = self.current.decided(key).unwrap_or(Outcome::Committed);
-            op.item(id_number(&key.1.to_string()), epoch, decided)
+            op.batch_operation(id_number(&key.1.to_string()), epoch, decided)
         };
         let request = support::batch(name, keyed.iter().map(item).collect(), ordered);
         let items = keyed.into_iter().map(|(key, op)| (key.1, op)).collect();
-        self.request(request, StepInput::Batch { client: client(name), items, epoch }, asked_of(Some(name)));
+        self.send(request, StepInput::Batch { client: client(name), items, epoch }, request_info(Some(name)));
     }
 
-    fn request(&mut self, request: Request, cause: StepInput, asked: RequestInfo) {
+    /// Runs a request as one step. Checks that a replayed response writes nothing, and that a retry changes nothing.
+    fn send(&mut self, request: Request, step_input: StepInput, info: RequestInfo) {
         let ticket = self.driver.next_ticket();
-        self.oracle.record_request(ticket, asked);
+        self.oracle.record_request(ticket, info);
         let revision = self.driver.machine.revision();
-        let effects = self.step(Input::Request { ticket, request: request.clone() }, &cause);
-        let own = replies(&effects)
+        let effects = self.step(Input::Request { ticket, request: request.clone() }, &step_input);
+        let own_response = replies(&effects)
             .into_iter()
-            .find(|(to, _, _)| *to == ticket)
-            .map(|(_, _, answer)| WireResponse::from_answer(answer));
-        if let Some(told) = own {
-            self.note(&told);
-            let moved = effects.iter().any(|effect| matches!(effect, Effect::Transition(_)));
-            if told.field("replayed") == true && !moved {
-                assert_eq!(self.driver.machine.revision(), revision, "a replay writes nothing: {told:?}");
+            .find(|(reply_ticket, _, _)| *reply_ticket == ticket)
+            .map(|(_, _, response)| WireResponse::from_answer(response));
+        if let Some(response) = own_response {
+            self.count_response(&response);
+            let has_transition = effects.iter().any(|effect| matches!(effect, Effect::Transition(_)));
+            // A retry may still write if it finds its transaction timed out or fenced, and aborts it.
+            if response.field("replayed") == true && !has_transition {
+                assert_eq!(
+                    self.driver.machine.revision(),
+                    revision,
+                    "a replayed request changed stored data: {response:?}"
+                );
             }
         }
-        if !matches!(cause, StepInput::Batch { .. }) {
-            self.asking_again_changes_nothing(request);
+        // A batch need not be idempotent: a later operation can enable an earlier one that failed.
+        if !matches!(step_input, StepInput::Batch { .. }) {
+            self.assert_retry_changes_nothing(request);
         }
     }
 
-    fn note(&mut self, told: &WireResponse) {
-        match told.body.get("code") {
-            Some(code) => self.reach(code.as_str().unwrap().to_owned()),
-            None if told.body.get("state").is_some() => self.reach(told.summary()),
+    /// Counts a rejection by its error code, and a response about a transaction by its summary.
+    fn count_response(&mut self, response: &WireResponse) {
+        match response.body.get("code") {
+            Some(code) => self.count(code.as_str().unwrap().to_owned()),
+            None if response.body.get("state").is_some() => self.count(response.summary()),
             None => {}
         }
     }
 
-    fn asking_again_changes_nothing(&self, request: Request) {
-        let mut again = self.driver.clone();
-        let asked_at = again.machine.revision();
-        again.finish_paged_requests();
-        if again.machine.revision() != asked_at {
-            // Calls on their way have ended transactions: there may be room now for what was refused.
-            again.submit(request.clone());
-            again.finish_paged_requests();
+    /// Retries a request on a copy of the driver, and asserts that the retry changes no record.
+    fn assert_retry_changes_nothing(&self, request: Request) {
+        let mut copy = self.driver.clone();
+        let initial_revision = copy.machine.revision();
+        copy.finish_paged_requests();
+        if copy.machine.revision() != initial_revision {
+            // The requests in progress have finished transactions, so a request that a limit rejected may succeed now.
+            // Send it once more before the retry that is checked.
+            copy.submit(request.clone());
+            copy.finish_paged_requests();
         }
-        let (revision, records) = (again.machine.revision(), again.machine.records());
-        again.submit(request.clone());
-        again.finish_paged_requests();
-        assert_eq!(again.machine.revision(), revision, "asking again: {request:?}");
-        assert_eq!(again.machine.records(), records, "asking again");
+        let revision = copy.machine.revision();
+        let records = copy.machine.records();
+        copy.submit(request.clone());
+        copy.finish_paged_requests();
+        assert_eq!(copy.machine.revision(), revision, "a retry raised the revision: {request:?}");
+        assert_eq!(copy.machine.records(), records, "a retry changed the records");
     }
 
-    fn step(&mut self, input: Input, cause: &StepInput) -> Vec<Effect> {
+    /// Runs one step with all checks, and returns its effects.
+    fn step(&mut self, input: Input, step_input: &StepInput) -> Vec<Effect> {
         let effects = self.driver.step(input);
         let after = Snapshot::of(&self.driver.machine.records());
         let before = std::mem::replace(&mut self.current, after);
         ObservedStep {
-            cause,
+            step_input,
             before: &before,
             after: &self.current,
             effects: &effects,
@@ -226,47 +262,52 @@ impl Run {
             deadlines: &self.deadlines,
         }
         .check();
-        self.follow_deadlines(&before, cause, &effects);
-        self.note_ends(&before);
-        self.listen();
+        self.update_deadlines(&before, step_input, &effects);
+        self.count_removals(&before);
+        self.check_released_responses();
         effects
     }
 
-    fn note_ends(&mut self, before: &Snapshot) {
-        let gone = before.outcomes.keys().filter(|key| !self.current.outcomes.contains_key(key)).count();
-        let shrunk = self.current.clients.values().filter(|record| record.forgotten).count()
-            > before.clients.values().filter(|record| record.forgotten).count();
-        for (what, times) in [("an outcome dropped", gone), ("a client shrunk", usize::from(shrunk))] {
-            for _ in 0..times {
-                self.reach(what);
-            }
+    /// Counts the outcomes that the latest step removed, and whether it reduced a client to a tombstone.
+    fn count_removals(&mut self, before: &Snapshot) {
+        let removed_outcomes = before.outcomes.keys().filter(|key| !self.current.outcomes.contains_key(key)).count();
+        for _ in 0..removed_outcomes {
+            self.count("an outcome dropped");
+        }
+        let tombstones = |snapshot: &Snapshot| snapshot.clients.values().filter(|record| record.forgotten).count();
+        if tombstones(&self.current) > tombstones(before) {
+            self.count("a client shrunk");
         }
     }
 
-    fn follow_deadlines(&mut self, before: &Snapshot, cause: &StepInput, effects: &[Effect]) {
+    /// Updates the expected deadlines after a step. A change of state starts a new timeout. A keep-alive extends the
+    /// timeout of an OPEN transaction, but never shortens it.
+    fn update_deadlines(&mut self, before: &Snapshot, step_input: &StepInput, effects: &[Effect]) {
         let now_ms = self.driver.now_ms;
-        let renewed = match cause {
+        let renewed = match step_input {
             StepInput::Txn { key, op: Op::KeepAlive, .. } => {
-                let told =
-                    replies(effects).into_iter().next_back().map(|(_, _, answer)| WireResponse::from_answer(answer));
-                told.is_some_and(|told| told.summary() == "200 OPEN").then(|| key.clone())
+                let response = replies(effects)
+                    .into_iter()
+                    .next_back()
+                    .map(|(_, _, response)| WireResponse::from_answer(response));
+                response.is_some_and(|response| response.summary() == "200 OPEN").then(|| key.clone())
             }
             _ => None,
         };
         self.deadlines.retain(|key, _| self.current.unfinished.contains_key(key));
-        for (key, header) in &self.current.unfinished {
-            let period = match header.state {
-                TxnState::Open => Some(header.timeout_ms),
-                TxnState::Prepared => header.prepared_timeout_ms,
+        for (key, txn) in &self.current.unfinished {
+            let timeout = match txn.state {
+                TxnState::Open => Some(txn.timeout_ms),
+                TxnState::Prepared => txn.prepared_timeout_ms,
                 _ => None,
             };
-            let due = period.map(|period| now_ms + period.as_millis());
-            let changed = before.state(key) != Some(header.state);
-            let known = self.deadlines.get(key).copied();
-            match due {
-                Some(due) if changed => drop(self.deadlines.insert(key.clone(), due)),
-                Some(due) if renewed.as_ref() == Some(key) => {
-                    self.deadlines.insert(key.clone(), known.map_or(due, |known| known.max(due)));
+            let deadline = timeout.map(|timeout| now_ms + timeout.as_millis());
+            let state_changed = before.state(key) != Some(txn.state);
+            let previous = self.deadlines.get(key).copied();
+            match deadline {
+                Some(deadline) if state_changed => drop(self.deadlines.insert(key.clone(), deadline)),
+                Some(deadline) if renewed.as_ref() == Some(key) => {
+                    self.deadlines.insert(key.clone(), previous.map_or(deadline, |previous| previous.max(deadline)));
                 }
                 Some(_) => {}
                 None => drop(self.deadlines.remove(key)),
@@ -274,51 +315,55 @@ impl Run {
         }
     }
 
-    /// Answers that have left must hold on what no crash takes away.
-    fn listen(&mut self) {
-        for (ticket, answer) in self.driver.take_released() {
-            self.oracle.check_response(ticket, &WireResponse::from_answer(&answer));
+    /// Passes the released responses to the oracle, and checks that the synced records confirm them.
+    fn check_released_responses(&mut self) {
+        for (ticket, response) in self.driver.take_released() {
+            self.oracle.check_response(ticket, &WireResponse::from_answer(&response));
         }
         self.oracle.check_against_disk(&Snapshot::of(self.driver.synced.values()));
     }
 
     fn seal(&mut self) {
         self.driver.seal();
-        self.survives_any_crash();
+        self.assert_survives_any_crash();
     }
 
+    /// Syncs the oldest unsynced batch. Returns false if there is none.
     fn sync_one(&mut self) -> bool {
         if !self.driver.sync_one() {
             return false;
         }
         self.oracle.record_durable(&Snapshot::of(self.driver.synced.values()));
-        self.listen();
-        self.survives_any_crash();
+        self.check_released_responses();
+        self.assert_survives_any_crash();
         true
     }
 
-    /// A crash here, with any suffix of the unsynced batches lost.
-    fn survives_any_crash(&self) {
-        for kept in 0..=self.driver.unsynced_batches() {
+    /// Crashes copies of the driver, once for each number of unsynced batches that can survive, and checks each disk.
+    fn assert_survives_any_crash(&self) {
+        for surviving_batches in 0..=self.driver.unsynced_batches() {
             let mut crashed = self.driver.clone();
-            crashed.crash(kept);
+            crashed.crash(surviving_batches);
             self.oracle.clone().record_durable(&Snapshot::of(crashed.synced.values()));
         }
     }
 
-    fn crash(&mut self, kept: usize) {
-        self.driver.crash(kept);
+    /// Crashes the driver itself, and checks that recovery is idempotent.
+    fn crash(&mut self, surviving_batches: usize) {
+        self.driver.crash(surviving_batches);
         let records = self.driver.machine.records();
-        let (again, writes) = recover(LIMITS, self.driver.loads, self.driver.now_ms, records.clone()).unwrap();
-        assert_eq!((again.records(), writes), (records, Vec::new()), "recovering twice is recovering once");
+        let (recovered_again, writes) =
+            recover(LIMITS, self.driver.load_count, self.driver.now_ms, records.clone()).unwrap();
+        assert_eq!((recovered_again.records(), writes), (records, Vec::new()), "a second recovery changed the records");
         self.current = Snapshot::of(&self.driver.machine.records());
+        // A restart renews every timeout.
         self.deadlines.clear();
-        self.follow_deadlines(&Snapshot::default(), &StepInput::Other, &[]);
+        self.update_deadlines(&Snapshot::default(), &StepInput::Other, &[]);
         self.oracle.record_durable(&Snapshot::of(self.driver.synced.values()));
-        self.reach("crash");
+        self.count("crash");
     }
 
-    /// Sweeps until none finds anything: a step looks at a few entries only.
+    /// Runs all sweeps repeatedly. One step handles only a page of entries, so a single round may leave work undone.
     fn sweep_all(&mut self) {
         for _ in 0..20 {
             for sweep in Sweep::ALL {
@@ -327,71 +372,82 @@ impl Run {
         }
     }
 
-    /// Without any client, and with participants that do their part, everything but what is held ends.
-    fn ends(&mut self) {
+    /// Asserts that no client is needed to clean up. After the participants are retired, only PREPARED transactions
+    /// without a timeout may remain, and only one commit of each client may outlive expiry.
+    fn assert_everything_finishes(&mut self) {
         self.apply(&Command::Crash(usize::MAX));
         self.driver.advance_time(1_000_000);
         self.apply(&Command::Sweep(Sweep::Timeouts));
-        for who in PARTICIPANTS {
-            self.apply(&Command::Retire(who));
+        for participant in PARTICIPANTS {
+            self.apply(&Command::Retire(participant));
         }
         self.sweep_all();
-        let held = |header: &&ratified_core::TransactionRecord| {
-            header.state == TxnState::Prepared && header.prepared_timeout_ms.is_none()
+        let never_times_out = |txn: &ratified_core::TransactionRecord| {
+            txn.state == TxnState::Prepared && txn.prepared_timeout_ms.is_none()
         };
-        assert!(self.current.unfinished.values().all(|header| held(&header)), "{:?}", self.current.unfinished);
+        assert!(
+            self.current.unfinished.values().all(never_times_out),
+            "still unfinished: {:?}",
+            self.current.unfinished
+        );
         self.driver.advance_time(1_000_000);
         self.sweep_all();
-        let left = self.current.outcomes.iter().map(|((name, _), record)| (name, record.outcome)).collect::<Vec<_>>();
-        assert!(left.iter().all(|(_, outcome)| *outcome == Outcome::Committed), "aborts expire: {left:?}");
-        assert!(left.windows(2).all(|two| two[0] != two[1]), "one commit of each client is left: {left:?}");
+        let remaining =
+            self.current.outcomes.iter().map(|((name, _), record)| (name, record.outcome)).collect::<Vec<_>>();
+        assert!(
+            remaining.iter().all(|(_, outcome)| *outcome == Outcome::Committed),
+            "an abort did not expire: {remaining:?}"
+        );
+        assert!(remaining.windows(2).all(|pair| pair[0] != pair[1]), "a client retains several commits: {remaining:?}");
         self.apply(&Command::Seal);
         self.apply(&Command::Sync);
     }
 }
 
-fn asked_of(name: Option<&str>) -> RequestInfo {
+/// Describes a request that names at most a client.
+fn request_info(name: Option<&str>) -> RequestInfo {
     RequestInfo { client: name.map(client), key: None, incarnation: None, is_begin: false }
 }
 
-fn run(commands: &[Command]) -> Reached {
+/// Runs one test case with all checks.
+fn run(commands: &[Command]) -> Coverage {
     let mut run = Run::new();
-    commands.iter().for_each(|command| run.apply(command));
-    run.ends();
-    run.reached
+    run.apply_all(commands);
+    run.assert_everything_finishes();
+    run.coverage
 }
 
-/// A few seconds' worth, unless `PROPTEST_CASES` says otherwise.
+/// Runs 64 cases, which take a few seconds, unless `PROPTEST_CASES` sets another number than proptest's default.
 fn config() -> Config {
-    const LIBRARYS_OWN: u32 = 256;
+    const PROPTEST_DEFAULT_CASES: u32 = 256;
     let config = Config { failure_persistence: None, ..Config::default() };
-    if config.cases == LIBRARYS_OWN { Config { cases: 64, ..config } } else { config }
+    if config.cases == PROPTEST_DEFAULT_CASES { Config { cases: 64, ..config } } else { config }
 }
 
 proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn no_sequence_of_commands_and_crashes_breaks_a_promise(commands in commands::case()) {
+    fn invariants_hold_for_any_sequence_of_commands_and_crashes(commands in commands::case()) {
         run(&commands);
     }
 }
 
 #[test]
-fn every_rare_path_is_reached_and_the_same_seed_gives_the_same_run() {
-    let first = |cases: usize| {
+fn generated_cases_reach_every_rare_path_and_are_deterministic() {
+    let run_first_cases = |cases: usize| {
         let mut runner = TestRunner::deterministic();
-        let mut all = Reached::new();
+        let mut total = Coverage::new();
         for _ in 0..cases {
             let commands = commands::case().new_tree(&mut runner).unwrap().current();
-            for (what, times) in run(&commands) {
-                *all.entry(what).or_default() += times;
+            for (label, times) in run(&commands) {
+                *total.entry(label).or_default() += times;
             }
         }
-        all
+        total
     };
-    let reached = first(150);
-    for what in [
+    let coverage = run_first_cases(150);
+    for label in [
         "INVALID_ARGUMENT",
         "TXN_NOT_FOUND",
         "CLIENT_NOT_FOUND",
@@ -428,7 +484,7 @@ fn every_rare_path_is_reached_and_the_same_seed_gives_the_same_run() {
         "crash",
         "second crash",
     ] {
-        assert!(reached.contains_key(what), "{what} was never reached: {reached:#?}");
+        assert!(coverage.contains_key(label), "{label} was never reached: {coverage:#?}");
     }
-    assert_eq!(first(5), first(5));
+    assert_eq!(run_first_cases(5), run_first_cases(5));
 }

@@ -1,4 +1,8 @@
-//! The oracle: what callers were told, and what therefore must hold for ever.
+//! The oracle of the property tests. It remembers everything that responses have reported, across crashes, and checks
+//! that neither a later response nor the disk contradicts it.
+//!
+//! For example, a transaction that was reported as committed must never be reported as aborted, and must stay on disk
+//! until its client's watermark (the greatest removed id) covers it.
 
 use std::collections::BTreeMap;
 
@@ -9,66 +13,78 @@ use serde_json::Value;
 use super::snapshot::{Snapshot, TxnKey};
 use crate::support::{WireResponse, id, wire_response::id_number};
 
-/// Who asked, so that an answer can be understood.
+/// The parts of a request that the oracle needs to interpret its response.
 #[derive(Debug, Clone)]
 pub(super) struct RequestInfo {
     pub(super) client: Option<ClientName>,
+    /// Set for a request about one transaction.
     pub(super) key: Option<TxnKey>,
+    /// Set for an `open`. It identifies the instance of the job that sent the request.
     pub(super) incarnation: Option<u128>,
     pub(super) is_begin: bool,
 }
 
-/// What was told about one transaction.
+/// The facts that responses have reported about one transaction.
 #[derive(Debug, Clone, Default)]
-struct Facts {
+struct ReportedFacts {
+    /// The transaction exists.
     seen: bool,
     prepared: bool,
+    /// The outcome, and the end reason once a response has included it.
     outcome: Option<(Outcome, Option<String>)>,
+    /// The transaction is COMMITTED or ABORTED.
     terminal: bool,
+    /// A request for the transaction was rejected with 410.
     expired: bool,
 }
 
-/// Everything that was told since the beginning, crashes or not.
+/// Everything that responses have reported, and that the disk has held, since the start of a test case.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Oracle {
-    facts: BTreeMap<TxnKey, Facts>,
-    /// Who was given which epoch.
-    epochs: BTreeMap<(ClientName, u64), u128>,
-    /// What was decided on disk.
-    durable: BTreeMap<TxnKey, Outcome>,
+    facts: BTreeMap<TxnKey, ReportedFacts>,
+    /// The incarnation to which each epoch of each client was issued.
+    epoch_owners: BTreeMap<(ClientName, u64), u128>,
+    /// Every decision that has been on disk.
+    durable_outcomes: BTreeMap<TxnKey, Outcome>,
     durable_epochs: BTreeMap<ClientName, u64>,
-    asked: BTreeMap<Ticket, RequestInfo>,
+    /// The requests that have had no response.
+    pending_requests: BTreeMap<Ticket, RequestInfo>,
 }
 
 impl Oracle {
-    pub(super) fn record_request(&mut self, ticket: Ticket, asked: RequestInfo) {
-        self.asked.insert(ticket, asked);
+    pub(super) fn record_request(&mut self, ticket: Ticket, request: RequestInfo) {
+        self.pending_requests.insert(ticket, request);
     }
 
-    /// An answer has left.
-    pub(super) fn check_response(&mut self, ticket: Ticket, told: &WireResponse) {
-        let asked = self.asked.remove(&ticket).expect("only what was asked is answered");
-        // A batch tells how each item went; somebody who waited may have heard of a later one first.
-        let is_history = told.body.get("results").is_some();
-        self.hear_mentions(asked.client.as_ref(), &told.body, is_history);
-        if let Some(code) = told.body.get("code").and_then(Value::as_str) {
-            self.hear_refusal(&asked, code);
+    /// Checks a released response against all earlier ones, and records what it reports.
+    pub(super) fn check_response(&mut self, ticket: Ticket, response: &WireResponse) {
+        let request = self.pending_requests.remove(&ticket).expect("a response has no matching request");
+        // A batch reports the state after each of its operations. A long poll that the batch woke may already have
+        // reported a later state.
+        let may_be_stale = response.body.get("results").is_some();
+        self.check_mentioned_txns(request.client.as_ref(), &response.body, may_be_stale);
+        if let Some(code) = response.body.get("code").and_then(Value::as_str) {
+            self.check_rejection(&request, code);
         }
-        if let (200, Some(incarnation), Some(client)) = (told.status, asked.incarnation, asked.client) {
-            let epoch = told.body["epoch"].as_u64().unwrap();
-            let owner = *self.epochs.entry((client.clone(), epoch)).or_insert(incarnation);
-            assert_eq!(owner, incarnation, "epoch {epoch} of {client} was given out twice");
+        if let (200, Some(incarnation), Some(client)) = (response.status, request.incarnation, request.client) {
+            let epoch = response.body["epoch"].as_u64().unwrap();
+            let owner = *self.epoch_owners.entry((client.clone(), epoch)).or_insert(incarnation);
+            assert_eq!(owner, incarnation, "epoch {epoch} of {client} was issued twice");
         }
     }
 
-    fn hear_refusal(&mut self, asked: &RequestInfo, code: &str) {
-        let Some(key) = &asked.key else { return };
+    fn check_rejection(&mut self, request: &RequestInfo, code: &str) {
+        let Some(key) = &request.key else { return };
         let facts = self.facts.entry(key.clone()).or_default();
         match code {
             "TXN_NOT_FOUND" => {
-                assert!(!facts.seen && !facts.expired, "{key:?} never began, although it was told of: {facts:?}");
+                assert!(!facts.seen && !facts.expired, "{key:?} is not found, but was reported before: {facts:?}");
             }
-            "CLIENT_NOT_FOUND" => assert!(asked.is_begin || !facts.seen, "{key:?} of an unknown client: {facts:?}"),
+            // `begin` also gets this error from a forgotten client, whose transactions may have been reported.
+            "CLIENT_NOT_FOUND" => assert!(
+                request.is_begin || !facts.seen,
+                "{key:?} was reported before, but its client is not found: {facts:?}"
+            ),
             "OUTCOME_EXPIRED" | "TXN_ID_TOO_OLD" => {
                 facts.expired = true;
             }
@@ -76,103 +92,117 @@ impl Oracle {
         }
     }
 
-    /// Whatever an answer says about any transaction.
-    fn hear_mentions(&mut self, client: Option<&ClientName>, value: &Value, is_history: bool) {
+    /// Checks every transaction that occurs anywhere in `value`. An object without a `clientName` belongs to `client`.
+    fn check_mentioned_txns(&mut self, client: Option<&ClientName>, value: &Value, may_be_stale: bool) {
         match value {
-            Value::Array(items) => items.iter().for_each(|item| self.hear_mentions(client, item, is_history)),
-            Value::Object(members) => {
-                let named = members.get("clientName").map(|name| name.as_str().unwrap().parse().unwrap());
-                let client = named.as_ref().or(client);
-                if let (Some(client), Some(text)) = (client, members.get("txnId")) {
-                    let key = (client.clone(), id(id_number(text.as_str().unwrap())));
-                    self.hear_txn(key, value, is_history);
+            Value::Array(items) => {
+                for item in items {
+                    self.check_mentioned_txns(client, item, may_be_stale);
                 }
-                members.values().for_each(|member| self.hear_mentions(client, member, is_history));
+            }
+            Value::Object(fields) => {
+                let named_client = fields.get("clientName").map(|name| name.as_str().unwrap().parse().unwrap());
+                let client = named_client.as_ref().or(client);
+                if let (Some(client), Some(txn_id)) = (client, fields.get("txnId")) {
+                    let key = (client.clone(), id(id_number(txn_id.as_str().unwrap())));
+                    self.check_txn(key, value, may_be_stale);
+                }
+                for field in fields.values() {
+                    self.check_mentioned_txns(client, field, may_be_stale);
+                }
             }
             _ => {}
         }
     }
 
-    fn hear_txn(&mut self, key: TxnKey, txn: &Value, is_history: bool) {
+    /// Checks that a reported transaction has not moved backwards or changed its outcome, and records its state.
+    fn check_txn(&mut self, key: TxnKey, txn: &Value, may_be_stale: bool) {
         let facts = self.facts.entry(key.clone()).or_default();
-        assert!(!facts.expired, "{key:?} came back: {txn}");
-        // A last commit has neither state nor outcome; a decision has an outcome only.
-        let named = txn.get("state").or(txn.get("outcome")).and_then(Value::as_str);
-        // Who is asked for an outcome is told nothing but that there is none.
-        let unnamed = if txn.get("preparedForMs").is_some() { TxnState::Prepared } else { TxnState::Committed };
-        let state =
-            named.map_or(unnamed, |name| TxnState::ALL.into_iter().find(|state| state.as_str() == name).unwrap());
+        assert!(!facts.expired, "{key:?} is reported after it expired: {txn}");
+        // A transaction has a `state`, and a decision or a retained outcome has an `outcome`.
+        let state_name = txn.get("state").or(txn.get("outcome")).and_then(Value::as_str);
+        // Two objects have neither. A check-back implies PREPARED, and a client's last commit implies COMMITTED.
+        let implied_state = if txn.get("preparedForMs").is_some() { TxnState::Prepared } else { TxnState::Committed };
+        let state = state_name
+            .map_or(implied_state, |name| TxnState::ALL.into_iter().find(|state| state.as_str() == name).unwrap());
         let reason = txn.get("endReason").and_then(Value::as_str).map(str::to_owned);
         facts.seen = true;
         match (facts.outcome.as_mut(), state.outcome()) {
-            (Some((before, why)), Some(outcome)) => {
-                assert_eq!(*before, outcome, "{key:?} was told both ways");
-                if let (Some(why), Some(reason)) = (why.as_ref(), &reason) {
-                    assert_eq!(why, reason, "{key:?} has two reasons");
+            (Some((earlier_outcome, earlier_reason)), Some(outcome)) => {
+                assert_eq!(*earlier_outcome, outcome, "{key:?} was reported with both outcomes");
+                if let (Some(earlier_reason), Some(reason)) = (earlier_reason.as_ref(), &reason) {
+                    assert_eq!(earlier_reason, reason, "{key:?} was reported with two end reasons");
                 }
-                *why = why.take().or(reason);
+                *earlier_reason = earlier_reason.take().or(reason);
             }
             (None, Some(outcome)) => facts.outcome = Some((outcome, reason)),
-            (Some(_), None) if is_history => {}
-            (Some(before), None) => panic!("{key:?} is {state} again after {before:?}"),
+            (Some(_), None) if may_be_stale => {}
+            (Some(earlier_outcome), None) => panic!("{key:?} is {state} again after {earlier_outcome:?}"),
             (None, None) => {
                 assert!(!facts.prepared || state == TxnState::Prepared, "{key:?} is {state} again after PREPARED");
                 facts.prepared = state == TxnState::Prepared;
             }
         }
-        // A state that is told in full cannot fall back from terminal to ending.
+        // Only a `state` shows whether a decided transaction has finished. A finished one must stay finished.
         if txn.get("state").is_some() {
-            assert!(is_history || !facts.terminal || state.is_terminal(), "{key:?} is {state} again after its end");
+            assert!(
+                may_be_stale || !facts.terminal || state.is_terminal(),
+                "{key:?} is {state} again after it finished"
+            );
             facts.terminal |= state.is_terminal();
         }
     }
 
-    /// Everything told must be on a disk that survives, or legally gone.
+    /// Checks that the synced records confirm every reported fact, unless the watermark covers the transaction.
     pub(super) fn check_against_disk(&self, disk: &Snapshot) {
         for (key, facts) in &self.facts {
-            let evicted = disk.watermark(&key.0).is_some_and(|through| key.1 <= through);
-            let header = disk.state(key);
+            let is_below_watermark = disk.watermark(&key.0).is_some_and(|watermark| key.1 <= watermark);
+            let unfinished_state = disk.state(key);
             let decided = disk.decided(key);
             if facts.expired {
-                assert!(evicted && header.is_none() && decided.is_none(), "{key:?} expired, and is back");
+                assert!(
+                    is_below_watermark && unfinished_state.is_none() && decided.is_none(),
+                    "{key:?} was reported as expired, but the disk disagrees"
+                );
                 continue;
             }
-            let gone = header.is_none() && decided.is_none();
-            if facts.seen && gone {
-                assert!(evicted, "{key:?} was told of and left no trace: {facts:?}");
+            let is_absent = unfinished_state.is_none() && decided.is_none();
+            if facts.seen && is_absent {
+                assert!(is_below_watermark, "{key:?} was reported, but is missing from the disk: {facts:?}");
                 continue;
             }
             if let Some((outcome, _)) = facts.outcome {
-                assert_eq!(decided, Some(outcome), "{key:?} was told {outcome}");
+                assert_eq!(decided, Some(outcome), "{key:?} was reported as {outcome}");
             }
             if facts.prepared && decided.is_none() {
-                assert_eq!(header, Some(TxnState::Prepared), "{key:?} was told to be PREPARED");
+                assert_eq!(unfinished_state, Some(TxnState::Prepared), "{key:?} was reported as PREPARED");
             }
             if facts.terminal {
-                assert_eq!(header, None, "{key:?} was told to be over");
+                assert_eq!(unfinished_state, None, "{key:?} was reported as finished");
             }
         }
-        for (client, epoch) in self.epochs.keys() {
-            assert!(disk.epoch(client) >= *epoch, "epoch {epoch} of {client} was given out");
+        for (client, epoch) in self.epoch_owners.keys() {
+            assert!(disk.epoch(client) >= *epoch, "epoch {epoch} of {client} was issued, but is not on disk");
         }
     }
 
-    /// The disk after a sync or a load: what is decided there is never contradicted.
+    /// Records the disk after a sync or a recovery. Checks that no durable decision has changed, and that no epoch has
+    /// decreased.
     pub(super) fn record_durable(&mut self, disk: &Snapshot) {
         for key in disk.unfinished.keys().chain(disk.outcomes.keys()) {
-            if let (Some(before), now) = (self.durable.get(key), disk.decided(key)) {
-                assert_eq!(Some(*before), now, "{key:?} was durably {before}");
+            if let Some(before) = self.durable_outcomes.get(key) {
+                assert_eq!(Some(*before), disk.decided(key), "{key:?} was durably {before}");
             }
         }
         for key in disk.known_txns() {
             if let Some(outcome) = disk.decided(&key) {
-                let before = self.durable.insert(key.clone(), outcome);
+                let before = self.durable_outcomes.insert(key.clone(), outcome);
                 assert!(before.is_none_or(|before| before == outcome), "{key:?} was durably {before:?}");
             }
         }
         for (client, record) in &disk.clients {
             let before = self.durable_epochs.insert(client.clone(), record.epoch.as_u64());
-            assert!(before.is_none_or(|before| before <= record.epoch.as_u64()), "the epoch of {client} went back");
+            assert!(before.is_none_or(|before| before <= record.epoch.as_u64()), "the epoch of {client} decreased");
         }
         self.check_against_disk(disk);
     }

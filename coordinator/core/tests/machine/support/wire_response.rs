@@ -1,11 +1,11 @@
-//! Answers as a caller sees them: a status and a JSON body.
+//! Converts the state machine's responses to the form that a caller sees: an HTTP status and a JSON body.
 
 use std::fmt;
 
 use ratified_core::{Answer, Effect, Revision, Ticket};
 use serde_json::Value;
 
-/// An answer on the wire.
+/// A response as the server would send it.
 #[derive(Clone, PartialEq)]
 pub(crate) struct WireResponse {
     pub(crate) status: u16,
@@ -35,8 +35,9 @@ impl WireResponse {
         Self { status, body: body.unwrap() }
     }
 
-    /// What decides, in one line: `201 OPEN`, `200 COMMITTED CLIENT replayed preserved`,
-    /// `409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved`, `404 TXN_NOT_FOUND`.
+    /// Returns the response in one line: the status, any error code, and then the [`txn_summary`].
+    ///
+    /// Examples are `201 OPEN`, `404 TXN_NOT_FOUND` and `409 OUTCOME_ABORTED: ABORTED TIMEOUT preserved`.
     pub(crate) fn summary(&self) -> String {
         match self.body.get("code") {
             Some(code) => {
@@ -47,28 +48,32 @@ impl WireResponse {
         }
     }
 
-    /// A member of the body; null when it is absent.
+    /// Returns a field of the body, or null if it is absent.
     pub(crate) fn field(&self, name: &str) -> Value {
         self.body.get(name).cloned().unwrap_or(Value::Null)
     }
 
-    /// One member of each item of a list.
+    /// Returns the string field `name` of each item in the array `list`.
     pub(crate) fn field_of_each(&self, list: &str, name: &str) -> Vec<String> {
         let items = self.body[list].as_array().unwrap();
         items.iter().map(|item| item[name].as_str().unwrap().to_owned()).collect()
     }
 
-    /// The last digits of the transaction ids in a list.
+    /// Returns the [`id_number`] of each transaction in the array `list`.
     pub(crate) fn ids(&self, list: &str) -> Vec<u64> {
         self.field_of_each(list, "txnId").iter().map(|id| id_number(id)).collect()
     }
 }
 
-/// The number an id was made of.
+/// Returns the number from which `requests::id` built this transaction id.
 pub(crate) fn id_number(id: &str) -> u64 {
     u64::from_str_radix(id.rsplit('-').next().unwrap(), 16).unwrap()
 }
 
+/// Returns a transaction's state, its end reason if it is decided, and those of two flags that are set:
+///
+/// - `replayed`: the request repeated an earlier one.
+/// - `preserved`: the transaction has finished, and the response comes from its retained outcome.
 pub(crate) fn txn_summary(txn: &Value) -> String {
     let mut words = vec![txn["state"].as_str().unwrap().to_owned()];
     words.extend(txn.get("endReason").map(|reason| reason.as_str().unwrap().to_owned()));
@@ -86,18 +91,19 @@ impl fmt::Debug for WireResponse {
     }
 }
 
-/// The replies among effects.
+/// Returns the replies among `effects`: each one's ticket, the revision that it waits for, and its response.
 pub(crate) fn replies(effects: &[Effect]) -> Vec<(Ticket, Revision, &Answer)> {
     let reply = |effect| match effect {
-        &Effect::Reply { ticket, after, ref answer } => Some((ticket, after, answer)),
+        &Effect::Reply { ticket, after, answer: ref response } => Some((ticket, after, response)),
         _ => None,
     };
     effects.iter().filter_map(reply).collect()
 }
 
-/// The only reply among effects, and the revision it waits for.
+/// Asserts that `effects` has exactly one reply. Returns the revision that it waits for, and its response.
 pub(crate) fn only_reply(effects: &[Effect]) -> (u64, WireResponse) {
     let all = replies(effects);
-    assert_eq!(all.len(), 1, "one reply in {effects:?}");
-    (all[0].1.0, WireResponse::from_answer(all[0].2))
+    assert_eq!(all.len(), 1, "expected one reply in {effects:?}");
+    let (_, revision, response) = all[0];
+    (revision.0, WireResponse::from_answer(response))
 }
