@@ -40,6 +40,13 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
     check_cluster_state(state)?;
     check_vacant(config, &target_state, cluster_id)?;
     let view = etcd.wait_until_no_members(on_progress).await?;
+    // Another migration may have finished during the wait. A second copy would be servable too.
+    check_cluster_state(view.meta.record.state)?;
+    if view.meta.record.cluster_id != cluster_id {
+        return Err(MoveError::rejected(
+            "the store in etcd was replaced during the wait; run the command again".to_owned(),
+        ));
+    }
     on_progress(Step::Read.started(0));
     // Like a coordinator, the migration uses etcd's revision as its load number, which must grow with each takeover.
     let tokens = etcd.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
