@@ -20,15 +20,14 @@ use crate::{
 /// after the present, and after the client's newest id.
 const CLOCK_SKEW_MARGIN_MS: u64 = 7 * 24 * 3_600_000;
 
-/// So many restores one behind the other are no accident any more: epochs would run out.
+/// The store has been restored [`Lineage::MAX_STORES`] times in succession.
+///
+/// Each restore uses up a range of epochs, so the number is limited. Normal operation never reaches the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "the store has reached the limit of {} successive restores; restore a backup taken before the last restore",
     Lineage::MAX_STORES
 )]
-/// The store has been restored [`Lineage::MAX_STORES`] times in succession.
-///
-/// Each restore uses up a range of epochs, so the number is limited. Normal operation never reaches the limit.
 pub struct LineageFull;
 
 /// One restore of a backup. Pass each record of the backup through [`Self::restore`].
