@@ -294,13 +294,15 @@ impl Store {
         }
         let segment = Segment { base: active_base, end: active_base + length, file, path };
         let mut valid_end = synced_end;
+        // The view changes only after every write has succeeded, so that a retry starts from the same state.
+        let mut heads = view.heads.clone();
         loop {
             let records = segment.read_records(valid_end, READ_BYTES)?;
             let Some((last_end, _)) = records.last() else { break };
             // Write each record again. After a failed sync the kernel treats its pages as clean, so another sync alone
             // would not make them durable.
             for (record_end, record) in &records {
-                let after = view.heads.insert(record.lane.clone(), Position::new(*record_end));
+                let after = heads.insert(record.lane.clone(), Position::new(*record_end));
                 let bytes = record::encode(&record.lane, &record.frame, after);
                 let file_offset = record_end - active_base - record.encoded_len as u64;
                 segment.file.write_all_at(&bytes, file_offset).map_err(at("write to", &segment.path))?;
@@ -309,8 +311,9 @@ impl Store {
         }
         segment.file.set_len(valid_end - active_base).map_err(at("truncate", &segment.path))?;
         self.sync(&segment.file, &segment.path)?;
-        view.offsets.synced_end = valid_end;
-        self.publish_offsets(view.offsets)?;
+        let offsets = LogOffsets { synced_end: valid_end, ..view.offsets };
+        self.publish_offsets(offsets)?;
+        *view = LogView { offsets, heads };
         Ok((segment.file, segment.path))
     }
 
@@ -489,5 +492,28 @@ impl Store {
             reserve::fill(&self.dir, self.segment_bytes);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn append_succeeds_after_a_failed_recovery_of_the_tail() {
+        let dir = tempfile::tempdir().unwrap();
+        let lane = LaneName::Client("a".parse().unwrap());
+        let mut store = Store::open(dir.path(), 1 << 20).unwrap();
+        // Another process has died between its write and its update of `END`.
+        let unpublished = record::encode(&lane, b"first", None);
+        fs::write(segment_path(dir.path(), 0), &unpublished).unwrap();
+        let head = Position::new(unpublished.len() as u64);
+
+        let read_only = File::open(dir.path().join("END")).unwrap();
+        let writable = std::mem::replace(&mut store.end_file, read_only);
+        assert!(store.try_append(&lane, Some(head), b"second").is_err());
+        store.end_file = writable;
+        assert!(store.try_append(&lane, Some(head), b"second").is_ok());
+        assert_eq!(fs::read(segment_path(dir.path(), 0)).unwrap()[..unpublished.len()], unpublished[..]);
     }
 }
