@@ -1,133 +1,145 @@
-//! Refusals that are told before the request was read to its end.
+//! Requests that the coordinator rejects before it has read them completely.
+//!
+//! The coordinator drains the unread body, so that the connection can be reused. If the body exceeds the limits on
+//! draining, it closes the connection instead.
 
 use ratified_coordinator::{Config, Coordinator, Handle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
-    raw_http::{rest, said, say, short},
+    raw_http::{connect_and_send, read_until_close, say, short},
     support::{Control, Http, T1, TestStore, config, start},
 };
 
 const BODY: &str = "{\"epoch\":1}";
-const GOOD: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+const HEALTH_REQUEST: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 
-/// Lets the coordinator come to what was sent to it before.
-async fn settle(http: &Http) {
+/// Makes a few round trips, which give the coordinator time to process the bytes sent on other connections.
+async fn let_server_catch_up(http: &Http) {
     for _ in 0..3 {
         assert_eq!(http.get("/healthz").await.status, 200);
     }
 }
 
-fn head(method: &str, path: &str, more: &str, length: usize) -> String {
-    format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\n{more}Content-Length: {length}\r\n\r\n")
+fn request_head(method: &str, path: &str, headers: &str, length: usize) -> String {
+    format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n")
 }
 
-/// Sends a head, later its body and a good call, and has both answered on the connection.
-async fn good_after(handle: &Handle, head: &str, expected: (&str, &str)) {
-    let mut stream = said(handle.local_addr(), head).await;
-    settle(&Http::to(handle)).await;
-    stream.write_all(format!("{BODY}{GOOD}").as_bytes()).await.unwrap();
-    let answers = rest(&mut stream).await;
-    assert_eq!(short(&answers), expected, "{head}: {answers}");
-    let good = answers.rfind("HTTP/1.1 ").unwrap();
-    assert!(good > 0 && answers[good..].starts_with("HTTP/1.1 200"), "{head}: {answers}");
-    assert!(!answers[..good].contains("connection: close"), "{head}: {answers}");
+/// Sends `sent_head`, and after a pause its body and a valid request. Checks that the first response has the `expected`
+/// status and code, and that the second request succeeds on the same connection.
+async fn assert_connection_is_reusable(handle: &Handle, sent_head: &str, expected: (&str, &str)) {
+    let mut stream = connect_and_send(handle.local_addr(), sent_head).await;
+    let_server_catch_up(&Http::to(handle)).await;
+    stream.write_all(format!("{BODY}{HEALTH_REQUEST}").as_bytes()).await.unwrap();
+    let responses = read_until_close(&mut stream).await;
+    assert_eq!(short(&responses), expected, "{sent_head}: {responses}");
+    let second_start = responses.rfind("HTTP/1.1 ").unwrap();
+    assert!(second_start > 0 && responses[second_start..].starts_with("HTTP/1.1 200"), "{sent_head}: {responses}");
+    assert!(!responses[..second_start].contains("connection: close"), "{sent_head}: {responses}");
 }
 
 #[tokio::test]
-async fn what_is_refused_early_is_read_on_and_the_next_call_finds_its_beginning() {
+async fn early_rejection_drains_the_body_and_keeps_the_connection() {
     let control = Control::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
-    let put = format!("/v1/clients/c/txns/{T1}");
-    let loading = head("PUT", &put, "", BODY.len());
-    good_after(&handle, &loading, ("503", "COORDINATOR_LOADING")).await;
+    let txn_path = format!("/v1/clients/c/txns/{T1}");
+    let loading = request_head("PUT", &txn_path, "", BODY.len());
+    assert_connection_is_reusable(&handle, &loading, ("503", "COORDINATOR_LOADING")).await;
     control.release();
     handle.loaded().await.unwrap();
-    for (method, path, more, expected) in [
+    for (method, path, headers, expected) in [
         ("POST", "/v1/clients/a%2Fb/open", "", ("400", "INVALID_ARGUMENT")),
         ("POST", "/nowhere", "", ("404", "ROUTE_NOT_FOUND")),
-        ("DELETE", put.as_str(), "", ("405", "METHOD_NOT_ALLOWED")),
-        ("PUT", &put, "Origin: http://evil.example\r\n", ("403", "CROSS_ORIGIN")),
-        ("PUT", &put, "Content-Type: text/plain\r\n", ("415", "UNSUPPORTED_MEDIA_TYPE")),
-        ("GET", &put, "", ("404", "CLIENT_NOT_FOUND")),
-        ("OPTIONS", &put, "", ("204", "")),
+        ("DELETE", txn_path.as_str(), "", ("405", "METHOD_NOT_ALLOWED")),
+        ("PUT", &txn_path, "Origin: http://evil.example\r\n", ("403", "CROSS_ORIGIN")),
+        ("PUT", &txn_path, "Content-Type: text/plain\r\n", ("415", "UNSUPPORTED_MEDIA_TYPE")),
+        ("GET", &txn_path, "", ("404", "CLIENT_NOT_FOUND")),
+        ("OPTIONS", &txn_path, "", ("204", "")),
         ("GET", "/v1", "", ("200", "")),
     ] {
-        good_after(&handle, &head(method, path, more, BODY.len()), expected).await;
+        assert_connection_is_reusable(&handle, &request_head(method, path, headers, BODY.len()), expected).await;
     }
 }
 
 #[tokio::test]
-async fn what_is_refused_for_its_size_or_for_want_of_memory_is_read_on_too() {
+async fn oversized_body_is_drained_and_keeps_the_connection() {
     let mut small = config();
-    (small.max_body_bytes, small.max_batch_body_bytes, small.max_reading_bytes) = (10, 1024, 1024);
+    small.max_body_bytes = 10;
+    small.max_batch_body_bytes = 1024;
+    small.max_reading_bytes = 1024;
     let handle = start(&Control::new(), small).await;
-    let put = format!("/v1/clients/c/txns/{T1}");
-    good_after(&handle, &head("PUT", &put, "", BODY.len()), ("413", "TOO_LARGE")).await;
+    let txn_path = format!("/v1/clients/c/txns/{T1}");
+    assert_connection_is_reusable(&handle, &request_head("PUT", &txn_path, "", BODY.len()), ("413", "TOO_LARGE")).await;
 
     let mut full = config();
-    (full.max_body_bytes, full.max_batch_body_bytes, full.max_reading_bytes) = (4096, 4096, 4096);
+    full.max_body_bytes = 4096;
+    full.max_batch_body_bytes = 4096;
+    full.max_reading_bytes = 4096;
     full.max_reading_bytes_per_address = 4096;
     full.max_queue = 1;
     let handle = start(&Control::new(), full).await;
+    // The size of a chunked body becomes known only while it is read.
     let chunked = format!(
-        "PUT {put} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n{}\r\n0\r\n\r\n{GOOD}",
+        "PUT {txn_path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n{}\r\n0\r\n\r\n{HEALTH_REQUEST}",
         " ".repeat(0x2000)
     );
-    let answers = say(handle.local_addr(), &chunked).await;
-    assert_eq!(short(&answers), ("413", "TOO_LARGE"), "{answers}");
-    assert_eq!(answers.matches("HTTP/1.1 200").count(), 1, "{answers}");
+    let responses = say(handle.local_addr(), &chunked).await;
+    assert_eq!(short(&responses), ("413", "TOO_LARGE"), "{responses}");
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 1, "{responses}");
 }
 
-async fn closing(config: Config, sent: &str) -> String {
+/// Sends a request to a new coordinator, checks that the response has `Connection: close`, and returns it.
+async fn send_expecting_close(config: Config, sent: &str) -> String {
     let handle = start(&Control::new(), config).await;
-    let answer = say(handle.local_addr(), sent).await;
-    assert!(answer.contains("\r\nconnection: close\r\n"), "{answer}");
-    answer
+    let response = say(handle.local_addr(), sent).await;
+    assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
+    response
 }
 
 #[tokio::test]
-async fn what_does_not_come_to_its_end_within_the_bounds_ends_the_connection_and_says_so() {
-    let put = format!("/v1/clients/c/txns/{T1}");
-    // It does not come in time, to be read or to be thrown away.
-    let mut hasty = config();
-    hasty.discard_timeout_ms = 20;
-    let answer = closing(hasty.clone(), &head("POST", "/nowhere", "", 10)).await;
-    assert_eq!(short(&answer), ("404", "ROUTE_NOT_FOUND"));
-    hasty.read_timeout_ms = 20;
-    let answer = closing(hasty.clone(), &head("PUT", &put, "", 10)).await;
-    assert_eq!(short(&answer), ("429", "OVERLOADED"));
-    // There is too much of it, by one byte.
-    hasty.max_discard_bytes = 9;
-    let answer = closing(hasty.clone(), &head("POST", "/nowhere", "", 10)).await;
-    assert_eq!(short(&answer), ("404", "ROUTE_NOT_FOUND"));
-    let unannounced =
+async fn body_that_exceeds_the_drain_limits_closes_the_connection() {
+    let txn_path = format!("/v1/clients/c/txns/{T1}");
+    // The body never arrives: first while the server drains it, then while the server reads it.
+    let mut strict = config();
+    strict.discard_timeout_ms = 20;
+    let response = send_expecting_close(strict.clone(), &request_head("POST", "/nowhere", "", 10)).await;
+    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
+    strict.read_timeout_ms = 20;
+    let response = send_expecting_close(strict.clone(), &request_head("PUT", &txn_path, "", 10)).await;
+    assert_eq!(short(&response), ("429", "OVERLOADED"));
+    // The body is one byte too long to drain: first with a declared length, then chunked.
+    strict.max_discard_bytes = 9;
+    let response = send_expecting_close(strict.clone(), &request_head("POST", "/nowhere", "", 10)).await;
+    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
+    let chunked =
         "POST /nowhere HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\na\r\n0123456789\r\n0\r\n\r\n";
-    closing(hasty, unannounced).await;
-    // Its sender waits for leave to send it, and does not get it.
-    let answer = closing(config(), &head("POST", "/nowhere", "Expect: 100-continue\r\n", 10)).await;
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
+    send_expecting_close(strict, chunked).await;
+    // The sender waits for `100 Continue`, which the server does not send.
+    let response =
+        send_expecting_close(config(), &request_head("POST", "/nowhere", "Expect: 100-continue\r\n", 10)).await;
+    assert!(response.starts_with("HTTP/1.1 404"), "{response}");
 }
 
 #[tokio::test]
-async fn a_sender_that_goes_on_after_the_refusal_gets_to_read_it() {
+async fn sender_that_keeps_uploading_still_receives_the_rejection() {
     let mut config = config();
     config.max_discard_bytes = 1024 * 1024;
     let handle = start(&Control::new(), config).await;
-    let mut stream = said(handle.local_addr(), &head("POST", "/nowhere", "", 2 * 1024 * 1024)).await;
-    settle(&Http::to(&handle)).await;
+    let mut stream =
+        connect_and_send(handle.local_addr(), &request_head("POST", "/nowhere", "", 2 * 1024 * 1024)).await;
+    let_server_catch_up(&Http::to(&handle)).await;
     for _ in 0..8 {
         stream.write_all(&[b' '; 64 * 1024]).await.unwrap();
-        settle(&Http::to(&handle)).await;
+        let_server_catch_up(&Http::to(&handle)).await;
     }
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(short(&answer), ("404", "ROUTE_NOT_FOUND"));
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
 }
 
 #[tokio::test]
-async fn a_head_that_cannot_be_read_is_answered_with_a_problem() {
+async fn malformed_request_head_gets_a_problem_response() {
     let mut config = config();
     config.max_head_bytes = 128 * 1024;
     let handle = start(&Control::new(), config).await;
@@ -141,16 +153,16 @@ async fn a_head_that_cannot_be_read_is_answered_with_a_problem() {
         (format!("GET /v1 HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n"), "431", "TOO_LARGE"),
         (format!("GET /v1 HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(200 * 1024)), "431", "TOO_LARGE"),
     ] {
-        let mut stream = said(handle.local_addr(), &sent).await;
-        let answer = rest(&mut stream).await;
-        assert_eq!(short(&answer), (status, code), "{answer}");
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut stream = connect_and_send(handle.local_addr(), &sent).await;
+        let response = read_until_close(&mut stream).await;
+        assert_eq!(short(&response), (status, code), "{response}");
+        let (response_head, body) = response.split_once("\r\n\r\n").unwrap();
         for line in ["content-type: application/problem+json", "cache-control: no-store", "connection: close"] {
-            assert!(head.lines().any(|l| l == line), "{line}: {head}");
+            assert!(response_head.lines().any(|actual| actual == line), "{line}: {response_head}");
         }
-        assert!(head.contains(&format!("ratified-store: {}", handle.store_id().unwrap())), "{head}");
+        assert!(response_head.contains(&format!("ratified-store: {}", handle.store_id().unwrap())), "{response_head}");
         let problem: serde_json::Value = serde_json::from_str(body).unwrap();
         assert_eq!(problem["status"].to_string(), status);
-        assert!(head.contains(&format!("content-length: {}", body.len())), "{head}");
+        assert!(response_head.contains(&format!("content-length: {}", body.len())), "{response_head}");
     }
 }

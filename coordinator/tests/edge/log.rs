@@ -1,4 +1,4 @@
-//! The log: one line an event whatever callers write, and nobody waits for who reads it.
+//! Callers cannot forge log lines, and a blocked or closed stderr does not block the coordinator.
 
 use std::{
     fs::File,
@@ -12,11 +12,12 @@ use crate::{
     support::{T1, T2},
 };
 
-/// A line of its own, a field of its own, colours, a title, and text that is shown backwards.
+/// A log injection attempt: a fake field, a fake line, terminal colour and title escapes, and right-to-left text.
 const FORGED: &str = "gone\" to=\"COMMITTED\" x=\"\n2026-01-01T00:00:00.000000Z  INFO transaction client=bank\u{1b}[31m\r\
                       \u{1b}]0;title\u{7}\u{9b}2J\u{202e}\u{2066}\u{200b}\u{2028}\u{85}";
 
-async fn say_it_everywhere(process: &Process) {
+/// Sends [`FORGED`] as an owner, a label, a reason and an actor, and sends control characters in a path.
+async fn send_forged_text(process: &Process) {
     let open = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "owner": FORGED, "create": true});
     assert_eq!(process.post("/v1/clients/c/open", open).await, 200);
     let txn = |id: &str| format!("/v1/clients/c/txns/{id}");
@@ -27,18 +28,18 @@ async fn say_it_everywhere(process: &Process) {
     assert_eq!(process.post("/v1/participants/p/retire", json!({"reason": FORGED})).await, 200);
     assert_eq!(process.post("/v1/participants/p/reinstate", json!({"reason": FORGED})).await, 200);
     assert_eq!(process.post("/v1/clients/c/forget", json!({"reason": FORGED})).await, 200);
-    // A newer owner, and the older one after it.
-    let again = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c9", "owner": FORGED, "create": true});
-    assert_eq!(process.post("/v1/clients/c/open", again).await, 200);
+    // A new incarnation opens the client. The begin at the old epoch is then fenced.
+    let reopen = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c9", "owner": FORGED, "create": true});
+    assert_eq!(process.post("/v1/clients/c/open", reopen).await, 200);
     assert_eq!(process.send("PUT", &txn(T2), Some(begin)).await.0, 409);
     assert_eq!(process.send("GET", "/v1/%0aINFO%1b[31m", None).await.0, 404);
 }
 
-/// What it logs at every level while callers say such things.
-async fn logged(format: &str) -> String {
+/// Returns the log of a server that received the forged text, after checking that it has no raw control characters.
+async fn log_of_forged_requests(format: &str) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     let process = Process::start(&[], &["--log-format", format], File::create(file.path()).unwrap()).await;
-    say_it_everywhere(&process).await;
+    send_forged_text(&process).await;
     process.terminate();
     assert_eq!(process.wait(), Some(0));
     let log = std::fs::read_to_string(file.path()).unwrap();
@@ -50,25 +51,25 @@ async fn logged(format: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_event_is_one_line_of_text_whatever_callers_write() {
-    let log = logged("text").await;
+async fn text_log_escapes_caller_input() {
+    let log = log_of_forged_requests("text").await;
     for line in log.lines() {
         assert!(line.starts_with("20") && !line.starts_with("2026-01-01T00:00:00"), "{line}");
     }
-    let written = r#"reason="gone\" to=\"COMMITTED\" x=\"\n2026-01-01T00:00:00.000000Z  INFO transaction"#;
-    assert_eq!(log.matches(written).count(), 4, "{log}");
+    let escaped = r#"reason="gone\" to=\"COMMITTED\" x=\"\n2026-01-01T00:00:00.000000Z  INFO transaction"#;
+    assert_eq!(log.matches(escaped).count(), 4, "{log}");
 }
 
 #[tokio::test]
-async fn an_event_is_one_line_of_json_whatever_callers_write() {
-    let log = logged("json").await;
+async fn json_log_escapes_caller_input() {
+    let log = log_of_forged_requests("json").await;
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let reasons = lines.iter().filter(|line| line["fields"]["reason"] == FORGED).count();
     assert_eq!(reasons, 4, "{log}");
 }
 
-/// Begins and aborts transactions until lines are dropped.
-async fn overflow(process: &Process) {
+/// Begins and aborts transactions until the server drops log lines.
+async fn overflow_log_queue(process: &Process) {
     process.open().await;
     let mut next = 0_u64;
     while process.metric("ratified_log_lines_dropped_total").await == 0 {
@@ -85,10 +86,10 @@ async fn overflow(process: &Process) {
 }
 
 #[tokio::test]
-async fn a_stderr_that_nobody_reads_stops_neither_deciding_nor_stopping() {
+async fn blocked_stderr_blocks_neither_requests_nor_shutdown() {
     let (unread, stderr) = pipe().unwrap();
     let process = Process::start(&["max_log_queue_bytes=4096"], &[], stderr).await;
-    overflow(&process).await;
+    overflow_log_queue(&process).await;
     assert_eq!(process.send("GET", "/readyz", None).await.0, 200);
     process.terminate();
     assert_eq!(process.wait(), Some(0));
@@ -96,11 +97,11 @@ async fn a_stderr_that_nobody_reads_stops_neither_deciding_nor_stopping() {
 }
 
 #[tokio::test]
-async fn how_many_lines_were_dropped_is_told_once_stderr_is_read_again() {
+async fn dropped_line_count_is_logged_when_stderr_is_read_again() {
     let (mut unread, stderr) = pipe().unwrap();
     let process = Process::start(&["max_log_queue_bytes=4096"], &[], stderr).await;
-    overflow(&process).await;
-    let told = std::thread::spawn(move || {
+    overflow_log_queue(&process).await;
+    let reader = std::thread::spawn(move || {
         let mut log = String::new();
         let mut buffer = [0; 4096];
         while !log.contains("log lines were dropped because stderr was blocked dropped=") {
@@ -110,11 +111,11 @@ async fn how_many_lines_were_dropped_is_told_once_stderr_is_read_again() {
         }
         unread
     });
-    drop(told.join().unwrap());
+    drop(reader.join().unwrap());
 }
 
 #[tokio::test]
-async fn a_stderr_that_is_gone_stops_nothing() {
+async fn closed_stderr_does_not_stop_the_coordinator() {
     let (reader, stderr) = pipe().unwrap();
     let process = Process::start(&[], &[], stderr).await;
     drop(reader);

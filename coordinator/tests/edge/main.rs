@@ -1,5 +1,7 @@
-//! What strangers meet at the edge of a coordinator: foreign pages, floods, slow senders, and text that ends up in its log.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
+//! Tests of the coordinator's network edge: cross-origin requests, overload, slow peers, TLS, permissions and logging.
+//!
+//! `process`, `raw_http`, `token_files` and `support` are helpers. Every other module holds tests.
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a panic fails the test")]
 
 mod address_limits;
 mod cross_origin;

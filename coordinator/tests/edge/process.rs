@@ -1,4 +1,4 @@
-//! `ratifyd` as a process whose stderr and limits a test chooses.
+//! Runs `ratifyd` as a child process, for tests that control its stderr or its resource limits.
 
 use std::process::{Command, Stdio};
 
@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ratifyd");
 
+/// A running `ratifyd serve` with a temporary data directory.
 pub(crate) struct Process {
     launcher: Launcher,
     client: reqwest::Client,
@@ -16,24 +17,24 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts one with these keys and flags, and waits until it is ready.
-    pub(crate) async fn start(keys: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
-        Self::start_with(Command::new(BINARY), keys, flags, stderr).await
+    /// Starts the server and waits until it is ready. Each of `settings` is a `key=value` for `--set`.
+    pub(crate) async fn start(settings: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
+        Self::start_with(Command::new(BINARY), settings, flags, stderr).await
     }
 
-    /// The same by a shell that changes something first.
+    /// Like [`Self::start`], but first runs a shell command, such as `ulimit`, in the same process.
     pub(crate) async fn start_after(shell: &str, stderr: impl Into<Stdio>) -> Self {
         let mut command = Command::new("bash");
         command.args(["-c", &format!("{shell}; exec \"$0\" \"$@\""), BINARY]);
         Self::start_with(command, &[], &[], stderr).await
     }
 
-    async fn start_with(mut command: Command, keys: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
+    async fn start_with(mut command: Command, settings: &[&str], flags: &[&str], stderr: impl Into<Stdio>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(dir.path().join("data"));
         command.args(flags);
-        for key in keys {
-            command.args(["--set", key]);
+        for setting in settings {
+            command.args(["--set", setting]);
         }
         let mut launcher = Launcher::new(dir.path().join("log"));
         launcher.prepare(&mut command).unwrap();
@@ -44,7 +45,7 @@ impl Process {
         process
     }
 
-    /// Status and text of an answer.
+    /// Sends a request, and returns the response's status and body.
     pub(crate) async fn send(&self, method: &str, path: &str, body: Option<Value>) -> (u16, String) {
         let method = reqwest::Method::from_bytes(method.as_bytes()).unwrap();
         let mut request = self.client.request(method, format!("http://{}{path}", self.address));
@@ -55,16 +56,18 @@ impl Process {
         (response.status().as_u16(), response.text().await.unwrap())
     }
 
+    /// Sends a POST, and returns the status.
     pub(crate) async fn post(&self, path: &str, body: Value) -> u16 {
         self.send("POST", path, Some(body)).await.0
     }
 
+    /// Opens client `c` at epoch 1.
     pub(crate) async fn open(&self) {
         let body = serde_json::json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
         assert_eq!(self.post("/v1/clients/c/open", body).await, 200);
     }
 
-    /// A number of `/metrics`.
+    /// Returns the value of one series in `/metrics`.
     pub(crate) async fn metric(&self, name: &str) -> u64 {
         let (_, text) = self.send("GET", "/metrics", None).await;
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -79,7 +82,7 @@ impl Process {
         self.launcher.signal(Signal::TERM);
     }
 
-    /// Its exit code.
+    /// Waits for the process to exit and returns its exit code, or `None` if a signal killed it.
     pub(crate) fn wait(mut self) -> Option<i32> {
         self.launcher.wait().unwrap().code()
     }

@@ -1,4 +1,4 @@
-//! Connections that say exactly what a test wants.
+//! HTTP over a plain TCP stream, for requests that a client library would correct or not send at all.
 
 use std::net::SocketAddr;
 
@@ -7,42 +7,47 @@ use tokio::{
     net::TcpStream,
 };
 
-/// A connection on which this has been said.
-pub(crate) async fn said(address: SocketAddr, text: &str) -> TcpStream {
+/// Connects, sends `text`, and returns the open connection.
+pub(crate) async fn connect_and_send(address: SocketAddr, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
     stream
 }
 
-/// All that comes until the connection ends.
-pub(crate) async fn rest(stream: &mut TcpStream) -> String {
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    String::from_utf8(answer).unwrap()
+/// Reads until the server closes or resets the connection.
+pub(crate) async fn read_until_close(stream: &mut TcpStream) -> String {
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    String::from_utf8(response).unwrap()
 }
 
-/// Says this on a connection of its own, and reads until it ends.
+/// Sends `text` on a new connection, and returns everything received until it closes.
 pub(crate) async fn say(address: SocketAddr, text: &str) -> String {
-    rest(&mut said(address, text).await).await
+    read_until_close(&mut connect_and_send(address, text).await).await
 }
 
-/// Says this and reads one answer whole; the connection stays.
-pub(crate) async fn call(stream: &mut TcpStream, text: &str) -> String {
+/// Sends one request and reads one complete response, leaving the connection open.
+pub(crate) async fn round_trip(stream: &mut TcpStream, text: &str) -> String {
     stream.write_all(text.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     loop {
-        assert_ne!(stream.read_buf(&mut answer).await.unwrap(), 0, "it ended");
-        let text = String::from_utf8_lossy(&answer);
-        let Some((head, body)) = text.split_once("\r\n\r\n") else { continue };
+        assert_ne!(
+            stream.read_buf(&mut response).await.unwrap(),
+            0,
+            "the connection closed before the response was complete"
+        );
+        let received = String::from_utf8_lossy(&response);
+        let Some((head, body)) = received.split_once("\r\n\r\n") else { continue };
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
         if body.len() >= length.parse().unwrap() {
-            return text.into_owned();
+            return received.into_owned();
         }
     }
 }
 
-/// Status and code of an answer.
-pub(crate) fn short(answer: &str) -> (&str, &str) {
-    let status = answer.get(9..12).unwrap_or_default();
-    (status, answer.split("\"code\":\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default())
+/// Returns the status and the error code of a raw response. A missing part is an empty string.
+pub(crate) fn short(response: &str) -> (&str, &str) {
+    let status = response.get(9..12).unwrap_or_default();
+    let code = response.split("\"code\":\"").nth(1).and_then(|tail| tail.split('"').next()).unwrap_or_default();
+    (status, code)
 }

@@ -1,4 +1,4 @@
-//! Calls whose callers record them are told to a collector.
+//! The coordinator exports an OTLP span for each request whose `traceparent` header has the sampled flag.
 
 use axum::{Router, extract::State, routing::post};
 use serde_json::{Value, json};
@@ -6,34 +6,36 @@ use tokio::sync::mpsc;
 
 use crate::support::{Control, Http, config, start};
 
-async fn take(State(taken): State<mpsc::UnboundedSender<Value>>, body: String) {
-    taken.send(serde_json::from_str(&body).unwrap()).unwrap();
+/// The mock collector's handler, which passes each export to the test.
+async fn collect(State(exports): State<mpsc::UnboundedSender<Value>>, body: String) {
+    exports.send(serde_json::from_str(&body).unwrap()).unwrap();
 }
 
 #[tokio::test]
-async fn a_call_is_a_span_of_the_trace_that_its_caller_records() {
-    let (taken, mut told) = mpsc::unbounded_channel();
+async fn only_sampled_requests_are_exported_as_spans() {
+    let (sender, mut exports) = mpsc::unbounded_channel();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = config();
     config.otlp_endpoint = Some(format!("http://{}/below/", listener.local_addr().unwrap()));
-    let collector = Router::new().route("/below/v1/traces", post(take)).with_state(taken);
+    let collector = Router::new().route("/below/v1/traces", post(collect)).with_state(sender);
     tokio::spawn(async move { axum::serve(listener, collector).await });
     let handle = start(&Control::new(), config).await;
     let http = Http::to(&handle);
-    let ask = async |path: &str, flags: &str| {
+    let get_traced = async |path: &str, flags: &str| {
         let trace = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");
         http.request("GET", path).header("traceparent", trace).send().await.unwrap();
     };
+    // No trace, an unsampled trace, and a sampled trace.
     http.get("/v1/clients").await;
-    ask("/v1/clients", "00").await;
-    ask("/v1/preserver/nobody?", "01").await;
-    // The last ones are sent before it ends.
+    get_traced("/v1/clients", "00").await;
+    get_traced("/v1/preserver/nobody?", "01").await;
+    // A shutdown flushes the pending spans.
     handle.shutdown().await.unwrap();
-    let sent = told.recv().await.unwrap();
-    let spans = &sent["resourceSpans"][0]["scopeSpans"][0]["spans"];
-    assert_eq!(spans.as_array().unwrap().len(), 1, "{sent}");
+    let export = exports.recv().await.unwrap();
+    let spans = &export["resourceSpans"][0]["scopeSpans"][0]["spans"];
+    assert_eq!(spans.as_array().unwrap().len(), 1, "{export}");
     assert_eq!(spans[0]["name"], "GET /v1/preserver/{clientName}");
     assert_eq!(spans[0]["traceId"], "4bf92f3577b34da6a3ce929d0e0e4736");
     assert_eq!(spans[0]["attributes"][2], json!({"key": "url.path", "value": {"stringValue": "/v1/preserver/nobody"}}));
-    assert!(told.try_recv().is_err());
+    assert!(exports.try_recv().is_err());
 }

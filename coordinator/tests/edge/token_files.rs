@@ -1,4 +1,4 @@
-//! Tables of rights, and the tokens that they know.
+//! Builds the coordinator's `token_file`, which lists the callers and their permissions.
 
 use std::{fs, path::PathBuf};
 
@@ -9,50 +9,50 @@ use tempfile::TempDir;
 
 use crate::support::config;
 
-/// A table of rights that grows.
+/// A token file in a temporary directory. Changes reach the disk only with [`Self::write`] or [`Self::config`].
 pub(crate) struct Tokens {
     directory: TempDir,
-    /// Entries, each with its token.
+    /// Pairs of a token and its TOML entry. The token is empty for an entry from [`Self::add`].
     entries: Vec<(String, String)>,
-    drawn: u8,
+    issued: u8,
 }
 
 impl Tokens {
     pub(crate) fn new() -> Self {
-        Self { directory: tempfile::tempdir().unwrap(), entries: Vec::new(), drawn: 0 }
+        Self { directory: tempfile::tempdir().unwrap(), entries: Vec::new(), issued: 0 }
     }
 
     pub(crate) fn file(&self) -> PathBuf {
         self.directory.path().join("tokens.toml")
     }
 
-    /// Adds a caller with these fields. Returns its token.
+    /// Adds a caller named `caller-N` with these TOML fields, and returns its token.
     pub(crate) fn give(&mut self, fields: &str) -> String {
-        self.drawn += 1;
-        let token = encode_token(&[self.drawn; 32]);
+        self.issued += 1;
+        let token = encode_token(&[self.issued; 32]);
         let hash: String =
             digest(&SHA256, token.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        let entry = format!("[[token]]\nname = \"caller-{}\"\nsha256 = [\"{hash}\"]\n{fields}\n", self.drawn);
+        let entry = format!("[[token]]\nname = \"caller-{}\"\nsha256 = [\"{hash}\"]\n{fields}\n", self.issued);
         self.entries.push((token.clone(), entry));
         token
     }
 
-    /// Adds something else.
+    /// Adds raw TOML, such as a `[[certificate]]` entry.
     pub(crate) fn add(&mut self, text: &str) {
         self.entries.push((String::new(), text.to_owned()));
     }
 
-    /// Writes the file as the table is now.
+    /// Writes the current entries to the file.
     pub(crate) fn write(&self) {
         fs::write(self.file(), self.entries.iter().map(|(_, entry)| entry.as_str()).collect::<String>()).unwrap();
     }
 
-    /// Takes back what was given with this token.
-    pub(crate) fn take_back(&mut self, token: &str) {
-        self.entries.retain(|(given, _)| given != token);
+    /// Removes the caller with this token.
+    pub(crate) fn revoke(&mut self, token: &str) {
+        self.entries.retain(|(entry_token, _)| entry_token != token);
     }
 
-    /// A configuration with the table as it is now.
+    /// Writes the file, and returns a configuration that uses it.
     pub(crate) fn config(&self) -> Config {
         self.write();
         let mut config = config();

@@ -1,18 +1,18 @@
-//! What a real etcd answers to the calls by which the store uses it.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
+//! The client for etcd's JSON gateway, against a real etcd: transactions, leases, failover, authentication, quota and
+//! TLS.
 
 use std::time::Duration;
 
 use ratified_cluster::{
     Keys,
-    etcd::{Compare, ErrorClass, EtcdError, KeyRange, Op, OpResult, Revision, Txn},
-    machine::MachineError,
+    etcd::{Compare, ErrorClass, EtcdError, KeyRange, Op, OpResult, Revision, Txn, TxnResponse},
+    machine::{Machine, MachineError, Progress},
     membership::ProbeCompares,
 };
 use ratified_coordinator::store::etcd::{Gateway, GatewayOptions, Login, TlsFiles};
 use ratified_servers::Etcd;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn options(endpoints: &str) -> GatewayOptions {
     GatewayOptions {
@@ -31,23 +31,25 @@ fn put(key: &'static str, value: &'static str) -> Txn {
     Txn { then: vec![Op::put(key.into(), value.into())], ..Txn::default() }
 }
 
-fn read(op: Op) -> Txn {
+/// Returns an unconditional transaction with one operation.
+fn single_op(op: Op) -> Txn {
     Txn { then: vec![op], ..Txn::default() }
 }
 
-fn code(fault: &EtcdError) -> u32 {
-    match fault {
+/// Returns the gRPC status code of an error response.
+fn grpc_code(error: &EtcdError) -> u32 {
+    match error {
         EtcdError::Error { code, .. } => *code,
-        EtcdError::Unanswered(why) => panic!("{why}"),
+        EtcdError::Unanswered(cause) => panic!("{cause}"),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
+async fn transactions_compare_write_and_read_and_errors_are_classified() {
     let etcd = Etcd::start(1);
     let gateway = gateway(&etcd);
     gateway.check_versions().await.unwrap();
-    gateway.drive(ProbeCompares("x".parse::<Keys>().unwrap()), PATIENCE).await.unwrap();
+    gateway.drive(ProbeCompares("x".parse::<Keys>().unwrap()), TIMEOUT).await.unwrap();
 
     let all = KeyRange { from: "a".into(), to: Some("b".into()) };
     let create = Txn {
@@ -67,68 +69,66 @@ async fn transactions_compare_write_and_read_and_errors_say_whether_they_did() {
         otherwise: Vec::new(),
     };
     assert!(gateway.txn(&replace).await.unwrap().succeeded);
-    assert!(gateway.txn(&read(Op::get("a".into()))).await.unwrap().key_values(0).is_empty());
-    let then = gateway.txn(&read(Op::Range { keys: all.clone(), limit: 0, at: Some(first.revision) })).await.unwrap();
-    assert_eq!(then.key_values(0).len(), 2, "as it was");
+    assert!(gateway.txn(&single_op(Op::get("a".into()))).await.unwrap().key_values(0).is_empty());
+    let historical =
+        gateway.txn(&single_op(Op::Range { keys: all.clone(), limit: 0, at: Some(first.revision) })).await.unwrap();
+    assert_eq!(historical.key_values(0).len(), 2, "the old revision must still have both keys");
 
     gateway.compact(gateway.highest_revision()).await.unwrap();
-    let at = |revision| read(Op::Range { keys: all.clone(), limit: 0, at: Some(Revision(revision)) });
-    assert_eq!(gateway.txn(&at(1)).await.unwrap_err().classify(), ErrorClass::Compacted);
-    assert_eq!(gateway.txn(&at(1000)).await.unwrap_err().classify(), ErrorClass::Restored);
+    let read_at = |revision| single_op(Op::Range { keys: all.clone(), limit: 0, at: Some(Revision(revision)) });
+    assert_eq!(gateway.txn(&read_at(1)).await.unwrap_err().classify(), ErrorClass::Compacted);
+    assert_eq!(gateway.txn(&read_at(1000)).await.unwrap_err().classify(), ErrorClass::Restored);
     let large = Txn { then: vec![Op::put("a".into(), vec![0; 1_600_000].into())], ..Txn::default() };
-    assert!(matches!(gateway.drive(Once(large), PATIENCE).await, Err(MachineError::Refused(_))));
+    assert!(matches!(gateway.drive(SingleTxn(large), TIMEOUT).await, Err(MachineError::Refused(_))));
     assert!(gateway.db_size().await.unwrap().in_use > 0);
 }
 
-/// A machine of one question.
-struct Once(Txn);
+/// Wraps one transaction as a [`Machine`], so that `Gateway::drive` retries it.
+struct SingleTxn(Txn);
 
-impl ratified_cluster::machine::Machine for Once {
-    type Done = ratified_cluster::etcd::TxnResponse;
+impl Machine for SingleTxn {
+    type Done = TxnResponse;
 
     fn command(&self) -> Txn {
         self.0.clone()
     }
 
-    fn answer(
-        &mut self,
-        answer: ratified_cluster::etcd::TxnResponse,
-    ) -> Result<ratified_cluster::machine::Progress<ratified_cluster::etcd::TxnResponse>, MachineError> {
-        Ok(ratified_cluster::machine::Progress::Done(answer))
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<TxnResponse>, MachineError> {
+        Ok(Progress::Done(response))
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_takes_its_keys_with_it() {
+async fn revoking_a_lease_deletes_its_keys() {
     let etcd = Etcd::start(1);
     let gateway = gateway(&etcd);
     let lease = gateway.grant_lease(Duration::from_secs(600)).await.unwrap();
     let member = Op::Put { key: "m".into(), value: "v".into(), lease: Some(lease) };
-    gateway.txn(&read(member.clone())).await.unwrap();
+    gateway.txn(&single_op(member.clone())).await.unwrap();
     assert!(gateway.renew_lease(lease).await.unwrap());
     gateway.revoke_lease(lease).await.unwrap();
-    assert!(gateway.txn(&read(Op::get("m".into()))).await.unwrap().key_values(0).is_empty());
-    assert!(!gateway.renew_lease(lease).await.unwrap(), "it is gone");
-    assert_eq!(gateway.txn(&read(member)).await.unwrap_err().classify(), ErrorClass::Refused);
+    assert!(gateway.txn(&single_op(Op::get("m".into()))).await.unwrap().key_values(0).is_empty());
+    assert!(!gateway.renew_lease(lease).await.unwrap(), "the lease was revoked");
+    assert_eq!(gateway.txn(&single_op(member)).await.unwrap_err().classify(), ErrorClass::Refused);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_gone_or_silent_is_passed_over() {
+async fn dead_or_unresponsive_member_is_skipped() {
     let mut etcd = Etcd::start(3);
     let mut options = options(&etcd.endpoints());
     options.request_timeout = Duration::from_secs(1);
     let gateway = Gateway::new(options).unwrap();
     etcd.kill(0);
-    gateway.drive(Once(put("a", "1")), PATIENCE).await.unwrap();
+    gateway.drive(SingleTxn(put("a", "1")), TIMEOUT).await.unwrap();
     etcd.start_again(0);
     etcd.pause(1);
-    gateway.drive(Once(put("a", "2")), PATIENCE).await.unwrap();
+    gateway.drive(SingleTxn(put("a", "2")), TIMEOUT).await.unwrap();
     etcd.resume(1);
     assert_eq!(etcd.ctl(&["get", "a", "--print-value-only"]), "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_to_log_in_does_and_again_when_the_token_is_worth_nothing_any_more() {
+async fn gateway_logs_in_again_when_its_token_is_invalidated() {
     let etcd = Etcd::start(1);
     for arguments in [
         ["user", "add", "root:secret"].as_slice(),
@@ -147,10 +147,10 @@ async fn who_has_to_log_in_does_and_again_when_the_token_is_worth_nothing_any_mo
     let mut options = options(&etcd.endpoints());
     options.login = Some(Login { user: "ratified".to_owned(), password_file });
     let gateway = Gateway::new(options).unwrap();
-    gateway.drive(Once(put("ours/a", "1")), PATIENCE).await.unwrap();
-    let denied = gateway.drive(Once(put("theirs/a", "1")), PATIENCE).await;
+    gateway.drive(SingleTxn(put("ours/a", "1")), TIMEOUT).await.unwrap();
+    let denied = gateway.drive(SingleTxn(put("theirs/a", "1")), TIMEOUT).await;
     assert_eq!(denied, Err(MachineError::Refused("error 7: etcdserver: permission denied".to_owned())));
-    // Whoever has a token has lost it, as at its end.
+    // Turning authentication off and on invalidates every token, as expiry would.
     let invalidate = || {
         etcd.ctl(&["--user=root:secret", "auth", "disable"]);
         etcd.ctl(&["auth", "enable"]);
@@ -158,44 +158,45 @@ async fn who_has_to_log_in_does_and_again_when_the_token_is_worth_nothing_any_mo
     invalidate();
     gateway.txn(&put("ours/a", "2")).await.unwrap();
     invalidate();
-    let lease = gateway.grant_lease(PATIENCE).await.unwrap();
+    let lease = gateway.grant_lease(TIMEOUT).await.unwrap();
     invalidate();
     assert!(gateway.renew_lease(lease).await.unwrap());
     gateway.revoke_lease(lease).await.unwrap();
 }
 
-/// etcd applies it and answers with an error: nothing can be said of it but that it may be there.
+/// etcd applies this write but returns an error, so the caller must assume that it may have taken effect.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_write_beyond_the_quota_is_refused_and_may_be_there() {
+async fn write_that_exceeds_the_quota_has_an_unknown_result() {
     let etcd = Etcd::start_with(1, &["--quota-backend-bytes=1048576"]);
     let gateway = gateway(&etcd);
     let large = Txn { then: vec![Op::put("a".into(), vec![0; 600_000].into())], ..Txn::default() };
     let full = loop {
         match gateway.txn(&large).await {
             Ok(_) => {}
-            Err(fault) => break fault,
+            Err(error) => break error,
         }
     };
-    assert_eq!((code(&full), full.classify()), (8, ErrorClass::Again));
-    // Then all that writes is refused, and reads go on.
-    assert_eq!(code(&gateway.txn(&put("b", "1")).await.unwrap_err()), 8);
-    gateway.txn(&read(Op::get("b".into()))).await.unwrap();
+    // Code 8 is `RESOURCE_EXHAUSTED`.
+    assert_eq!((grpc_code(&full), full.classify()), (8, ErrorClass::Again));
+    // From then on etcd rejects writes, but still serves reads.
+    assert_eq!(grpc_code(&gateway.txn(&put("b", "1")).await.unwrap_err()), 8);
+    gateway.txn(&single_op(Op::get("b".into()))).await.unwrap();
     gateway.compact(gateway.highest_revision()).await.unwrap();
     etcd.ctl(&["defrag"]);
     etcd.ctl(&["alarm", "disarm"]);
-    gateway.drive(Once(put("b", "1")), PATIENCE).await.unwrap();
+    gateway.drive(SingleTxn(put("b", "1")), TIMEOUT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_is_asked_over_tls_if_its_certificate_is_trusted() {
+async fn tls_to_etcd_requires_a_trusted_certificate() {
     let etcd = Etcd::start_with_tls(1);
-    let asked = async |ca: Option<std::path::PathBuf>| {
+    let put_trusting = async |ca: Option<std::path::PathBuf>| {
         let mut options = options(&etcd.endpoints());
         options.tls.ca = ca;
         Gateway::new(options).unwrap().txn(&put("a", "1")).await
     };
-    asked(Some(etcd.certificate())).await.unwrap();
-    let stranger = Etcd::start_with_tls(1);
-    let refused = asked(Some(stranger.certificate())).await.unwrap_err();
-    assert!(refused.to_string().contains("certificate"), "{refused}");
+    put_trusting(Some(etcd.certificate())).await.unwrap();
+    let other_etcd = Etcd::start_with_tls(1);
+    let error = put_trusting(Some(other_etcd.certificate())).await.unwrap_err();
+    assert!(error.to_string().contains("certificate"), "{error}");
 }

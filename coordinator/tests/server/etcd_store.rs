@@ -1,5 +1,8 @@
-//! Partitions in a real etcd: what is written is there for the next owner, and the one before is kept out.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
+//! The etcd store against a real etcd: the next owner of a partition finds every acknowledged write, and the previous
+//! owner is fenced.
+//!
+//! A partition is a set of clients with its own log. A node may claim it only after the owner's lease has ended. In
+//! these tests' keys, the first byte is the record type: 2 is a client, 5 an unfinished transaction and 7 a payload.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,21 +27,21 @@ use ratified_servers::{Cutter, Etcd, cutter::Side, process::wait_for};
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const FOLD_LATE: CompactionThresholds = CompactionThresholds { bytes: 1 << 20, entries: 1000 };
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RARE_COMPACTION: CompactionThresholds = CompactionThresholds { bytes: 1 << 20, entries: 1000 };
 
-/// A cluster of one partition in an etcd, and the runtime of those who use it.
+/// A cluster with one partition in etcd, and the runtime that its nodes use.
 struct Cluster {
     runtime: Runtime,
     gateway: Arc<Gateway>,
     keys: Keys,
 }
 
-/// Everything that a load visits.
+/// A store's records, by key.
 pub(crate) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl Cluster {
-    fn of(endpoints: &str) -> Self {
+    fn bootstrap(endpoints: &str) -> Self {
         let gateway = Gateway::new(GatewayOptions {
             endpoints: endpoints.split(',').map(|endpoint| endpoint.parse().unwrap()).collect(),
             request_timeout: Duration::from_secs(1),
@@ -47,45 +50,53 @@ impl Cluster {
         });
         let runtime = Runtime::new().unwrap();
         let cluster = Self { runtime, gateway: Arc::new(gateway.unwrap()), keys: "r".parse().unwrap() };
-        let (cluster_id, partitions) = (Uuid::from_u128(9), Partitions::ONE);
+        let cluster_id = Uuid::from_u128(9);
+        let partitions = Partitions::ONE;
         let wanted = Meta { cluster_id, partitions, state: ClusterState::Ready };
         cluster.run(BootstrapCluster::new(cluster.keys.clone(), wanted));
         cluster
     }
 
+    /// Runs a sequence of etcd transactions to completion.
     fn run<M: Machine>(&self, machine: M) -> M::Done {
-        self.runtime.block_on(self.gateway.drive(machine, PATIENCE)).unwrap()
+        self.runtime.block_on(self.gateway.drive(machine, TIMEOUT)).unwrap()
     }
 
-    /// A node comes, and would use the partition.
-    fn join(&self, number: u128, fold: CompactionThresholds) -> (LeaseId, EtcdStore) {
-        self.join_for(number, fold, PATIENCE)
+    /// Registers node `number`, and returns its lease and its store. The partition is not claimed yet.
+    fn join(&self, number: u128, compaction: CompactionThresholds) -> (LeaseId, EtcdStore) {
+        self.join_with_timeout(number, compaction, TIMEOUT)
     }
 
-    /// The same of one that waits so long for an answer.
-    fn join_for(&self, number: u128, fold: CompactionThresholds, patience: Duration) -> (LeaseId, EtcdStore) {
+    /// Like [`Self::join`], with a timeout for the store's requests.
+    fn join_with_timeout(
+        &self,
+        number: u128,
+        compaction: CompactionThresholds,
+        timeout: Duration,
+    ) -> (LeaseId, EtcdStore) {
         let grant = || self.runtime.block_on(self.gateway.grant_lease(Duration::from_secs(600))).ok();
         let lease = wait_for("a lease", grant);
-        let (node, url) = (NodeId::new(Uuid::from_u128(number)), format!("http://{number}"));
-        let (version, refuses) = ("1".to_owned(), BTreeSet::new());
-        let member = Member { url: url.clone(), version, is_leaving: false, refuses };
+        let node = NodeId::new(Uuid::from_u128(number));
+        let url = format!("http://{number}");
+        let member = Member { url: url.clone(), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() };
         self.run(RegisterMember::new(&self.keys, node, &member, lease));
         let view: Arc<View> = Arc::new(self.run(ReadView::new(self.keys.clone())));
-        let seat = ClaimRequest { keys: self.keys.clone(), view, partition: Partition::FIRST, node, url };
-        let options = EtcdOptions { patience, max_entry_bytes: 256 * 1024, fold };
-        (lease, EtcdStore::new(self.gateway.clone(), self.runtime.handle().clone(), options, seat))
+        let claim_request = ClaimRequest { keys: self.keys.clone(), view, partition: Partition::FIRST, node, url };
+        let options = EtcdOptions { patience: timeout, max_entry_bytes: 256 * 1024, fold: compaction };
+        (lease, EtcdStore::new(self.gateway.clone(), self.runtime.handle().clone(), options, claim_request))
     }
 
-    /// The lease of a node runs out.
+    /// Revokes a node's lease, as if it had expired.
     fn expire(&self, lease: LeaseId) {
         wait_for("the end of a lease", || {
-            let ended = self.runtime.block_on(self.gateway.revoke_lease(lease)).map_err(|fault| fault.classify());
-            matches!(ended, Ok(()) | Err(ErrorClass::Refused)).then_some(())
+            let result = self.runtime.block_on(self.gateway.revoke_lease(lease)).map_err(|error| error.classify());
+            // etcd rejects the request if an earlier attempt has already revoked the lease.
+            matches!(result, Ok(()) | Err(ErrorClass::Refused)).then_some(())
         });
     }
 }
 
-/// Claims the partition and reads it back.
+/// Claims the store and loads it. Returns the claim, which is the fencing token for writes, and the records.
 pub(crate) fn load(store: &mut dyn Store, nonce: u128) -> (Claim, Records) {
     let nonce = LoadNonce::new(Uuid::from_u128(nonce));
     let loads = store.claim(nonce).unwrap().unwrap();
@@ -98,6 +109,7 @@ pub(crate) fn load(store: &mut dyn Store, nonce: u128) -> (Claim, Records) {
     (Claim { loads, nonce }, records)
 }
 
+/// Builds a batch from keys and values. A value of `None` deletes the key.
 pub(crate) fn batch(number: u64, changes: &[(&str, Option<&str>)]) -> Batch {
     let change = |(key, value): &(&str, Option<&str>)| Change {
         key: key.as_bytes().to_owned(),
@@ -111,61 +123,66 @@ pub(crate) fn records(expected: &[(&str, &str)]) -> Records {
 }
 
 #[test]
-fn who_takes_a_partition_finds_all_that_was_acknowledged_and_the_one_before_writes_nothing_more() {
+fn new_owner_finds_acknowledged_writes_and_fences_the_previous_owner() {
     let etcd = Etcd::start(1);
-    let cluster = Cluster::of(&etcd.endpoints());
-    let (lease, mut first) = cluster.join(1, FOLD_LATE);
-    let (of_first, empty) = load(&mut first, 1);
+    let cluster = Cluster::bootstrap(&etcd.endpoints());
+    let (lease, mut first) = cluster.join(1, RARE_COMPACTION);
+    let (first_claim, empty) = load(&mut first, 1);
     assert_eq!(empty, Records::new());
-    first.write(of_first, batch(1, &[("\x02a", Some("1")), ("\x05a\0", Some("1"))])).unwrap();
-    first.confirm(of_first).unwrap();
+    first.write(first_claim, batch(1, &[("\x02a", Some("1")), ("\x05a\0", Some("1"))])).unwrap();
+    first.confirm(first_claim).unwrap();
 
-    let (_, mut early) = cluster.join(2, FOLD_LATE);
-    let refused = early.claim(LoadNonce::new(Uuid::from_u128(2))).unwrap_err();
-    assert_eq!(refused.to_string(), "claim was rejected: the cluster changed concurrently", "its holder lives");
+    let (_, mut early) = cluster.join(2, RARE_COMPACTION);
+    let error = early.claim(LoadNonce::new(Uuid::from_u128(2))).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "claim was rejected: the cluster changed concurrently",
+        "the owner's lease is still valid"
+    );
     cluster.expire(lease);
-    let (lease, mut second) = cluster.join(3, FOLD_LATE);
-    let (of_second, found) = load(&mut second, 3);
+    let (lease, mut second) = cluster.join(3, RARE_COMPACTION);
+    let (second_claim, found) = load(&mut second, 3);
     assert_eq!(found, records(&[("\x02a", "1"), ("\x05a\0", "1")]));
-    assert!(of_second.loads > of_first.loads);
+    assert!(second_claim.loads > first_claim.loads);
 
-    let late = first.write(of_first, batch(2, &[("\x02a", Some("late"))])).unwrap_err();
+    let late = first.write(first_claim, batch(2, &[("\x02a", Some("late"))])).unwrap_err();
     assert_eq!(late.kind(), ErrorKind::LostOwnership, "{late}");
-    assert_eq!(first.confirm(of_first).unwrap_err().kind(), ErrorKind::LostOwnership);
-    second.write(of_second, batch(2, &[("\x02a", Some("2"))])).unwrap();
+    assert_eq!(first.confirm(first_claim).unwrap_err().kind(), ErrorKind::LostOwnership);
+    second.write(second_claim, batch(2, &[("\x02a", Some("2"))])).unwrap();
     cluster.expire(lease);
-    let (_, mut third) = cluster.join(4, FOLD_LATE);
+    let (_, mut third) = cluster.join(4, RARE_COMPACTION);
     assert_eq!(load(&mut third, 4).1, records(&[("\x02a", "2"), ("\x05a\0", "1")]));
 }
 
 #[test]
-fn a_write_whose_answer_is_lost_is_written_once() {
+fn write_whose_response_is_lost_is_applied_once() {
     let etcd = Etcd::start(1);
     let cutter = Cutter::start(etcd.address(0));
-    let cluster = Cluster::of(&format!("http://{},{}", cutter.address(), etcd.endpoints()));
-    let (lease, mut store) = cluster.join(1, FOLD_LATE);
+    let cluster = Cluster::bootstrap(&format!("http://{},{}", cutter.address(), etcd.endpoints()));
+    let (lease, mut store) = cluster.join(1, RARE_COMPACTION);
     let (claim, _) = load(&mut store, 1);
     cutter.cut_after(Side::Server, 1);
     store.write(claim, batch(1, &[("\x02a", Some("1"))])).unwrap();
     assert!(cutter.has_cut());
     store.write(claim, batch(2, &[("\x02b", Some("2"))])).unwrap();
-    // The first entry is the claim's.
+    // The log has one entry for the claim, and one for each batch.
     assert_eq!(etcd.ctl(&["get", "r/log/", "--prefix", "--keys-only"]).split_whitespace().count(), 3);
     cluster.expire(lease);
-    let (_, mut next) = cluster.join(2, FOLD_LATE);
+    let (_, mut next) = cluster.join(2, RARE_COMPACTION);
     assert_eq!(load(&mut next, 2).1, records(&[("\x02a", "1"), ("\x02b", "2")]));
 }
 
 #[test]
-fn the_log_is_folded_while_it_is_written_and_nothing_is_lost_by_it() {
+fn compaction_during_writes_bounds_the_log_and_loses_nothing() {
     let etcd = Etcd::start(1);
-    let cluster = Cluster::of(&etcd.endpoints());
-    let often = CompactionThresholds { bytes: 1 << 20, entries: 10 };
-    let (lease, mut store) = cluster.join(1, often);
+    let cluster = Cluster::bootstrap(&etcd.endpoints());
+    let frequent_compaction = CompactionThresholds { bytes: 1 << 20, entries: 10 };
+    let (lease, mut store) = cluster.join(1, frequent_compaction);
     let (claim, _) = load(&mut store, 1);
     let mut expected = Records::new();
     for number in 1..=300_u64 {
-        let (client, payload) = (format!("\x02c{}", number % 7), format!("\x07c{}\0", number % 40));
+        let client = format!("\x02c{}", number % 7);
+        let payload = format!("\x07c{}\0", number % 40);
         let value = number.to_string();
         let payload_value = (number % 3 > 0).then_some(value.as_str());
         store
@@ -178,62 +195,67 @@ fn the_log_is_folded_while_it_is_written_and_nothing_is_lost_by_it() {
         };
     }
     let entries = etcd.ctl(&["get", "r/log/", "--prefix", "--keys-only"]).split_whitespace().count();
-    assert!(entries <= 41, "writes wait for a fold at four times its beginning: {entries}");
+    assert!(entries <= 41, "writes must wait at four times the compaction threshold: {entries}");
     drop(store);
     cluster.expire(lease);
-    let (_, mut next) = cluster.join(2, often);
+    let (_, mut next) = cluster.join(2, frequent_compaction);
     assert_eq!(load(&mut next, 2).1, expected);
 }
 
-/// The five steps of KAFKA-21349, with etcd's members in the place of brokers: a decision reaches its leader and not all others,
-/// and who takes over next may see it or not. What that one has told must stand when it is gone as well.
-fn what_the_second_owner_told_stands(followers_cut: usize) {
+/// Replays KAFKA-21349, with etcd members in place of brokers. A commit reaches the leader but not every follower, so
+/// the next owner may or may not see it. The outcome that this owner reports must survive its own failure.
+fn assert_second_owners_outcome_is_final(paused_followers: usize) {
     let mut etcd = Etcd::start(3);
     let leader = wait_for("a leader", || etcd.leader());
-    // It is asked first.
-    let cluster = Cluster::of(&format!("http://{},{}", etcd.address(leader), etcd.endpoints()));
-    let soon = Duration::from_millis(300);
-    let (lease, mut first) = cluster.join_for(1, FOLD_LATE, soon);
+    // List the leader first, so that requests go to it.
+    let cluster = Cluster::bootstrap(&format!("http://{},{}", etcd.address(leader), etcd.endpoints()));
+    let short_timeout = Duration::from_millis(300);
+    let (lease, mut first) = cluster.join_with_timeout(1, RARE_COMPACTION, short_timeout);
     let (claim, _) = load(&mut first, 1);
     first.write(claim, batch(1, &[("\x05a\0", Some("open"))])).unwrap();
 
-    // 1. The decision is on the leader's disk, and on that of one other or of none. Then the leader dies, and its writer.
+    // 1. The commit reaches the leader and at most one follower. Then the leader and the first owner die.
     let followers: Vec<_> = (0..3).filter(|member| *member != leader).collect();
-    followers[..followers_cut].iter().for_each(|member| etcd.pause(*member));
+    for member in &followers[..paused_followers] {
+        etcd.pause(*member);
+    }
     let written = first.write(claim, batch(2, &[("\x05a\0", None), ("\x02a", Some("committed"))]));
-    assert_eq!(written.is_ok(), followers_cut == 1, "a majority has it, or not");
+    assert_eq!(written.is_ok(), paused_followers == 1, "the write must succeed exactly if it reaches a majority");
     etcd.kill(leader);
-    followers[..followers_cut].iter().for_each(|member| etcd.resume(*member));
+    for member in &followers[..paused_followers] {
+        etcd.resume(*member);
+    }
     drop(first);
 
-    // 2. Another one loads, and acts on what it finds.
+    // 2. A second owner loads the partition. It aborts the transaction unless it finds the commit.
     cluster.expire(lease);
-    let (lease, mut second) = cluster.join(2, FOLD_LATE);
+    let (lease, mut second) = cluster.join(2, RARE_COMPACTION);
     let (claim, found) = load(&mut second, 2);
     let is_committed = found == records(&[("\x02a", "committed")]);
-    assert!(is_committed || found == records(&[("\x05a\0", "open")]), "all of the decision or nothing: {found:?}");
-    assert!(is_committed || written.is_err(), "it was acknowledged");
-    let told = if is_committed { "committed" } else { "aborted" };
-    second.write(claim, batch(3 - u64::from(!is_committed), &[("\x05a\0", None), ("\x02a", Some(told))])).unwrap();
+    assert!(is_committed || found == records(&[("\x05a\0", "open")]), "the batch must be atomic: {found:?}");
+    assert!(is_committed || written.is_err(), "an acknowledged commit was lost");
+    let outcome = if is_committed { "committed" } else { "aborted" };
+    let next_batch = if is_committed { 3 } else { 2 };
+    second.write(claim, batch(next_batch, &[("\x05a\0", None), ("\x02a", Some(outcome))])).unwrap();
 
-    // 3. The old leader is back with what it had on its disk; the new one dies, and the second owner.
+    // 3. The old leader returns with its log. Then the current leader and the second owner die.
     etcd.start_again(leader);
-    let next = wait_for("another leader", || etcd.leader());
-    etcd.kill(next);
+    let new_leader = wait_for("another leader", || etcd.leader());
+    etcd.kill(new_leader);
     drop(second);
 
-    // 4. and 5. The third one finds what the second one told, and nothing else.
+    // 4. A third owner must find exactly the outcome that the second owner wrote.
     cluster.expire(lease);
-    let (_, mut third) = cluster.join(3, FOLD_LATE);
-    assert_eq!(load(&mut third, 3).1, records(&[("\x02a", told)]));
+    let (_, mut third) = cluster.join(3, RARE_COMPACTION);
+    assert_eq!(load(&mut third, 3).1, records(&[("\x02a", outcome)]));
 }
 
 #[test]
-fn kafka_21349_a_decision_that_no_other_member_has_got() {
-    what_the_second_owner_told_stands(2);
+fn kafka_21349_commit_that_reached_no_follower() {
+    assert_second_owners_outcome_is_final(2);
 }
 
 #[test]
-fn kafka_21349_a_decision_that_one_other_member_has_got() {
-    what_the_second_owner_told_stands(1);
+fn kafka_21349_commit_that_reached_one_follower() {
+    assert_second_owners_outcome_is_final(1);
 }

@@ -1,22 +1,22 @@
-//! What a caller meets over HTTP, whatever the state machine says.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
-
-use crate::support;
+//! The HTTP API in general: routing, validation, body limits, response headers, and one pass through the protocol's
+//! calls. The transaction rules themselves are tested in `ratified-core`.
 
 use ratified_coordinator::{Coordinator, store::MemoryStore};
 use serde_json::{Value, json};
-use support::{Answer, Control, Http, T1, T2, TestStore, config, start};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::support::{Control, Http, Response, T1, T2, TestStore, config, start};
+
 #[tokio::test]
-async fn refusals_come_in_the_order_of_the_protocol() {
+async fn errors_follow_the_precedence_of_the_protocol() {
     let control = Control::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let http = Http::to(&handle);
     let huge = "x".repeat(1024 * 1024 + 1);
-    let small = r#"{"epoch":"one"}"#;
-    let good = r#"{"epoch":1}"#;
+    let invalid = r#"{"epoch":"one"}"#;
+    let valid = r#"{"epoch":1}"#;
+    // Each row fixes the error of the row above, which reveals the next error.
     for (method, path, body, media_type, expected, detail) in [
         ("DELETE", "/v1/nothing", huge.as_str(), "text/plain", (404, "ROUTE_NOT_FOUND"), "/v1/nothing: "),
         ("DELETE", "/v1/clients/b%20d/txns/x", &huge, "text/plain", (405, "METHOD_NOT_ALLOWED"), "/v1/clients/"),
@@ -34,28 +34,28 @@ async fn refusals_come_in_the_order_of_the_protocol() {
         (
             "PUT",
             &format!("/v1/clients/c/txns/{T1}"),
-            small,
+            invalid,
             "text/plain",
             (415, "UNSUPPORTED_MEDIA_TYPE"),
             "Content-Type: ",
         ),
-        ("PUT", &format!("/v1/clients/c/txns/{T1}"), small, "application/json", (400, "INVALID_ARGUMENT"), "epoch: "),
-        ("PUT", &format!("/v1/clients/c/txns/{T1}"), good, "application/json", (503, "COORDINATOR_LOADING"), ""),
+        ("PUT", &format!("/v1/clients/c/txns/{T1}"), invalid, "application/json", (400, "INVALID_ARGUMENT"), "epoch: "),
+        ("PUT", &format!("/v1/clients/c/txns/{T1}"), valid, "application/json", (503, "COORDINATOR_LOADING"), ""),
     ] {
         let request = http.request(method, path).header("content-type", media_type).body(body.to_owned());
-        let answer = Answer::read(request.send().await.unwrap()).await;
-        assert_eq!(answer.refusal(), expected, "{method} {path}");
-        assert!(answer.body["detail"].as_str().unwrap().starts_with(detail), "{answer:?}");
-        assert_eq!(answer.header("ratified-store"), None, "which store it is, is not known while loading");
+        let response = Response::read(request.send().await.unwrap()).await;
+        assert_eq!(response.rejection(), expected, "{method} {path}");
+        assert!(response.body["detail"].as_str().unwrap().starts_with(detail), "{response:?}");
+        assert_eq!(response.header("ratified-store"), None, "the store's id is unknown while loading");
     }
     control.release();
     handle.loaded().await.unwrap();
-    let answer = http.put(&format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1})).await;
-    assert_eq!(answer.refusal(), (404, "CLIENT_NOT_FOUND"));
+    let response = http.put(&format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1})).await;
+    assert_eq!(response.rejection(), (404, "CLIENT_NOT_FOUND"));
 }
 
 #[tokio::test]
-async fn while_loading_only_operators_are_answered() {
+async fn only_informational_routes_are_served_while_loading() {
     let control = Control::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
@@ -64,33 +64,33 @@ async fn while_loading_only_operators_are_answered() {
     {
         assert_eq!(http.get(path).await.status, status, "{path}");
     }
-    let alone = |id, state, loads| {
+    let single_node = |id, state, loads| {
         let owners = json!([{"partition": 0, "state": state, "url": null, "loads": loads}]);
         json!({"clusterId": id, "partitions": 1, "members": [], "owners": owners})
     };
-    assert_eq!(http.get("/v1/cluster").await.body, alone(Value::Null, "LOADING", 0));
+    assert_eq!(http.get("/v1/cluster").await.body, single_node(Value::Null, "LOADING", 0));
     for path in ["/readyz", "/v1/clients", "/v1/txns", "/v1/preserver/c", "/v1/participants/p/decisions"] {
-        assert_eq!(http.get(path).await.refusal(), (503, "COORDINATOR_LOADING"), "{path}");
+        assert_eq!(http.get(path).await.rejection(), (503, "COORDINATOR_LOADING"), "{path}");
     }
     control.release();
     handle.loaded().await.unwrap();
     assert_eq!(http.get("/readyz").await.body, json!({"status": "ready"}));
     assert_eq!(http.get("/healthz").await.body, json!({"status": "alive"}));
     let cluster_id = json!(handle.store_id().unwrap().cluster_id());
-    assert_eq!(http.get("/v1/cluster").await.body, alone(cluster_id, "SERVING", 1));
+    assert_eq!(http.get("/v1/cluster").await.body, single_node(cluster_id, "SERVING", 1));
     assert_eq!(http.get("/v1").await.body["protocol"], "v1");
     assert_eq!(http.get("/openapi.json").await.body["openapi"], "3.1.0");
 }
 
 #[tokio::test]
-async fn every_answer_names_its_store() {
+async fn every_response_identifies_the_store() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     let store = handle.store_id().unwrap().to_string();
     assert!(store.ends_with(".1"), "{store}");
     let load = http.get("/v1").await.header("ratified-load").map(str::to_owned);
     assert_eq!(load.as_ref().map(String::len), Some(32));
-    let mut answers = vec![http.open("c").await, http.begin("c", T1).await, http.begin("d", T1).await];
+    let mut responses = vec![http.open("c").await, http.begin("c", T1).await, http.begin("d", T1).await];
     for (method, path) in [
         ("GET", "/v1"),
         ("GET", "/metrics"),
@@ -100,17 +100,17 @@ async fn every_answer_names_its_store() {
         ("HEAD", "/readyz"),
         ("GET", "/v1/clients?x=1"),
     ] {
-        answers.push(Answer::read(http.request(method, path).send().await.unwrap()).await);
+        responses.push(Response::read(http.request(method, path).send().await.unwrap()).await);
     }
-    for answer in answers {
-        assert_eq!(answer.header("ratified-store"), Some(store.as_str()), "{answer:?}");
-        assert_eq!(answer.header("ratified-load"), load.as_deref(), "{answer:?}");
-        assert_eq!(answer.header("cache-control"), Some("no-store"), "{answer:?}");
+    for response in responses {
+        assert_eq!(response.header("ratified-store"), Some(store.as_str()), "{response:?}");
+        assert_eq!(response.header("ratified-load"), load.as_deref(), "{response:?}");
+        assert_eq!(response.header("cache-control"), Some("no-store"), "{response:?}");
     }
 }
 
 #[tokio::test]
-async fn a_name_is_the_same_raw_and_percent_encoded() {
+async fn percent_encoded_name_equals_the_raw_name() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     assert_eq!(http.open("a.b_c:d@e~f-g").await.body["epoch"], 1);
@@ -124,28 +124,28 @@ async fn a_name_is_the_same_raw_and_percent_encoded() {
         ("-a", (400, "INVALID_ARGUMENT")),
         ("a/b", (404, "ROUTE_NOT_FOUND")),
     ] {
-        assert_eq!(http.open(name).await.refusal(), expected, "{name}");
+        assert_eq!(http.open(name).await.rejection(), expected, "{name}");
     }
 }
 
 #[tokio::test]
-async fn methods_a_path_does_not_take_are_refused_with_those_it_takes() {
+async fn unsupported_method_is_rejected_with_an_allow_header() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     let path = format!("/v1/clients/c/txns/{T1}");
-    let answer = Answer::read(http.request("PATCH", &path).send().await.unwrap()).await;
-    assert_eq!(answer.refusal(), (405, "METHOD_NOT_ALLOWED"));
-    assert_eq!(answer.header("allow"), Some("PUT, GET, HEAD, OPTIONS"));
-    let answer = Answer::read(http.request("OPTIONS", &path).send().await.unwrap()).await;
-    assert_eq!((answer.status, answer.header("allow")), (204, Some("PUT, GET, HEAD, OPTIONS")));
-    let answer = Answer::read(http.request("HEAD", "/v1").send().await.unwrap()).await;
-    assert_eq!(answer.status, 200);
-    let answer = Answer::read(http.request("HEAD", "/v1/clients/c/open").send().await.unwrap()).await;
-    assert_eq!(answer.status, 405);
+    let response = Response::read(http.request("PATCH", &path).send().await.unwrap()).await;
+    assert_eq!(response.rejection(), (405, "METHOD_NOT_ALLOWED"));
+    assert_eq!(response.header("allow"), Some("PUT, GET, HEAD, OPTIONS"));
+    let response = Response::read(http.request("OPTIONS", &path).send().await.unwrap()).await;
+    assert_eq!((response.status, response.header("allow")), (204, Some("PUT, GET, HEAD, OPTIONS")));
+    let response = Response::read(http.request("HEAD", "/v1").send().await.unwrap()).await;
+    assert_eq!(response.status, 200);
+    let response = Response::read(http.request("HEAD", "/v1/clients/c/open").send().await.unwrap()).await;
+    assert_eq!(response.status, 405);
 }
 
 #[tokio::test]
-async fn query_parameters_are_known_once_and_of_their_form() {
+async fn unknown_repeated_or_malformed_query_parameters_are_rejected() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -161,29 +161,31 @@ async fn query_parameters_are_known_once_and_of_their_form() {
         ("/v1/participants/p/decisions?waitMs=x", "waitMs: must be a whole number"),
         ("/v1/preserver/c?waitMs=1", "waitMs: unknown query parameter"),
     ] {
-        let answer = http.get(path).await;
-        assert_eq!(answer.refusal(), (400, "INVALID_ARGUMENT"), "{path}");
-        assert!(answer.body["detail"].as_str().unwrap().starts_with(detail), "{path}: {answer:?}");
+        let response = http.get(path).await;
+        assert_eq!(response.rejection(), (400, "INVALID_ARGUMENT"), "{path}");
+        assert!(response.body["detail"].as_str().unwrap().starts_with(detail), "{path}: {response:?}");
     }
     for path in [
+        // An out-of-range page size is clamped, and an empty filter matches everything.
         "/v1/clients?pageSize=0",
         "/v1/clients?pageSize=99999999999999999999999",
         "/v1/clients?prefix=",
         "/v1/txns?state=OPEN&client=c&clientPrefix=c&olderThanMs=0&pageSize=1",
         "/v1/txns?",
     ] {
-        let answer = http.get(path).await;
-        assert_eq!((answer.status, answer.body["items"].as_array().map(Vec::len)), (200, Some(1)), "{path}");
+        let response = http.get(path).await;
+        assert_eq!((response.status, response.body["items"].as_array().map(Vec::len)), (200, Some(1)), "{path}");
     }
 }
 
 #[tokio::test]
-async fn bodies_are_taken_up_to_their_bounds() {
+async fn bodies_are_accepted_up_to_the_size_limit() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let padded = |bytes: usize, body: &str| format!("{}{body}", " ".repeat(bytes - body.len()));
-    let (single, batch) = (format!("/v1/clients/c/txns/{T1}"), "/v1/clients/c/batch".to_owned());
+    let single = format!("/v1/clients/c/txns/{T1}");
+    let batch = "/v1/clients/c/batch".to_owned();
     let mib = 1024 * 1024;
     for (method, path, bytes, status) in [
         ("PUT", &single, mib, 201),
@@ -194,13 +196,13 @@ async fn bodies_are_taken_up_to_their_bounds() {
     ] {
         let body = padded(bytes, if method == "PUT" { r#"{"epoch":1}"# } else { r#"{"operations":[]}"# });
         let request = http.request(method, path).header("content-type", "application/json; charset=utf-8");
-        let answer = Answer::read(request.body(body).send().await.unwrap()).await;
-        assert_eq!(answer.status, status, "{path} {bytes}");
+        let response = Response::read(request.body(body).send().await.unwrap()).await;
+        assert_eq!(response.status, status, "{path} {bytes}");
     }
 }
 
 #[tokio::test]
-async fn bodies_of_untold_length_have_the_same_bounds() {
+async fn chunked_bodies_have_the_same_size_limit() {
     let handle = start(&Control::new(), config()).await;
     Http::to(&handle).open("c").await;
     for (bytes, status) in [(1024 * 1024, "201"), (1024 * 1024 + 1, "413")] {
@@ -212,53 +214,53 @@ async fn bodies_of_untold_length_have_the_same_bounds() {
         let body = format!("{}{{\"epoch\":1}}", " ".repeat(bytes - 11));
         let chunked = format!("{head}{bytes:x}\r\n{body}\r\n0\r\n\r\n");
         stream.write_all(chunked.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert_eq!(answer.split(' ').nth(1), Some(status), "{bytes}: {answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert_eq!(response.split(' ').nth(1), Some(status), "{bytes}: {response}");
     }
 }
 
 #[tokio::test]
-async fn a_compressed_body_is_refused_by_its_coding_and_not_by_its_bytes() {
+async fn compressed_body_is_rejected_by_its_content_encoding() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let path = format!("/v1/clients/c/txns/{T1}");
     for (coding, expected) in [("gzip", (415, "UNSUPPORTED_MEDIA_TYPE")), ("identity", (201, ""))] {
         let request = http.request("PUT", &path).header("content-encoding", coding).body(r#"{"epoch":1}"#);
-        let answer = Answer::read(request.send().await.unwrap()).await;
-        let code = answer.body["code"].as_str().unwrap_or_default();
-        assert_eq!((answer.status, code), expected, "{coding}: {answer:?}");
+        let response = Response::read(request.send().await.unwrap()).await;
+        let code = response.body["code"].as_str().unwrap_or_default();
+        assert_eq!((response.status, code), expected, "{coding}: {response:?}");
     }
 }
 
 #[tokio::test]
-async fn an_absent_body_is_an_empty_object() {
+async fn missing_body_is_an_empty_object() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
     http.post(&format!("/v1/clients/c/txns/{T1}/prepare"), json!({"epoch": 1})).await;
     let request = http.request("POST", &format!("/v1/clients/c/txns/{T1}/commit"));
-    let answer = Answer::read(request.send().await.unwrap()).await;
-    assert_eq!((answer.status, answer.body["state"].as_str()), (200, Some("COMMITTED")));
+    let response = Response::read(request.send().await.unwrap()).await;
+    assert_eq!((response.status, response.body["state"].as_str()), (200, Some("COMMITTED")));
 }
 
 #[tokio::test]
-async fn every_call_of_the_protocol_is_answered() {
+async fn protocol_calls_work_end_to_end() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     let txn = |id: &str| format!("/v1/clients/c/txns/{id}");
     assert_eq!(http.open("c").await.body["newestTxnId"], json!(null));
     let body = json!({"epoch": 1, "participants": ["p"], "requirePrepare": true, "labels": {"k": "v"}});
     assert_eq!(http.put(&txn(T1), body).await.status, 201);
-    let answer = http.put(&format!("{}/participants/q", txn(T1)), json!({"epoch": 1})).await;
-    assert_eq!((answer.status, answer.body["participants"].as_array().map(Vec::len)), (201, Some(2)));
+    let response = http.put(&format!("{}/participants/q", txn(T1)), json!({"epoch": 1})).await;
+    assert_eq!((response.status, response.body["participants"].as_array().map(Vec::len)), (201, Some(2)));
     assert_eq!(http.post(&format!("{}/keep-alive", txn(T1)), json!({"epoch": 1})).await.status, 200);
     let body = json!({"epoch": 1, "checkpointId": 4, "payload": "AAE="});
     assert_eq!(http.post(&format!("{}/prepare", txn(T1)), body).await.body["state"], "PREPARED");
-    let answer = http.post(&format!("{}/commit?waitMs=1", txn(T1)), json!({})).await;
-    assert_eq!((answer.status, answer.body["state"].as_str()), (202, Some("COMMITTING")));
+    let response = http.post(&format!("{}/commit?waitMs=1", txn(T1)), json!({})).await;
+    assert_eq!((response.status, response.body["state"].as_str()), (202, Some("COMMITTING")));
     let decisions = http.get("/v1/participants/p/decisions?waitMs=1000").await.body;
     assert_eq!(decisions["decisions"][0]["outcome"], "COMMITTED");
     assert_eq!(decisions["decisions"][0]["payload"], "AAE=");
@@ -267,8 +269,8 @@ async fn every_call_of_the_protocol_is_answered() {
     let retired = http.post("/v1/participants/q/retire", json!({"reason": "gone"})).await;
     assert_eq!((retired.status, &retired.body["retired"]), (200, &json!(true)));
     assert_eq!(http.get(&format!("{}?waitMs=1000", txn(T1))).await.body["state"], "COMMITTED");
-    let back = http.post("/v1/participants/q/reinstate", json!({})).await;
-    assert_eq!((back.status, &back.body["retired"]), (200, &json!(false)));
+    let reinstated = http.post("/v1/participants/q/reinstate", json!({})).await;
+    assert_eq!((reinstated.status, &reinstated.body["retired"]), (200, &json!(false)));
     assert_eq!(http.get("/v1/preserver/c").await.body["outcomes"][0]["outcome"], "COMMITTED");
     assert_eq!(http.get(&format!("/v1/preserver/c/{T1}")).await.body["checkpointId"], 4);
     assert_eq!(http.begin("c", T2).await.status, 201);
@@ -285,7 +287,7 @@ async fn every_call_of_the_protocol_is_answered() {
 }
 
 #[tokio::test]
-async fn several_coordinators_count_for_themselves() {
+async fn coordinators_in_one_process_have_separate_metrics() {
     let mut first = Coordinator::listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
     let mut second = Coordinator::listen_with(config(), Box::new(MemoryStore::new())).await.unwrap();
     first.loaded().await.unwrap();
@@ -295,7 +297,7 @@ async fn several_coordinators_count_for_themselves() {
     http.open("c").await;
     http.begin("c", T1).await;
     for (handle, begun) in [(&first, 1), (&second, 0)] {
-        let text = Http::to(handle).request("GET", "/metrics").send().await.unwrap().text().await.unwrap();
+        let metrics = Http::to(handle).request("GET", "/metrics").send().await.unwrap().text().await.unwrap();
         for line in [
             format!("ratified_transactions_begun_total {begun}"),
             format!("ratified_transactions{{state=\"OPEN\"}} {begun}"),
@@ -303,14 +305,14 @@ async fn several_coordinators_count_for_themselves() {
             "ratified_transactions_decided_total{outcome=\"ABORTED\",reason=\"TIMEOUT\"} 0".to_owned(),
             "ratified_queue_length 0".to_owned(),
         ] {
-            assert!(text.lines().any(|l| l == line), "{line}\n{text}");
+            assert!(metrics.lines().any(|actual| actual == line), "{line}\n{metrics}");
         }
     }
 }
 
-/// Where the document says more than a schema can.
+/// The OpenAPI document states these rules in prose, because its schemas cannot express them.
 #[tokio::test]
-async fn a_number_has_no_fraction_and_an_epoch_is_missed_only_where_it_counts() {
+async fn integers_reject_fractions_and_epoch_is_required_only_while_open() {
     let handle = start(&Control::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -322,13 +324,13 @@ async fn a_number_has_no_fraction_and_an_epoch_is_missed_only_where_it_counts() 
         (r#"{"epoch":null}"#, "epoch: missing"),
         ("{}", "epoch: missing"),
     ] {
-        let refused = Answer::read(http.request("PUT", &txn).body(body).send().await.unwrap()).await;
-        assert_eq!(refused.refusal(), (400, "INVALID_ARGUMENT"), "{body}");
-        assert!(refused.body["detail"].as_str().unwrap().contains(detail), "{body}: {refused:?}");
+        let rejected = Response::read(http.request("PUT", &txn).body(body).send().await.unwrap()).await;
+        assert_eq!(rejected.rejection(), (400, "INVALID_ARGUMENT"), "{body}");
+        assert!(rejected.body["detail"].as_str().unwrap().contains(detail), "{body}: {rejected:?}");
     }
     assert_eq!(http.put(&txn, json!({"epoch": 1, "timeoutMs": 887})).await.status, 201);
     let keep_alive = format!("{txn}/keep-alive");
-    assert_eq!(http.post(&keep_alive, json!({"epoch": null})).await.refusal(), (400, "INVALID_ARGUMENT"));
+    assert_eq!(http.post(&keep_alive, json!({"epoch": null})).await.rejection(), (400, "INVALID_ARGUMENT"));
     assert_eq!(http.post(&format!("{txn}/commit"), json!({"epoch": 1})).await.status, 200);
     assert_eq!(http.post(&keep_alive, json!({"epoch": null})).await.body["state"], "COMMITTED");
 }

@@ -1,38 +1,40 @@
-//! A caller says which store it knows; one that is put back to an older copy, or is another, does nothing for it.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
-
-use crate::support;
+//! The `Ratified-Known` header protects a caller from a replaced or rolled-back store.
+//!
+//! Each start of a coordinator on a store is a *load*, with a number and a random nonce. A caller sends back the last
+//! load that it saw, and the coordinator rejects the request if that load is not in its store's history.
 
 use std::sync::Arc;
 
 use ratified_coordinator::{Coordinator, Handle};
 use serde_json::{Value, json};
-use support::{Answer, Control, Http, T1, TestStore, config, start};
 
-/// What a caller keeps of an answer, and sends with its next request.
-async fn known(handle: &Handle) -> String {
-    let answer = Http::to(handle).get("/v1").await;
-    format!("{}.{}", answer.header("ratified-store").unwrap(), answer.header("ratified-load").unwrap())
+use crate::support::{Control, Http, Response, T1, TestStore, config, start};
+
+/// Returns the `Ratified-Known` value that a caller derives from this coordinator's responses.
+async fn known_header(handle: &Handle) -> String {
+    let response = Http::to(handle).get("/v1").await;
+    format!("{}.{}", response.header("ratified-store").unwrap(), response.header("ratified-load").unwrap())
 }
 
-async fn ask(handle: &Handle, method: &str, path: &str, known: &[&str], body: &Value) -> Answer {
+/// Sends a request with one `Ratified-Known` header for each of `known_values`.
+async fn send(handle: &Handle, method: &str, path: &str, known_values: &[&str], body: &Value) -> Response {
     let mut request = Http::to(handle).request(method, path).json(body);
-    for value in known {
+    for value in known_values {
         request = request.header("ratified-known", *value);
     }
-    Answer::read(request.send().await.unwrap()).await
+    Response::read(request.send().await.unwrap()).await
 }
 
-async fn begin(handle: &Handle, known: &[&str]) -> Answer {
-    ask(handle, "PUT", &format!("/v1/clients/c/txns/{T1}"), known, &json!({"epoch": 1})).await
+async fn begin(handle: &Handle, known_values: &[&str]) -> Response {
+    send(handle, "PUT", &format!("/v1/clients/c/txns/{T1}"), known_values, &json!({"epoch": 1})).await
 }
 
-/// A store with client `c` at epoch 1, copied after its first load.
-async fn copied() -> (Arc<Control>, String) {
+/// Returns a store that was loaded once and has client `c` at epoch 1, and the header value for that load.
+async fn store_after_first_load() -> (Arc<Control>, String) {
     let control = Control::new();
     let handle = start(&control, config()).await;
     Http::to(&handle).open("c").await;
-    let first = known(&handle).await;
+    let first = known_header(&handle).await;
     handle.shutdown().await.unwrap();
     (control, first)
 }
@@ -40,43 +42,48 @@ async fn copied() -> (Arc<Control>, String) {
 const MALFORMED: &str = "Ratified-Known: must be <clusterId>.<loads>.<nonce>, or <clusterId>.<p>:<loads>.<nonce>";
 
 #[tokio::test]
-async fn a_copy_that_is_put_back_is_noticed_although_its_number_is_the_one_that_was_known() {
-    let (control, first) = copied().await;
+async fn rolled_back_store_is_detected_despite_an_equal_load_number() {
+    let (control, first) = store_after_first_load().await;
     let handle = start(&control.crash(), config()).await;
-    let second = known(&handle).await;
+    let second = known_header(&handle).await;
     assert_eq!(begin(&handle, &[&second]).await.status, 201);
     handle.shutdown().await.unwrap();
 
-    let put_back = start(&control.crash(), config()).await;
-    let number = |known: &str| known.rsplit_once('.').unwrap().0.to_owned();
-    assert_eq!(number(&known(&put_back).await), number(&second), "the number alone tells nothing");
-    let refused = begin(&put_back, &[&second]).await;
-    assert_eq!(refused.refusal(), (409, "STORE_CHANGED"));
-    assert_eq!((&refused.body["retryable"], &refused.body["final"]), (&json!(false), &json!(false)));
-    let read = ask(&put_back, "GET", "/v1/clients", &[&second], &json!({})).await;
-    assert_eq!(read.refusal(), (409, "STORE_CHANGED"), "nothing such a store says may be acted on");
-    let absent = Http::to(&put_back).get(&format!("/v1/clients/c/txns/{T1}")).await;
-    assert_eq!(absent.refusal(), (404, "TXN_NOT_FOUND"), "nothing was done");
-    assert_eq!(begin(&put_back, &[&first]).await.status, 201, "the load before the copy is in both histories");
+    // Start again from the same copy. This is also load 2, but with another nonce.
+    let rolled_back = start(&control.crash(), config()).await;
+    let without_nonce = |value: &str| value.rsplit_once('.').unwrap().0.to_owned();
+    assert_eq!(
+        without_nonce(&known_header(&rolled_back).await),
+        without_nonce(&second),
+        "both loads have the same number"
+    );
+    let rejected = begin(&rolled_back, &[&second]).await;
+    assert_eq!(rejected.rejection(), (409, "STORE_CHANGED"));
+    assert_eq!((&rejected.body["retryable"], &rejected.body["final"]), (&json!(false), &json!(false)));
+    let read = send(&rolled_back, "GET", "/v1/clients", &[&second], &json!({})).await;
+    assert_eq!(read.rejection(), (409, "STORE_CHANGED"), "reads must be rejected too");
+    let absent = Http::to(&rolled_back).get(&format!("/v1/clients/c/txns/{T1}")).await;
+    assert_eq!(absent.rejection(), (404, "TXN_NOT_FOUND"), "the rejected begin must have no effect");
+    assert_eq!(begin(&rolled_back, &[&first]).await.status, 201, "the first load is in both histories");
 }
 
 #[tokio::test]
-async fn a_greater_load_and_another_store_are_refused() {
-    let (control, first) = copied().await;
+async fn future_load_and_different_store_are_rejected() {
+    let (control, first) = store_after_first_load().await;
     let later = start(&control.crash(), config()).await;
-    let second = known(&later).await;
-    let stranger = start(&Control::new(), config()).await;
-    assert_eq!(begin(&stranger, &[&first]).await.refusal(), (409, "STORE_CHANGED"));
+    let second = known_header(&later).await;
+    let other_store = start(&Control::new(), config()).await;
+    assert_eq!(begin(&other_store, &[&first]).await.rejection(), (409, "STORE_CHANGED"));
     let forged = second.replacen(".2.", ".3.", 1);
-    assert_eq!(begin(&later, &[&forged]).await.refusal(), (409, "STORE_CHANGED"));
-    for known in [&first, &second] {
-        assert_ne!(begin(&later, &[known]).await.status, 409, "{known}");
+    assert_eq!(begin(&later, &[&forged]).await.rejection(), (409, "STORE_CHANGED"));
+    for value in [&first, &second] {
+        assert_ne!(begin(&later, &[value]).await.status, 409, "{value}");
     }
 }
 
 #[tokio::test]
-async fn what_is_known_must_be_said_once_and_well() {
-    let (control, first) = copied().await;
+async fn malformed_or_repeated_header_is_rejected() {
+    let (control, first) = store_after_first_load().await;
     let handle = start(&control, config()).await;
     for (values, detail) in [
         (vec!["x"], MALFORMED),
@@ -84,23 +91,27 @@ async fn what_is_known_must_be_said_once_and_well() {
         (vec![first.rsplit_once('.').unwrap().0], MALFORMED),
         (vec![first.as_str(), first.as_str()], "Ratified-Known: must not be repeated"),
     ] {
-        let refused = begin(&handle, &values).await;
-        assert_eq!((refused.refusal(), refused.body["detail"].as_str()), ((400, "INVALID_ARGUMENT"), Some(detail)));
+        let rejected = begin(&handle, &values).await;
+        assert_eq!((rejected.rejection(), rejected.body["detail"].as_str()), ((400, "INVALID_ARGUMENT"), Some(detail)));
     }
 }
 
 #[tokio::test]
-async fn a_changed_store_is_told_after_a_bad_body_and_loading_and_before_what_is_stored() {
-    let (control, first) = copied().await;
+async fn store_check_runs_after_validation_and_loading_but_before_lookups() {
+    let (control, first) = store_after_first_load().await;
     let other = start(&Control::new(), config()).await;
-    let bad = ask(&other, "POST", "/v1/clients/c/open", &[&first], &json!({"x": 1})).await;
-    assert_eq!(bad.refusal(), (400, "INVALID_ARGUMENT"));
-    assert_eq!(begin(&other, &[&first]).await.refusal(), (409, "STORE_CHANGED"), "not 404 CLIENT_NOT_FOUND");
-    assert_eq!(ask(&other, "GET", "/readyz", &[&first], &json!({})).await.status, 200, "monitors know no store");
+    let invalid = send(&other, "POST", "/v1/clients/c/open", &[&first], &json!({"x": 1})).await;
+    assert_eq!(invalid.rejection(), (400, "INVALID_ARGUMENT"));
+    assert_eq!(begin(&other, &[&first]).await.rejection(), (409, "STORE_CHANGED"), "not 404 CLIENT_NOT_FOUND");
+    assert_eq!(
+        send(&other, "GET", "/readyz", &[&first], &json!({})).await.status,
+        200,
+        "health probes ignore the header"
+    );
 
     let held = control.crash();
     held.hold_load();
     let loading = Coordinator::listen_with(config(), Box::new(TestStore(held.clone()))).await.unwrap();
-    assert_eq!(begin(&loading, &[&first]).await.refusal(), (503, "COORDINATOR_LOADING"));
+    assert_eq!(begin(&loading, &[&first]).await.rejection(), (503, "COORDINATOR_LOADING"));
     held.release();
 }

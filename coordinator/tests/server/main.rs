@@ -1,10 +1,11 @@
-//! The coordinator as a server in this process, and its stores.
+//! Tests of the coordinator's HTTP API, durability, stores and cluster mode. Most run it in this process, and some run
+//! the `ratifyd` binary. Overload and security tests are in `../edge`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a failure here is a failed test"
+    reason = "a panic fails the test"
 )]
 
 #[path = "../support/mod.rs"]

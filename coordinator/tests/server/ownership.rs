@@ -1,71 +1,70 @@
-//! Several coordinators in one process: what one of them loses or fails at ends that one, and its handle says why.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
-
-use crate::support;
+//! A coordinator that loses its store stops, reports why, and does not affect other coordinators in the same process.
+//!
+//! Each start of a coordinator on a store is a numbered *load*, and the newest load fences all earlier ones.
 
 use ratified_coordinator::{Coordinator, Failure};
 use serde_json::json;
-use support::{Answer, Control, Fails, Http, T1, T2, TestStore, config, start};
+
+use crate::support::{Control, Fault, Http, Response, T1, T2, TestStore, config, start};
 
 #[tokio::test]
-async fn a_store_that_another_load_has_taken_is_given_up_and_no_other_is() {
-    let (shared, own) = (Control::new(), Control::new());
-    shared.share();
+async fn takeover_stops_only_the_previous_owner() {
+    let shared = Control::new();
+    let separate = Control::new();
+    shared.make_shared();
     let first = start(&shared, config()).await;
-    let bystander = start(&own, config()).await;
+    let bystander = start(&separate, config()).await;
     Http::to(&first).open("c").await;
     Http::to(&bystander).open("c").await;
     let second = start(&shared, config()).await;
     let writes = shared.writes();
 
-    assert_eq!(Http::to(&first).begin("c", T1).await.refusal(), (503, "STORAGE_UNAVAILABLE"));
-    assert_eq!(shared.writes(), writes, "nothing of the first load is written any more");
+    assert_eq!(Http::to(&first).begin("c", T1).await.rejection(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(shared.writes(), writes, "the fenced coordinator must not write");
     let failure = first.wait().await.unwrap_err();
     assert!(matches!(*failure, Failure::LostOwnership(_)), "{failure}");
     assert_eq!(
         failure.to_string(),
         "lost ownership of the store: another coordinator has taken over the store: load 2 supersedes load 1"
     );
-    assert_eq!(Http::to(&first).get("/readyz").await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(Http::to(&first).get("/readyz").await.rejection(), (503, "STORAGE_UNAVAILABLE"));
     assert_eq!(Http::to(&second).begin("c", T1).await.status, 201);
     assert_eq!(Http::to(&bystander).begin("c", T2).await.status, 201);
 }
 
 #[tokio::test]
-async fn a_store_that_fails_ends_its_own_coordinator_only() {
-    let (failing, own) = (Control::new(), Control::new());
+async fn store_failure_stops_only_its_own_coordinator() {
+    let failing = Control::new();
+    let separate = Control::new();
     let first = start(&failing, config()).await;
-    let bystander = start(&own, config()).await;
+    let bystander = start(&separate, config()).await;
     Http::to(&bystander).open("c").await;
-    failing.fail(Fails::Refuse);
-    assert_eq!(Http::to(&first).open("c").await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    failing.fail(Fault::WriteRejected);
+    assert_eq!(Http::to(&first).open("c").await.rejection(), (503, "STORAGE_UNAVAILABLE"));
     let failure = first.wait().await.unwrap_err();
     assert!(matches!(*failure, Failure::Storage(_)), "{failure}");
     assert_eq!(failure.to_string(), "the store failed: write was rejected: no space left");
     assert_eq!(Http::to(&bystander).begin("c", T1).await.status, 201);
 }
 
-/// What was read may be the past by the time it could be told.
+/// Another coordinator may take over during the load, which would make the loaded state stale.
 #[tokio::test]
-async fn nothing_is_served_before_the_store_is_confirmed_to_be_ours() {
+async fn nothing_is_served_until_ownership_is_confirmed() {
     let control = Control::new();
-    control.fail(Fails::Confirm);
+    control.fail(Fault::OwnershipLost);
     let store = Box::new(TestStore(control.clone()));
     let mut handle = Coordinator::listen_with(config(), store).await.unwrap();
-    let refusal = handle.loaded().await.unwrap_err().to_string();
-    assert_eq!(
-        refusal,
-        "the load was rejected: another coordinator has taken over the store: load 2 supersedes load 1"
-    );
+    let error = handle.loaded().await.unwrap_err().to_string();
+    assert_eq!(error, "the load was rejected: another coordinator has taken over the store: load 2 supersedes load 1");
     assert_eq!(control.confirms(), 1);
-    assert_eq!(Http::to(&handle).get("/readyz").await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(Http::to(&handle).get("/readyz").await.rejection(), (503, "STORAGE_UNAVAILABLE"));
 }
 
-/// KAFKA-21349: what was true when the process was stopped is the past when it goes on.
+/// KAFKA-21349: a process that resumes after a pause may hold stale state without knowing it.
 #[tokio::test]
-async fn who_has_lost_the_store_unnoticed_tells_terminal_outcomes_and_nothing_else() {
+async fn superseded_coordinator_returns_only_terminal_outcomes() {
     let shared = Control::new();
-    shared.share();
+    shared.make_shared();
     let first = start(&shared, config()).await;
     let to_first = Http::to(&first);
     to_first.open("c").await;
@@ -78,38 +77,39 @@ async fn who_has_lost_the_store_unnoticed_tells_terminal_outcomes_and_nothing_el
 
     let confirms = shared.confirms();
     assert_eq!(to_first.get(&format!("/v1/clients/c/txns/{T1}")).await.body["state"], "COMMITTED");
-    assert_eq!(shared.confirms(), confirms, "it is true for ever");
-    assert_eq!(to_first.get(&format!("/v1/clients/c/txns/{T2}")).await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(shared.confirms(), confirms, "a terminal outcome needs no ownership check");
+    assert_eq!(to_first.get(&format!("/v1/clients/c/txns/{T2}")).await.rejection(), (503, "STORAGE_UNAVAILABLE"));
     assert!(matches!(*first.wait().await.unwrap_err(), Failure::LostOwnership(_)));
 }
 
 #[tokio::test]
-async fn a_proof_that_does_not_come_costs_an_answer_and_not_the_store() {
+async fn ownership_check_timeout_fails_the_read_but_not_the_coordinator() {
     let shared = Control::new();
-    shared.share();
-    let only = start(&shared, config()).await;
-    let http = Http::to(&only);
+    shared.make_shared();
+    let handle = start(&shared, config()).await;
+    let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
-    shared.fail(Fails::Silence);
+    shared.fail(Fault::ConfirmTimeout);
     let path = format!("/v1/clients/c/txns/{T1}");
-    assert_eq!(http.get(&path).await.refusal(), (503, "STORAGE_UNAVAILABLE"));
-    shared.mend();
+    assert_eq!(http.get(&path).await.rejection(), (503, "STORAGE_UNAVAILABLE"));
+    shared.clear_fault();
     assert_eq!(http.get(&path).await.body["state"], "OPEN");
 }
 
 #[tokio::test]
-async fn who_has_lost_the_store_unnoticed_does_not_take_its_successor_for_another_store() {
+async fn superseded_coordinator_does_not_report_its_successor_as_a_changed_store() {
     let shared = Control::new();
-    shared.share();
+    shared.make_shared();
     let first = start(&shared, config()).await;
     Http::to(&first).open("c").await;
     let second = start(&shared, config()).await;
-    let told = Http::to(&second).open("c").await;
-    let known = format!("{}.{}", told.header("ratified-store").unwrap(), told.header("ratified-load").unwrap());
-    let late = Http::to(&first).request("GET", "/v1/preserver/c").header("ratified-known", &known);
-    assert_eq!(Answer::read(late.send().await.unwrap()).await.refusal(), (503, "STORAGE_UNAVAILABLE"));
-    let other = format!("{}.1.{}", uuid::Uuid::nil(), told.header("ratified-load").unwrap());
-    let strange = Http::to(&second).request("GET", "/v1/preserver/c").header("ratified-known", other);
-    assert_eq!(Answer::read(strange.send().await.unwrap()).await.refusal(), (409, "STORE_CHANGED"));
+    let opened = Http::to(&second).open("c").await;
+    let known = format!("{}.{}", opened.header("ratified-store").unwrap(), opened.header("ratified-load").unwrap());
+    // The caller has seen the newer load. The old coordinator must return a retryable error, not `STORE_CHANGED`.
+    let to_superseded = Http::to(&first).request("GET", "/v1/preserver/c").header("ratified-known", &known);
+    assert_eq!(Response::read(to_superseded.send().await.unwrap()).await.rejection(), (503, "STORAGE_UNAVAILABLE"));
+    let other_store = format!("{}.1.{}", uuid::Uuid::nil(), opened.header("ratified-load").unwrap());
+    let for_other_store = Http::to(&second).request("GET", "/v1/preserver/c").header("ratified-known", other_store);
+    assert_eq!(Response::read(for_other_store.send().await.unwrap()).await.rejection(), (409, "STORE_CHANGED"));
 }

@@ -1,7 +1,6 @@
-//! `ratifyd` as a process: flags, files, signals and exit codes.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a failure is the test's answer")]
-
-use crate::support;
+//! The `ratifyd` binary: flags, configuration files, signals and exit codes.
+//!
+//! It exits with 1 for an invalid configuration or a store that it rejects, and with 3 for an I/O or storage failure.
 
 use std::{
     fs,
@@ -16,11 +15,13 @@ use std::{
 
 use ratified_servers::launcher::{Launcher, Signal};
 use serde_json::{Value, json};
-use support::{T1, T2};
 use tempfile::TempDir;
+
+use crate::support::{T1, T2};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ratifyd");
 
+/// A running `ratifyd serve`. Dropping it kills it.
 struct Process {
     launcher: Launcher,
     base: String,
@@ -32,7 +33,7 @@ impl Process {
         Self::start_with(dir, Command::new(BINARY))
     }
 
-    /// Starts and waits until it listens.
+    /// Starts the server on `dir/data`, and waits until it listens.
     fn start_with(dir: &Path, mut command: Command) -> Self {
         let log_dir = tempfile::tempdir().unwrap();
         let mut launcher = Launcher::new(log_dir.path().join("log"));
@@ -45,11 +46,12 @@ impl Process {
         self.launcher.signal(Signal::TERM);
     }
 
-    /// Exit code and log.
-    fn end(mut self) -> (Option<i32>, String) {
+    /// Waits for the process to exit, and returns its exit code and log.
+    fn wait(mut self) -> (Option<i32>, String) {
         (self.launcher.wait().unwrap().code(), self.launcher.log())
     }
 
+    /// Returns the response's status and JSON body, or `None` if no such response arrives.
     async fn send(&self, method: &str, path: &str, body: Value) -> Option<(u16, Value)> {
         let client = ratified_servers::http::client().build().unwrap();
         let method = reqwest::Method::from_bytes(method.as_bytes()).unwrap();
@@ -58,16 +60,18 @@ impl Process {
         Some((status, response.json().await.ok()?))
     }
 
-    async fn ready(&self) {
+    async fn wait_until_ready(&self) {
         while self.send("GET", "/readyz", json!({})).await.is_none_or(|(status, _)| status != 200) {}
     }
 
+    /// Opens client `c` at epoch 1.
     async fn open(&self) {
         let body = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
         assert_eq!(self.send("POST", "/v1/clients/c/open", body).await.unwrap().0, 200);
     }
 }
 
+/// Runs `ratifyd` until it exits.
 fn run(args: &[&str]) -> Output {
     Command::new(BINARY).args(args).output().unwrap()
 }
@@ -81,15 +85,15 @@ fn stderr(output: &Output) -> String {
 }
 
 #[tokio::test]
-async fn sigterm_ends_it_in_peace_and_a_kill_loses_nothing_that_was_told() {
+async fn sigterm_exits_cleanly_and_sigkill_loses_no_acknowledged_commit() {
     let dir = dir();
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     process.open().await;
     let txn = |id: &str| format!("/v1/clients/c/txns/{id}");
     assert_eq!(process.send("PUT", &txn(T1), json!({"epoch": 1})).await.unwrap().0, 201);
     process.terminate();
-    let (code, log) = process.end();
+    let (code, log) = process.wait();
     assert_eq!(code, Some(0), "{log}");
     for line in ["listening address=127.0.0.1:", "loaded store=", "ready", "stopped"] {
         assert!(log.contains(line), "{line}: {log}");
@@ -97,79 +101,83 @@ async fn sigterm_ends_it_in_peace_and_a_kill_loses_nothing_that_was_told() {
     assert!(log.contains(&format!("transaction client=c txn={T1} from=\"-\" to=\"OPEN\" reason=\"-\"")), "{log}");
 
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     let commit = process.send("POST", &format!("{}/commit", txn(T1)), json!({"epoch": 1})).await.unwrap();
     assert_eq!((commit.0, commit.1["state"].as_str()), (200, Some("COMMITTED")));
     drop(process);
 
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     let replay = process.send("POST", &format!("{}/commit", txn(T1)), json!({"epoch": 1})).await.unwrap();
     assert_eq!((replay.0, replay.1["replayed"].as_bool()), (200, Some(true)));
 }
 
 #[tokio::test]
-async fn a_supervisor_is_told_that_it_is_ready_gets_on_and_stops() {
+async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
     let dir = dir();
     let name = format!("ratified-{}", dir.path().display());
     let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let told = || {
-        let mut told = [0; 256];
-        let length = socket.recv(&mut told).unwrap();
-        String::from_utf8(told[..length].to_vec()).unwrap()
+    let next_message = || {
+        let mut buffer = [0; 256];
+        let length = socket.recv(&mut buffer).unwrap();
+        String::from_utf8(buffer[..length].to_vec()).unwrap()
     };
     let mut command = Command::new(BINARY);
     command.env("NOTIFY_SOCKET", format!("@{name}")).env("WATCHDOG_USEC", "30000").env_remove("WATCHDOG_PID");
     let process = Process::start_with(dir.path(), command);
-    assert_eq!(told(), "READY=1\nSTATUS=serving");
+    assert_eq!(next_message(), "READY=1\nSTATUS=serving");
     assert_eq!(process.send("GET", "/readyz", json!({})).await.unwrap().0, 200);
-    assert_eq!(told(), "WATCHDOG=1");
+    assert_eq!(next_message(), "WATCHDOG=1");
     process.terminate();
-    let last = std::iter::repeat_with(told).find(|told| told != "WATCHDOG=1");
+    let last = std::iter::repeat_with(next_message).find(|message| message != "WATCHDOG=1");
     assert_eq!(last.as_deref(), Some("STOPPING=1\nSTATUS=stopping"));
-    assert_eq!(process.end().0, Some(0));
+    assert_eq!(process.wait().0, Some(0));
 }
 
-/// Stop, copy, start; later the copy is put back and started as often as the original was.
+/// The restored copy is started as often as the original was, so both have the same load count. Only the random nonce
+/// of each start distinguishes them.
 #[tokio::test]
-async fn a_backup_that_is_put_back_does_nothing_for_those_who_know_the_original() {
+async fn rolled_back_directory_rejects_callers_that_saw_a_later_start() {
     let dir = dir();
-    let run = async |known: Option<String>| {
+    // Returns the status, the store's id, and the `Ratified-Known` value that a caller would send next.
+    let serve_one_request = async |known: Option<String>| {
         let process = Process::start(dir.path());
-        process.ready().await;
+        process.wait_until_ready().await;
         let client = ratified_servers::http::client().build().unwrap();
         let mut request = client.get(format!("{}/v1/clients", process.base));
         if let Some(known) = known {
             request = request.header("ratified-known", known);
         }
-        let answer = request.send().await.unwrap();
-        let header = |name: &str| answer.headers()[name].to_str().unwrap().to_owned();
-        let (store, load, status) = (header("ratified-store"), header("ratified-load"), answer.status().as_u16());
+        let response = request.send().await.unwrap();
+        let header = |name: &str| response.headers()[name].to_str().unwrap().to_owned();
+        let store = header("ratified-store");
+        let load = header("ratified-load");
+        let status = response.status().as_u16();
         process.terminate();
-        assert_eq!(process.end().0, Some(0));
+        assert_eq!(process.wait().0, Some(0));
         (status, store.clone(), format!("{store}.{load}"))
     };
     let copy = |from: &str, to: &str| {
         let status = Command::new("cp").arg("-a").arg(dir.path().join(from)).arg(dir.path().join(to)).status();
         assert!(status.unwrap().success());
     };
-    let (_, _, first) = run(None).await;
+    let (_, _, first) = serve_one_request(None).await;
     copy("data", "backup");
-    let (status, store, second) = run(Some(first.clone())).await;
+    let (status, store, second) = serve_one_request(Some(first.clone())).await;
     assert_eq!(status, 200);
     fs::remove_dir_all(dir.path().join("data")).unwrap();
     copy("backup", "data");
-    let (status, put_back, _) = run(Some(second)).await;
-    assert_eq!((status, put_back), (409, store), "the same number, and yet another store");
-    assert_eq!(run(Some(first)).await.0, 200);
+    let (status, restored_store, _) = serve_one_request(Some(second)).await;
+    assert_eq!((status, restored_store), (409, store), "the load count is equal, but the history differs");
+    assert_eq!(serve_one_request(Some(first)).await.0, 200);
 }
 
 #[tokio::test]
-async fn a_second_process_on_the_directory_is_refused() {
+async fn second_process_on_the_same_directory_is_rejected() {
     let dir = dir();
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     let data = dir.path().join("data");
     let second = run(&["serve", "--listen", "127.0.0.1:0", "--data-dir", data.to_str().unwrap()]);
     assert_eq!(second.status.code(), Some(1));
@@ -178,57 +186,59 @@ async fn a_second_process_on_the_directory_is_refused() {
     process.open().await;
 }
 
-/// Files may not grow beyond 1 MiB: there is room for the first segment, and none for the next.
+/// The test limits files to 1 MiB. The first log segment stays writable, but the next one cannot be allocated.
 #[tokio::test]
-async fn a_store_without_room_begins_nothing_and_ends_the_process_with_3_once_its_reserve_is_used() {
+async fn store_out_of_space_rejects_begins_and_exits_with_3_when_its_reserve_is_used() {
     let dir = dir();
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     process.open().await;
     let id = |n: usize| format!("0190f2c4-7a61-7c3e-9d0a-{n:012x}");
     let begin = |n| json!({"op": "begin", "txnId": id(n), "epoch": 1});
     let batch = json!({"operations": (0..100).map(begin).collect::<Vec<_>>()});
     assert_eq!(process.send("POST", "/v1/clients/c/batch", batch).await.unwrap().0, 200);
     process.terminate();
-    assert_eq!(process.end().0, Some(0));
+    assert_eq!(process.wait().0, Some(0));
 
     let mut limited = Command::new("bash");
     limited.args(["-c", "trap '' XFSZ; ulimit -f 1024; exec \"$0\" \"$@\"", BINARY]);
     let process = Process::start_with(dir.path(), limited);
-    process.ready().await;
-    // The segment is made by a thread of its own.
-    let mut refused = (0, Value::Null);
+    process.wait_until_ready().await;
+    // A background thread allocates the next segment, so retry until its failure is noticed.
+    let mut rejected = (0, Value::Null);
     for _ in 0..10_000 {
-        refused = process.send("PUT", &format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1})).await.unwrap();
-        if refused.0 == 429 {
+        rejected = process.send("PUT", &format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1})).await.unwrap();
+        if rejected.0 == 429 {
             break;
         }
     }
-    assert_eq!((refused.0, refused.1["code"].as_str()), (429, Some("OVERLOADED")));
+    assert_eq!((rejected.0, rejected.1["code"].as_str()), (429, Some("OVERLOADED")));
     let payload = "AAAA".repeat(16_000);
     let mut acknowledged = 0;
-    let refused = loop {
+    let rejected = loop {
         let body = json!({"epoch": 1, "payload": payload});
         match process.send("POST", &format!("/v1/clients/c/txns/{}/prepare", id(acknowledged)), body).await {
             Some((200, _)) => acknowledged += 1,
             other => break other,
         }
-        assert!(acknowledged < 100, "the limit was never met");
+        assert!(acknowledged < 100, "the file size limit was never reached");
     };
-    if let Some((status, problem)) = refused {
+    // The process may exit before it responds.
+    if let Some((status, problem)) = rejected {
         assert_eq!((status, problem["code"].as_str()), (503, Some("STORAGE_UNAVAILABLE")));
     }
-    let (code, log) = process.end();
+    let (code, log) = process.wait();
     assert_eq!(code, Some(3), "{log}");
-    let last = log.lines().last().unwrap_or_default();
-    let next = dir.path().join("data/log/next");
+    let last_line = log.lines().last().unwrap_or_default();
+    let next_segment = dir.path().join("data/log/next");
     assert!(
-        last.starts_with(&format!("ratifyd: the store failed: allocate {}: File too large", next.display())),
+        last_line
+            .starts_with(&format!("ratifyd: the store failed: allocate {}: File too large", next_segment.display())),
         "{log}"
     );
 
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     assert!(acknowledged > 10, "{acknowledged}");
     for n in 0..acknowledged {
         let (status, txn) = process.send("GET", &format!("/v1/clients/c/txns/{}", id(n)), json!({})).await.unwrap();
@@ -237,32 +247,32 @@ async fn a_store_without_room_begins_nothing_and_ends_the_process_with_3_once_it
 }
 
 #[tokio::test]
-async fn a_store_that_is_removed_while_it_is_served_acknowledges_nothing_more() {
+async fn nothing_is_acknowledged_after_the_data_directory_is_removed() {
     let dir = dir();
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     process.open().await;
-    // The next segment is made ahead: until it is there, nothing new might be begun for want of it.
+    // Wait for the preallocated segment. Otherwise the begin could be rejected for lack of space instead.
     while !dir.path().join("data/log/next").exists() {
         std::thread::yield_now();
     }
     fs::remove_dir_all(dir.path().join("data")).unwrap();
     let begun = process.send("PUT", &format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1})).await;
     assert_ne!(begun.map(|(status, _)| status), Some(201));
-    let (code, log) = process.end();
+    let (code, log) = process.wait();
     assert_eq!(code, Some(3), "{log}");
     assert!(log.contains("the segment was removed while it was in use"), "{log}");
 }
 
 #[tokio::test]
-async fn a_store_that_is_damaged_is_refused_with_1() {
+async fn damaged_store_exits_with_1() {
     let dir = dir();
     let process = Process::start(dir.path());
-    process.ready().await;
+    process.wait_until_ready().await;
     process.open().await;
     assert_eq!(process.send("PUT", &format!("/v1/clients/c/txns/{T2}"), json!({"epoch": 1})).await.unwrap().0, 201);
     process.terminate();
-    let (code, log) = process.end();
+    let (code, log) = process.wait();
     assert_eq!(code, Some(0));
     assert!(log.contains("created a new, empty store data_dir="), "{log}");
     let segment = dir.path().join("data/log/00000000000000000001.seg");
@@ -270,24 +280,24 @@ async fn a_store_that_is_damaged_is_refused_with_1() {
     bytes[0] = 9;
     fs::write(&segment, bytes).unwrap();
     let data = dir.path().join("data");
-    let refused = || {
+    let failed_start = || {
         let output = run(&["serve", "--listen", "127.0.0.1:0", "--data-dir", data.to_str().unwrap()]);
         assert_eq!(output.status.code(), Some(1));
         stderr(&output)
     };
-    let place = format!("ratifyd: the load was rejected: damaged or unknown data at {}", segment.display());
-    let message = format!("{place} at byte 0: the segment header is corrupt");
-    assert!(refused().contains(&message));
-    // Whatever else is gone with it, it is never an empty start.
+    let prefix = format!("ratifyd: the load was rejected: damaged or unknown data at {}", segment.display());
+    let message = format!("{prefix} at byte 0: the segment header is corrupt");
+    assert!(failed_start().contains(&message));
+    // However many files are missing, the coordinator never starts with an empty store.
     fs::remove_file(data.join("MARK")).unwrap();
     fs::remove_file(&segment).unwrap();
-    assert!(refused().contains("/log: no segments found; restore a backup"));
+    assert!(failed_start().contains("/log: no segments found; restore a backup"));
     fs::remove_dir_all(data.join("log")).unwrap();
-    assert!(refused().contains("/log: the segment directory is missing"));
+    assert!(failed_start().contains("/log: the segment directory is missing"));
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_refused_with_1_and_left_as_it_is() {
+fn unrelated_directory_exits_with_1_and_is_left_unchanged() {
     let dir = dir();
     fs::create_dir(dir.path().join("photos")).unwrap();
     let output = run(&["serve", "--listen", "127.0.0.1:0", "--data-dir", dir.path().to_str().unwrap()]);
@@ -298,7 +308,7 @@ fn a_directory_of_somebody_else_is_refused_with_1_and_left_as_it_is() {
 }
 
 #[test]
-fn an_address_that_others_reach_is_refused_with_the_reason() {
+fn non_loopback_address_requires_tls() {
     let output = run(&["serve", "--data-dir", "/nowhere", "--listen", "0.0.0.0:0"]);
     assert_eq!(output.status.code(), Some(1));
     let message = "ratifyd: listen: 0.0.0.0:0 can be reached from other machines and requires TLS";
@@ -307,30 +317,30 @@ fn an_address_that_others_reach_is_refused_with_the_reason() {
 
 /// The documented exit codes at startup.
 #[test]
-fn what_the_file_system_refuses_at_the_start_ends_with_3_and_what_was_configured_with_1() {
+fn startup_exits_with_3_for_file_system_errors_and_1_for_configuration_errors() {
     let dir = dir();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     fs::write(path("file"), "").unwrap();
-    let serve = |data: &str, more: &[&str]| {
-        let output = run(&[&["serve", "--listen", "127.0.0.1:0", "--data-dir", data], more].concat());
+    let serve = |data: &str, extra_args: &[&str]| {
+        let output = run(&[&["serve", "--listen", "127.0.0.1:0", "--data-dir", data], extra_args].concat());
         (output.status.code(), stderr(&output))
     };
     let (code, log) = serve(&path("file"), &[]);
     assert_eq!(code, Some(3), "{log}");
-    let in_the_way = "the path exists and is not a directory; move it or change data_dir";
-    assert!(log.contains(&format!("ratifyd: create the data directory {}: {in_the_way}", path("file"))), "{log}");
+    let not_a_directory = "the path exists and is not a directory; move it or change data_dir";
+    assert!(log.contains(&format!("ratifyd: create the data directory {}: {not_a_directory}", path("file"))), "{log}");
     std::os::unix::fs::symlink("nowhere", path("link")).unwrap();
     let (code, log) = serve(&path("link"), &[]);
     assert_eq!(code, Some(3), "{log}");
-    assert!(log.contains(in_the_way), "{log}");
+    assert!(log.contains(not_a_directory), "{log}");
     let (code, log) = serve(&path("file/below"), &[]);
     assert_eq!(code, Some(3), "{log}");
     let (code, log) = serve(&path("data"), &["--port-file", &path("absent/port")]);
     assert_eq!(code, Some(3), "{log}");
     assert!(log.contains(&format!("ratifyd: cannot write {}: No such file", path("absent/port"))), "{log}");
 
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = occupied.local_addr().unwrap().to_string();
     let output = run(&["serve", "--listen", &address, "--data-dir", &path("data")]);
     assert_eq!(output.status.code(), Some(1), "{}", stderr(&output));
     assert!(stderr(&output).contains(&format!("ratifyd: cannot listen on {address}: ")), "{}", stderr(&output));
@@ -339,8 +349,9 @@ fn what_the_file_system_refuses_at_the_start_ends_with_3_and_what_was_configured
     assert!(log.starts_with(&format!("ratifyd: {}: No such file", path("absent.toml"))), "{log}");
 }
 
+/// These names could be mistaken for a number or a boolean, or are not UTF-8.
 #[tokio::test]
-async fn a_data_directory_is_the_one_that_was_named() {
+async fn data_directory_name_is_taken_literally() {
     use std::os::unix::ffi::OsStrExt;
     for name in [b"7117".as_slice(), b"true", b"1e5", b"bad\xff"] {
         let dir = dir();
@@ -351,13 +362,13 @@ async fn a_data_directory_is_the_one_that_was_named() {
         let mut launcher = Launcher::new(log_dir.path().join("log"));
         launcher.start(command.args(["--listen", "127.0.0.1:0"])).unwrap();
         launcher.kill().unwrap();
-        let made: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        assert_eq!(made, [name]);
+        let created: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(created, [name]);
     }
 }
 
 #[test]
-fn variables_are_read_or_named() {
+fn unknown_environment_variable_warns_and_invalid_value_fails() {
     use std::os::unix::ffi::OsStrExt;
     let check = |name: &str, value: &[u8]| {
         let mut command = Command::new(BINARY);
@@ -368,16 +379,16 @@ fn variables_are_read_or_named() {
     let warning =
         "ratifyd: warning: RATIFIED_MAX_CLIENT: ignoring an environment variable that matches no configuration key\n";
     assert_eq!(stderr(&misspelt), warning);
-    let broken = check("RATIFIED_MAX_CLIENTS", b"\xff");
-    assert_eq!(broken.status.code(), Some(1));
-    let refusal = "ratifyd: environment variable RATIFIED_MAX_CLIENTS: max_clients: takes a whole number of clients";
-    assert!(stderr(&broken).starts_with(refusal), "{}", stderr(&broken));
+    let invalid = check("RATIFIED_MAX_CLIENTS", b"\xff");
+    assert_eq!(invalid.status.code(), Some(1));
+    let error = "ratifyd: environment variable RATIFIED_MAX_CLIENTS: max_clients: takes a whole number of clients";
+    assert!(stderr(&invalid).starts_with(error), "{}", stderr(&invalid));
     let misspelt = check("RATIFIED_MAX_CLIENT", b"\xff");
     assert_eq!((misspelt.status.code(), stderr(&misspelt)), (Some(0), warning.to_owned()));
 }
 
 #[test]
-fn check_config_prints_what_is_in_effect() {
+fn check_config_prints_the_effective_values() {
     let dir = dir();
     let file = dir.path().join("r.toml");
     fs::write(&file, "max_queue = 5\nmax_waiting = 6\n").unwrap();
@@ -389,12 +400,12 @@ fn check_config_prints_what_is_in_effect() {
         .unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
     for line in ["max_queue = 5", "max_waiting = 8", "max_clients = 7", "insecure_allow_remote = true"] {
-        assert!(printed.lines().any(|l| l == line), "{line}: {printed}");
+        assert!(printed.lines().any(|actual| actual == line), "{line}: {printed}");
     }
 }
 
 #[test]
-fn a_configuration_that_is_refused_names_file_and_key() {
+fn configuration_error_names_the_file_and_key() {
     let dir = dir();
     let file = dir.path().join("r.toml");
     fs::write(&file, "gc_interval = 5\n").unwrap();
@@ -408,9 +419,10 @@ fn a_configuration_that_is_refused_names_file_and_key() {
 }
 
 #[test]
-fn a_configuration_that_is_no_file_or_too_long_is_refused_at_once() {
+fn configuration_must_be_a_regular_file_of_at_most_1_mib() {
     let dir = dir();
-    let (pipe, long) = (dir.path().join("pipe"), dir.path().join("long.toml"));
+    let pipe = dir.path().join("pipe");
+    let long = dir.path().join("long.toml");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::write(&long, "#".repeat((1 << 20) + 1)).unwrap();
     let not_a_file = "not a regular file";
@@ -429,7 +441,7 @@ fn a_configuration_that_is_no_file_or_too_long_is_refused_at_once() {
 }
 
 #[test]
-fn it_tells_its_version() {
+fn version_flag_prints_the_package_version() {
     let output = run(&["--version"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("ratifyd {}\n", env!("CARGO_PKG_VERSION")));
 }

@@ -1,4 +1,5 @@
-//! The state goes from a directory to an etcd and back, whatever is killed meanwhile; and a cluster goes on whose etcd was restored.
+//! Migration between a data directory and etcd with `ratifyd move`, killed at every step, and recovery with `ratifyd
+//! accept-restore` after etcd was restored from an older snapshot.
 
 use std::{
     fs,
@@ -15,10 +16,9 @@ use ratified_servers::{Etcd, launcher::Signal};
 use reqwest::header::HeaderMap;
 use serde_json::{Value, json};
 
-use super::{BINARY, Node, id, owner, txn};
+use super::{BINARY, Node, id, txn, wait_for_owner};
 
-/// What `ratifyd` says when it ends by itself: its exit code, and its stderr.
-type Ended = (Option<i32>, String);
+type ExitCodeAndStderr = (Option<i32>, String);
 
 fn ratifyd(data: &Path, etcd: &Etcd, arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
@@ -29,18 +29,19 @@ fn ratifyd(data: &Path, etcd: &Etcd, arguments: &[&str]) -> Command {
     command
 }
 
-fn run(data: &Path, etcd: &Etcd, arguments: &[&str]) -> Ended {
+fn run(data: &Path, etcd: &Etcd, arguments: &[&str]) -> ExitCodeAndStderr {
     let output = ratifyd(data, etcd, arguments).output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 
-/// SIGKILL as soon as it says that it has come so far. An earlier one may have come too late, and left nothing to do.
-/// Returns whether the process died of the signal.
+/// Runs `ratifyd`, and sends SIGKILL as soon as it prints `step`. Returns whether the signal killed it.
+///
+/// The command may finish first, for example if an earlier kill came too late and left no work.
 #[must_use]
 fn kill_at(step: &str, data: &Path, etcd: &Etcd, arguments: &[&str]) -> bool {
     let mut child = ratifyd(data, etcd, arguments).spawn().unwrap();
-    let said = BufReader::new(child.stderr.take().unwrap()).lines();
-    if said.map_while(Result::ok).any(|line| line.contains(step)) {
+    let progress = BufReader::new(child.stderr.take().unwrap()).lines();
+    if progress.map_while(Result::ok).any(|line| line.contains(step)) {
         child.kill().unwrap();
     }
     let status = child.wait().unwrap();
@@ -48,40 +49,42 @@ fn kill_at(step: &str, data: &Path, etcd: &Etcd, arguments: &[&str]) -> bool {
     !status.success()
 }
 
-/// Repeats a scenario until it returns that its kills came before the commands had finished.
+/// Repeats a scenario until it returns `true`, which means that its kills interrupted the commands.
 fn until_killed_in_time(scenario: impl Fn() -> bool) {
     assert!((0..10).any(|_| scenario()), "the command always finished before the kill");
 }
 
-/// Whether a coordinator would serve what is in the directory.
-fn serves_dir(data: &Path) -> bool {
-    data.join("STORE").exists() && !["MOVED", "IMPORTING"].iter().any(|notice| data.join(notice).exists())
+/// Returns whether a coordinator would serve the store in this directory.
+fn is_dir_active(data: &Path) -> bool {
+    data.join("STORE").exists() && !["MOVED", "IMPORTING"].iter().any(|marker| data.join(marker).exists())
 }
 
-/// Whether one would serve what is in etcd: the last byte of what the cluster is.
-fn serves_etcd(etcd: &Etcd) -> bool {
-    let told: Value = serde_json::from_str(&etcd.ctl(&["get", "ratified/meta", "-w", "json"])).unwrap();
-    let meta = told["kvs"][0]["value"].as_str().map(|value| STANDARD.decode(value).unwrap());
+/// Returns whether a coordinator would serve the store in etcd. The last byte of the `meta` value is the cluster's
+/// state, and 0 means ready.
+fn is_etcd_active(etcd: &Etcd) -> bool {
+    let response: Value = serde_json::from_str(&etcd.ctl(&["get", "ratified/meta", "-w", "json"])).unwrap();
+    let meta = response["kvs"][0]["value"].as_str().map(|value| STANDARD.decode(value).unwrap());
     meta.is_some_and(|meta| meta.last() == Some(&0))
 }
 
-/// What a job remembers of the store, and sends with its next call.
-fn known(headers: &HeaderMap) -> String {
+/// Returns the `Ratified-Known` value, by which a job names the store that it last saw.
+fn known_header(headers: &HeaderMap) -> String {
     let text = |name: &str| headers[name].to_str().unwrap();
     format!("{}.{}", text("ratified-store"), text("ratified-load"))
 }
 
-/// The node has all that was there, for a job that knows the store by what it was before.
-fn goes_on(node: &Node, known_before: &str, prepared: &str) -> String {
-    let (status, headers) = node.head(&txn(&id(1)), "ratified-known", known_before);
+/// Checks that the node accepts a job that knew the store before the migration, and has its outcomes and epoch. Commits
+/// the transaction `prepared`, and returns the job's new `Ratified-Known` value.
+fn assert_state_is_preserved(node: &Node, known_before: &str, prepared: &str) -> String {
+    let (status, headers) = node.get_headers(&txn(&id(1)), "ratified-known", known_before);
     assert_eq!(status, 200, "{known_before}");
-    let told = |id: &str| node.send("GET", &txn(id), &Value::Null).unwrap().1["state"].clone();
-    assert_eq!((told(&id(1)), told(prepared)), (json!("COMMITTED"), json!("PREPARED")));
+    let state = |id: &str| node.send("GET", &txn(id), &Value::Null).unwrap().1["state"].clone();
+    assert_eq!((state(&id(1)), state(prepared)), (json!("COMMITTED"), json!("PREPARED")));
     let commit = node.send("POST", &format!("{}/commit", txn(prepared)), &json!({"epoch": 1})).unwrap();
     assert_eq!((commit.0, &commit.1["state"]), (200, &json!("COMMITTED")));
     let open = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8"});
     assert_eq!(node.send("POST", "/v1/clients/c/open", &open).unwrap().1["epoch"], 1);
-    known(&headers)
+    known_header(&headers)
 }
 
 fn prepare(node: &Node, id: &str) {
@@ -91,85 +94,94 @@ fn prepare(node: &Node, id: &str) {
 
 fn stop(node: Node) {
     node.signal(Signal::TERM);
-    assert_eq!(node.end().code(), Some(0));
+    assert_eq!(node.wait_for_exit().code(), Some(0));
 }
 
+/// Text that `ratifyd move` prints at each step.
 const STEPS: [&str; 5] = ["reading the", "writing: ", "verifying: ", "retiring", "enabling"];
 
 #[test]
-fn the_state_goes_to_etcd_and_back_and_is_live_in_one_place_whatever_is_killed() {
-    until_killed_in_time(move_under_kills);
+fn migration_to_etcd_and_back_never_has_two_active_copies_despite_kills() {
+    until_killed_in_time(migrate_under_kills);
 }
 
-fn move_under_kills() -> bool {
-    let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
-    let (data, back) = (dir.path().join("data"), dir.path().join("back"));
+/// Returns whether a kill interrupted the migration in both directions.
+fn migrate_under_kills() -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let data = dir.path().join("data");
+    let back = dir.path().join("back");
     let node = Node::launch(dir.path(), 0, &["--data-dir", data.to_str().unwrap()]);
-    owner(std::slice::from_ref(&node));
+    wait_for_owner(std::slice::from_ref(&node));
     node.commit(&id(1));
     prepare(&node, &id(2));
-    let first = known(&node.head("/v1", "accept", "*/*").1);
-    let refused = run(&data, &etcd, &["move", "--to-etcd"]);
-    assert!(refused.0 == Some(1) && refused.1.contains("is in use by another coordinator"), "{refused:?}");
+    let known_in_dir = known_header(&node.get_headers("/v1", "accept", "*/*").1);
+    let rejected = run(&data, &etcd, &["move", "--to-etcd"]);
+    assert!(rejected.0 == Some(1) && rejected.1.contains("is in use by another coordinator"), "{rejected:?}");
     stop(node);
 
     let mut was_killed_to_etcd = false;
     for step in STEPS {
         was_killed_to_etcd |= kill_at(step, &data, &etcd, &["move", "--to-etcd"]);
-        assert!(!(serves_dir(&data) && serves_etcd(&etcd)), "{step}");
+        assert!(!(is_dir_active(&data) && is_etcd_active(&etcd)), "{step}");
     }
     for _ in 0..2 {
-        assert_eq!(run(&data, &etcd, &["move", "--to-etcd"]).0, Some(0), "once more does no harm");
-        assert!(!serves_dir(&data) && serves_etcd(&etcd));
+        assert_eq!(run(&data, &etcd, &["move", "--to-etcd"]).0, Some(0), "repeating a migration must succeed");
+        assert!(!is_dir_active(&data) && is_etcd_active(&etcd));
     }
-    let refused = run(&data, &etcd, &["serve"]);
-    assert!(refused.0 == Some(1) && refused.1.contains("its state was moved to the etcd at "), "{refused:?}");
+    let rejected = run(&data, &etcd, &["serve"]);
+    assert!(rejected.0 == Some(1) && rejected.1.contains("its state was moved to the etcd at "), "{rejected:?}");
 
     let node = Node::start(dir.path(), 1, &etcd, 2);
-    owner(std::slice::from_ref(&node));
-    let second = goes_on(&node, &first, &id(2));
+    wait_for_owner(std::slice::from_ref(&node));
+    let known_in_etcd = assert_state_is_preserved(&node, &known_in_dir, &id(2));
     prepare(&node, &id(3));
     stop(node);
-    let refused = run(&data, &etcd, &["move", "--to-dir"]);
-    assert!(refused.0 == Some(1) && refused.1.contains("already contains a store"), "{refused:?}");
+    let rejected = run(&data, &etcd, &["move", "--to-dir"]);
+    assert!(rejected.0 == Some(1) && rejected.1.contains("already contains a store"), "{rejected:?}");
     let mut was_killed_to_dir = false;
     for step in STEPS {
         was_killed_to_dir |= kill_at(step, &back, &etcd, &["move", "--to-dir"]);
-        assert!(!(serves_dir(&back) && serves_etcd(&etcd)), "{step}");
+        assert!(!(is_dir_active(&back) && is_etcd_active(&etcd)), "{step}");
     }
     for _ in 0..2 {
-        assert_eq!(run(&back, &etcd, &["move", "--to-dir"]).0, Some(0), "once more does no harm");
-        assert!(serves_dir(&back) && !serves_etcd(&etcd));
+        assert_eq!(run(&back, &etcd, &["move", "--to-dir"]).0, Some(0), "repeating a migration must succeed");
+        assert!(is_dir_active(&back) && !is_etcd_active(&etcd));
     }
-    let refused = run(&dir.path().join("other"), &etcd, &["move", "--to-dir"]);
-    assert!(refused.0 == Some(1) && refused.1.contains("was already moved to "), "{refused:?}");
+    let rejected = run(&dir.path().join("other"), &etcd, &["move", "--to-dir"]);
+    assert!(rejected.0 == Some(1) && rejected.1.contains("was already moved to "), "{rejected:?}");
     let node = Node::launch(dir.path(), 2, &["--data-dir", back.to_str().unwrap()]);
-    owner(std::slice::from_ref(&node));
-    goes_on(&node, &second, &id(3));
-    assert_eq!(node.head(&txn(&id(1)), "ratified-known", &first).0, 200, "and what it was before that");
+    wait_for_owner(std::slice::from_ref(&node));
+    assert_state_is_preserved(&node, &known_in_etcd, &id(3));
+    assert_eq!(
+        node.get_headers(&txn(&id(1)), "ratified-known", &known_in_dir).0,
+        200,
+        "a job from before both migrations must be accepted"
+    );
     stop(node);
-    // To where it came from, too, and there is no way back for an older copy.
+    // The store can migrate to the same etcd again, but its outdated first copy cannot.
     let stale = run(&data, &etcd, &["move", "--to-etcd"]);
     assert!(stale.0 == Some(1) && stale.1.contains("the store was already moved: "), "{stale:?}");
     assert_eq!(run(&back, &etcd, &["move", "--to-etcd"]).0, Some(0));
     was_killed_to_etcd && was_killed_to_dir
 }
 
-/// What a client has, as it is told.
-async fn told(http: &reqwest::Client, url: &str, client: usize) -> Value {
-    let answer = http.get(format!("{url}/v1/preserver/job-{client}")).send().await.unwrap();
-    let mut told: Value = answer.json().await.unwrap();
-    // Ages go on.
-    for outcome in told["outcomes"].as_array_mut().unwrap() {
+/// Returns the outcomes that the coordinator retains for a client, without their ages.
+async fn preserved_outcomes(http: &reqwest::Client, url: &str, client: usize) -> Value {
+    let response = http.get(format!("{url}/v1/preserver/job-{client}")).send().await.unwrap();
+    let mut body: Value = response.json().await.unwrap();
+    // The ages keep growing, so they cannot be compared.
+    for outcome in body["outcomes"].as_array_mut().unwrap() {
         outcome["keptForMs"] = Value::Null;
     }
-    told
+    body
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_is_cut_into_partitions_and_made_whole_again() {
+async fn store_is_split_into_partitions_and_merged_again() {
     const CLIENTS: usize = 40;
-    let (dir, etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(1);
     let mut config = Config::local(dir.path().join("data"));
     let handle = Coordinator::start(config.clone()).await.unwrap();
     let http = ratified_servers::http::client().build().unwrap();
@@ -183,7 +195,7 @@ async fn a_store_is_cut_into_partitions_and_made_whole_again() {
             .collect();
         let batch = http.post(format!("{base}/batch")).json(&json!({"operations": batch}));
         batch.send().await.unwrap().error_for_status().unwrap();
-        before.push(told(&http, &handle.base_url(), client).await);
+        before.push(preserved_outcomes(&http, &handle.base_url(), client).await);
     }
     handle.shutdown().await.unwrap();
 
@@ -205,63 +217,69 @@ async fn a_store_is_cut_into_partitions_and_made_whole_again() {
     assert_eq!(backup::check(&config.data_dir).unwrap().findings, []);
     let handle = Coordinator::start(config).await.unwrap();
     for (client, before) in before.iter().enumerate() {
-        assert_eq!(told(&http, &handle.base_url(), client).await, *before);
+        assert_eq!(preserved_outcomes(&http, &handle.base_url(), client).await, *before);
     }
     handle.shutdown().await.unwrap();
 }
 
 #[test]
-fn who_cannot_reach_etcd_says_at_once_what_it_waits_for() {
+fn unreachable_etcd_is_reported_before_the_timeout() {
     let dir = tempfile::tempdir().unwrap();
     for arguments in [["move", "--to-dir"], ["accept-restore", "--yes"]] {
         let mut command = Command::new(BINARY);
         command.args(arguments).arg("--data-dir").arg(dir.path().join("data"));
         command.args(["--set", "etcd_endpoints=http://127.0.0.1:1", "--set", "storage_timeout_ms=50"]);
         let output = command.env_clear().output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        let first = "ratifyd: connecting to etcd: 0 s of at most 4 s (http://127.0.0.1:1)";
-        assert_eq!((output.status.code(), said.lines().next()), (Some(3), Some(first)), "{said}");
-        assert!(said.lines().last().unwrap().starts_with("ratifyd: etcd request timed out after 50ms"), "{said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        let first_line = "ratifyd: connecting to etcd: 0 s of at most 4 s (http://127.0.0.1:1)";
+        assert_eq!((output.status.code(), stderr.lines().next()), (Some(3), Some(first_line)), "{stderr}");
+        assert!(stderr.lines().last().unwrap().starts_with("ratifyd: etcd request timed out after 50ms"), "{stderr}");
     }
 }
 
 #[test]
-fn an_etcd_that_was_put_back_to_an_older_snapshot_is_served_once_that_is_accepted() {
+fn etcd_restored_from_an_older_snapshot_is_served_only_after_accept_restore() {
     until_killed_in_time(accept_restore_under_a_kill);
 }
 
+/// Returns whether the kill interrupted `accept-restore`.
 fn accept_restore_under_a_kill() -> bool {
-    let (dir, mut etcd) = (tempfile::tempdir().unwrap(), Etcd::start(1));
+    let dir = tempfile::tempdir().unwrap();
+    let mut etcd = Etcd::start(1);
     let node = Node::start(dir.path(), 0, &etcd, 2);
-    owner(std::slice::from_ref(&node));
+    wait_for_owner(std::slice::from_ref(&node));
     node.commit(&id(1));
     prepare(&node, &id(2));
-    let before = known(&node.head(&txn(&id(1)), "accept", "*/*").1);
+    let known_before = known_header(&node.get_headers(&txn(&id(1)), "accept", "*/*").1);
     let snapshot = etcd.snapshot();
     node.commit(&id(3));
     etcd.restore(&snapshot);
-    assert_eq!(node.end().code(), Some(3));
-    let refused = Node::start(dir.path(), 1, &etcd, 2);
-    assert_eq!(refused.end().code(), Some(1));
+    assert_eq!(node.wait_for_exit().code(), Some(3));
+    let rejected = Node::start(dir.path(), 1, &etcd, 2);
+    assert_eq!(rejected.wait_for_exit().code(), Some(1));
     let log = fs::read_to_string(dir.path().join("log-1")).unwrap();
     assert!(log.contains("the cluster is halted") && log.contains("ratifyd accept-restore"), "{log}");
 
-    let (code, meaning) = run(dir.path(), &etcd, &["accept-restore"]);
-    assert!(code == Some(1) && meaning.contains("loses all later changes"), "{meaning}");
+    let (code, explanation) = run(dir.path(), &etcd, &["accept-restore"]);
+    assert!(code == Some(1) && explanation.contains("loses all later changes"), "{explanation}");
     let was_killed = kill_at("restoring: ", dir.path(), &etcd, &["accept-restore", "--yes"]);
-    let (code, told) = run(dir.path(), &etcd, &["accept-restore", "--yes"]);
-    assert_eq!(code, Some(0), "{told}");
+    let (code, output) = run(dir.path(), &etcd, &["accept-restore", "--yes"]);
+    assert_eq!(code, Some(0), "{output}");
 
     let node = Node::start(dir.path(), 2, &etcd, 2);
-    owner(std::slice::from_ref(&node));
-    assert_eq!(node.head(&txn(&id(1)), "ratified-known", &before).0, 409, "it is another store");
+    wait_for_owner(std::slice::from_ref(&node));
+    assert_eq!(
+        node.get_headers(&txn(&id(1)), "ratified-known", &known_before).0,
+        409,
+        "the restored store must have a new id"
+    );
     let get = |n| {
-        let (status, told) = node.send("GET", &txn(&id(n)), &Value::Null).unwrap();
-        (status, told["state"].as_str().or(told["code"].as_str()).unwrap().to_owned())
+        let (status, body) = node.send("GET", &txn(&id(n)), &Value::Null).unwrap();
+        (status, body["state"].as_str().or(body["code"].as_str()).unwrap().to_owned())
     };
     assert_eq!(get(1), (200, "COMMITTED".to_owned()));
     assert_eq!(get(2), (200, "PREPARED".to_owned()));
-    assert_eq!(get(3), (410, "OUTCOME_EXPIRED".to_owned()), "it is gone, and not taken for something that never was");
+    assert_eq!(get(3), (410, "OUTCOME_EXPIRED".to_owned()), "a lost outcome must not be reported as never begun");
     let open = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c9"});
     assert_eq!(node.send("POST", "/v1/clients/c/open", &open).unwrap().1["code"], "STORE_RESTORED");
     assert_eq!(node.send("POST", "/v1/clients/c/accept", &json!({"reason": "compared"})).unwrap().0, 200);

@@ -1,11 +1,11 @@
-//! Privileges, schemas, TLS and passwords.
+//! Connecting to PostgreSQL: privileges, schemas, TLS, and passwords, which must never appear in any output.
 
 use std::fs;
 
 use ratified_servers::postgres::{JOB_ROLE, SUPERUSER};
 use serde_json::json;
 
-use super::{FILLED, Process, config, fill, ratifyd, run, server, states, text, url};
+use super::{FILLED, Process, config, fill, path_str, ratifyd, run, start_postgres, states, url};
 use crate::{
     backup::{call, txn},
     support::T2,
@@ -13,7 +13,7 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn coordinators_share_a_database_and_a_missing_privilege_names_its_remedy() {
-    let postgres = server();
+    let postgres = start_postgres();
     let url = url(postgres.address());
     let first = Process::serve(&url);
     fill(&first.http).await;
@@ -31,7 +31,7 @@ async fn coordinators_share_a_database_and_a_missing_privilege_names_its_remedy(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
-    let mut postgres = server();
+    let mut postgres = start_postgres();
     postgres.sql(&format!("ALTER ROLE {JOB_ROLE} PASSWORD 'first-secret'"));
     let rules =
         format!("local all {SUPERUSER} trust\nhost all {SUPERUSER} all trust\nhostssl all all all scram-sha-256\n");
@@ -40,11 +40,11 @@ async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
     let roots = dir.path().join("ca.pem");
     fs::write(&roots, postgres.speak_tls()).unwrap();
     let url = format!("postgresql://{JOB_ROLE}:url-secret@{}/postgres?sslmode=verify-full", postgres.address());
-    let mut shown = run(&mut ratifyd(&url, &["serve"]), 1);
-    assert!(shown.contains("set sslrootcert"), "{shown}");
+    let mut output = run(&mut ratifyd(&url, &["serve"]), 1);
+    assert!(output.contains("set sslrootcert"), "{output}");
     let url = format!("{url}&sslrootcert={}", roots.display());
-    shown += &run(&mut ratifyd(&url, &["serve"]), 1);
-    assert!(shown.contains("check the user and the password"), "{shown}");
+    output += &run(&mut ratifyd(&url, &["serve"]), 1);
+    assert!(output.contains("check the user and the password"), "{output}");
 
     let password = dir.path().join("password");
     fs::write(&password, "first-secret\n").unwrap();
@@ -56,12 +56,12 @@ async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
     ));
     process.until_logged("authentication failed");
     for path in ["/v1/config", "/v1/overview", "/readyz"] {
-        shown += &process.http.get(path).await.body.to_string();
+        output += &process.http.get(path).await.body.to_string();
     }
     fs::write(&password, "second-secret").unwrap();
     call(&process.http, "POST", &txn(T2, "/commit"), json!({"epoch": 1}), 200).await;
-    shown += &process.launcher.log();
-    assert!(shown.contains("postgres_url") && !shown.contains("-secret"), "{shown}");
+    output += &process.launcher.log();
+    assert!(output.contains("postgres_url") && !output.contains("-secret"), "{output}");
 }
 
 #[test]
@@ -70,16 +70,16 @@ fn configuration_output_and_errors_hide_the_password() {
     let file = dir.path().join("ratifyd.toml");
     for url in ["postgresql://me:secret@127.0.0.1/db", "postgresql://127.0.0.1/db?password=secret", "password = secret"]
     {
-        let mut shown = format!("{:?}", config(url));
-        shown += &run(&mut ratifyd(url, &["check-config"]), 0);
-        shown += &run(&mut ratifyd(&format!("{url}?&x y"), &["check-config"]), 1);
+        let mut output = format!("{:?}", config(url));
+        output += &run(&mut ratifyd(url, &["check-config"]), 0);
+        output += &run(&mut ratifyd(&format!("{url}?&x y"), &["check-config"]), 1);
         for mistake in
             [format!("postgres_url = {url}"), format!("postgres_url = [{url:?}]"), format!("store = {url:?}")]
         {
             fs::write(&file, mistake).unwrap();
-            shown += &run(&mut ratifyd(url, &["check-config", "--config", text(&file)]), 1);
+            output += &run(&mut ratifyd(url, &["check-config", "--config", path_str(&file)]), 1);
         }
-        assert!(!shown.contains("secret"), "{shown}");
+        assert!(!output.contains("secret"), "{output}");
     }
     assert!(run(&mut ratifyd("", &["check-config"]), 1).contains("postgres_url: required"));
     let ignored = run(&mut ratifyd("host=127.0.0.1", &["check-config", "--set", "store=embedded"]), 0);

@@ -1,4 +1,4 @@
-//! The store in a real PostgreSQL, always as an ordinary role.
+//! The PostgreSQL store against a real server, always as an unprivileged role. This file holds the shared helpers.
 
 mod access;
 mod migration;
@@ -26,8 +26,8 @@ use crate::{
     support::{Http, T1, T2, T3},
 };
 
-/// A server with default settings, and a role that only owns the schema `ratifyd`.
-fn server() -> Postgres {
+/// Starts a server with default settings, and creates a role that only owns the schema `ratifyd`.
+fn start_postgres() -> Postgres {
     let postgres = Postgres::start_with(&[("max_prepared_transactions", "0")]);
     postgres.sql(&format!("CREATE ROLE {JOB_ROLE} LOGIN; CREATE SCHEMA ratifyd AUTHORIZATION {JOB_ROLE}"));
     postgres
@@ -44,7 +44,7 @@ fn config(url: &str) -> Config {
     config
 }
 
-/// A `ratifyd` command that is configured by its environment, as in a container.
+/// Returns a `ratifyd` command that is configured through environment variables, as in a container.
 fn ratifyd(url: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ratifyd"));
     command.env_clear().env("RATIFIED_STORE", "postgres").env("RATIFIED_POSTGRES_URL", url);
@@ -52,7 +52,7 @@ fn ratifyd(url: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command, checks its exit code and returns all that it printed.
+/// Runs a command, checks its exit code, and returns its stdout followed by its stderr.
 #[track_caller]
 fn run(command: &mut Command, code: i32) -> String {
     let Output { status, stdout, stderr } = command.output().unwrap();
@@ -61,7 +61,7 @@ fn run(command: &mut Command, code: i32) -> String {
     printed
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
@@ -86,12 +86,12 @@ impl Process {
         Self { launcher, http, _dir: dir }
     }
 
-    fn until_logged(&self, text: &str) {
-        wait_for(text, || self.launcher.log().contains(text).then_some(()));
+    fn until_logged(&self, message: &str) {
+        wait_for(message, || self.launcher.log().contains(message).then_some(()));
     }
 
-    /// Waits until it exits with a storage failure, and returns its log.
-    fn failure(mut self) -> String {
+    /// Waits until the process exits with a storage failure, and returns its log.
+    fn wait_for_failure(mut self) -> String {
         let status = wait_for("ratifyd to exit", || self.launcher.try_wait().unwrap());
         assert_eq!(status.code(), Some(3));
         self.launcher.log()
@@ -108,7 +108,7 @@ async fn fill(http: &Http) {
     call(http, "POST", &txn(T2, "/prepare"), json!({"epoch": 1}), 200).await;
 }
 
-/// The states of T1, T2 and T3.
+/// Returns the states of T1, T2 and T3, with "unknown" for a transaction that cannot be read.
 async fn states(http: &Http) -> Vec<String> {
     let mut states = Vec::new();
     for id in [T1, T2, T3] {
@@ -117,4 +117,5 @@ async fn states(http: &Http) -> Vec<String> {
     states
 }
 
+/// The states after [`fill`].
 const FILLED: [&str; 3] = ["COMMITTED", "PREPARED", "OPEN"];

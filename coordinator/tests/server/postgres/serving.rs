@@ -1,4 +1,4 @@
-//! A running coordinator through kills, takeovers, outages and failovers.
+//! A coordinator on PostgreSQL through kills, takeovers, database outages and failovers.
 
 use ratified_coordinator::{
     Coordinator,
@@ -7,7 +7,7 @@ use ratified_coordinator::{
 use ratified_servers::{Cutter, cutter::Side, launcher::Signal, postgres::JOB_ROLE};
 use serde_json::json;
 
-use super::{FILLED, Process, config, fill, ratifyd, run, server, states, url};
+use super::{FILLED, Process, config, fill, ratifyd, run, start_postgres, states, url};
 use crate::{
     backup::{call, txn},
     support::{Http, T2, T3},
@@ -35,7 +35,7 @@ async fn commit_until_failure(http: Http, first: u32, progress: tokio::sync::mps
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kills_and_overlapping_starts_behind_a_pooler_lose_no_commit() {
-    let postgres = server();
+    let postgres = start_postgres();
     let pooler =
         postgres.pooler("pool_mode = transaction\nserver_reset_query = DISCARD ALL\nserver_reset_query_always = 1");
     let url = pooler.url_as(JOB_ROLE);
@@ -45,6 +45,7 @@ async fn kills_and_overlapping_starts_behind_a_pooler_lose_no_commit() {
         let (progress, mut commits) = tokio::sync::mpsc::unbounded_channel();
         let committing = tokio::spawn(commit_until_failure(active.http.clone(), round * 100_000, progress));
         commits.recv().await.unwrap();
+        // Even rounds kill the active coordinator. Odd rounds leave it running, so that its successor fences it.
         if round % 2 == 0 {
             active.launcher.kill().unwrap();
         }
@@ -54,42 +55,42 @@ async fn kills_and_overlapping_starts_behind_a_pooler_lose_no_commit() {
             assert_eq!(active.http.get(&txn(&id, "")).await.body["state"], "COMMITTED");
         }
         if round % 2 == 1 {
-            assert!(previous.failure().contains("another coordinator has taken over the store"));
+            assert!(previous.wait_for_failure().contains("another coordinator has taken over the store"));
         }
     }
     let _newest = Process::serve(&url);
-    assert!(active.failure().contains("load 8 supersedes load 7"), "an idle coordinator exits too");
+    assert!(active.wait_for_failure().contains("load 8 supersedes load 7"), "an idle coordinator must exit too");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_restart_is_waited_out_beyond_the_storage_timeout() {
-    let mut postgres = server();
+async fn coordinator_outlasts_a_database_outage_longer_than_the_storage_timeout() {
+    let mut postgres = start_postgres();
     let url = url(postgres.address());
-    let limits = ["serve", "--set", "storage_timeout_ms=200", "--set", "shutdown_timeout_ms=1"];
-    let process = Process::start(&mut ratifyd(&url, &limits));
+    let arguments = ["serve", "--set", "storage_timeout_ms=200", "--set", "shutdown_timeout_ms=1"];
+    let process = Process::start(&mut ratifyd(&url, &arguments));
     fill(&process.http).await;
     postgres.kill();
     let http = process.http.clone();
     let commit = tokio::spawn(async move { http.post(&txn(T2, "/commit"), json!({"epoch": 1})).await });
     process.until_logged("is unavailable");
-    assert_eq!(process.http.get("/readyz").await.refusal(), (503, "STORAGE_UNAVAILABLE"));
+    assert_eq!(process.http.get("/readyz").await.rejection(), (503, "STORAGE_UNAVAILABLE"));
     assert_eq!(process.http.get("/healthz").await.status, 200);
     let warning = process.http.get("/v1/overview").await.body["warnings"][0].to_string();
     assert!(warning.contains(&postgres.address().to_string()), "{warning}");
-    // A start gives up after that timeout, so it has passed for the commit too.
-    assert!(run(&mut ratifyd(&url, &limits), 3).contains("is unavailable"));
+    // A second coordinator gives up after the storage timeout, so the commit has waited at least that long.
+    assert!(run(&mut ratifyd(&url, &arguments), 3).contains("is unavailable"));
     postgres.start_again();
     assert_eq!(commit.await.unwrap().body["state"], "COMMITTED");
     assert_eq!(process.http.get("/readyz").await.status, 200);
 
     postgres.shut_down();
     process.launcher.signal(Signal::TERM);
-    assert!(process.failure().contains("is unavailable"), "an outage does not prevent a shutdown");
+    assert!(process.wait_for_failure().contains("is unavailable"), "an outage must not prevent a shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_coordinator_reports_a_silent_database_in_its_metrics() {
-    let postgres = server();
+    let postgres = start_postgres();
     let network = Cutter::start(postgres.address());
     let arguments = ["serve", "--set", "postgres_request_timeout_ms=1000"];
     let process = Process::start(&mut ratifyd(&url(network.address()), &arguments));
@@ -112,13 +113,14 @@ async fn an_idle_coordinator_reports_a_silent_database_in_its_metrics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_that_loses_nothing_needs_no_operator() {
-    let mut primary = server();
+    let mut primary = start_postgres();
     let standby = primary.standby();
     let on_standby = run(&mut ratifyd(&url(standby.address()), &["serve", "--set", "storage_timeout_ms=100"]), 3);
     assert!(on_standby.contains("set postgres_url to the primary"), "{on_standby}");
     let process =
         Process::serve(&format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address()));
     fill(&process.http).await;
+    // The standby catches up and then stops replicating. No write follows before the failover.
     standby.fall_behind(&primary);
     primary.fail_over_to(&standby);
     call(&process.http, "POST", &txn(T2, "/commit"), json!({"epoch": 1}), 200).await;
@@ -127,28 +129,29 @@ async fn a_failover_that_loses_nothing_needs_no_operator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_lost_in_a_failover_stop_the_coordinator_until_the_restore_is_accepted() {
-    let mut primary = server();
+    let mut primary = start_postgres();
     let standby = primary.standby();
     let url = format!("postgresql://{JOB_ROLE}@{},{}/postgres", primary.address(), standby.address());
     let process = Process::serve(&url);
     fill(&process.http).await;
+    // The standby stops replicating here, so the failover loses the commit of T3.
     standby.fall_behind(&primary);
     assert_eq!(states(&process.http).await, FILLED);
     call(&process.http, "POST", &txn(T3, "/commit"), json!({"epoch": 1}), 200).await;
     primary.fail_over_to(&standby);
-    assert!(process.failure().contains("has lost acknowledged writes"));
+    assert!(process.wait_for_failure().contains("has lost acknowledged writes"));
     assert!(run(&mut ratifyd(&url, &["serve"]), 1).contains("run `ratifyd accept-restore`"));
 
     let accepted = run(&mut ratifyd(&url, &["accept-restore", "--yes"]), 0);
     assert!(accepted.contains("1 clients are blocked") && accepted.contains("1 OPEN transactions"), "{accepted}");
-    // As if the command was killed before its last step.
+    // Simulate a command that was killed before its last step.
     standby.sql("UPDATE ratifyd.ratifyd_owner SET state = 'accepting'");
     assert!(run(&mut ratifyd(&url, &["serve"]), 1).contains("rerun `ratifyd accept-restore --yes`"));
     run(&mut ratifyd(&url, &["accept-restore", "--yes"]), 0);
 
     let process = Process::serve(&url);
     assert_eq!(states(&process.http).await, ["COMMITTED", "PREPARED", "unknown"]);
-    assert_eq!(process.http.open("c").await.refusal(), (409, "STORE_RESTORED"));
+    assert_eq!(process.http.open("c").await.rejection(), (409, "STORE_RESTORED"));
     call(&process.http, "POST", "/v1/clients/c/accept", json!({"reason": "compared"}), 200).await;
     let incarnation = json!({"incarnation": uuid::Uuid::new_v4()});
     assert_eq!(process.http.post("/v1/clients/c/open", incarnation).await.body["epoch"], (1_u64 << 32) + 2);
@@ -156,7 +159,7 @@ async fn writes_lost_in_a_failover_stop_the_coordinator_until_the_restore_is_acc
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_stays_bounded_and_keeps_every_record() {
-    let postgres = server();
+    let postgres = start_postgres();
     let config = config(&url(postgres.address()));
     let mut options = PostgresOptions::new(&config).unwrap();
     options.slack_bytes = 16 << 10;

@@ -1,4 +1,5 @@
-//! etcd's problems in readiness, metrics, status and the log.
+//! How a coordinator handles etcd's outages, denied permissions and size limits, and reports them in readiness,
+//! metrics, warnings and the log.
 
 use std::sync::{
     Arc,
@@ -18,7 +19,8 @@ use super::{
 
 #[test]
 fn an_outage_makes_a_coordinator_unready_until_etcd_returns() {
-    let (dir, mut etcd) = (tempdir().unwrap(), Etcd::start(1));
+    let dir = tempdir().unwrap();
+    let mut etcd = Etcd::start(1);
     let running = start(&dir, 0, &etcd, &[]);
     running.commit_retrying(1);
     etcd.kill(0);
@@ -39,10 +41,12 @@ fn an_outage_makes_a_coordinator_unready_until_etcd_returns() {
 
 #[test]
 fn denied_compaction_and_status_are_reported_while_serving_continues() {
-    let (dir, etcd, is_denied) = (tempdir().unwrap(), Etcd::start(1), Arc::new(AtomicBool::new(true)));
-    let denies = is_denied.clone();
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let is_denied = Arc::new(AtomicBool::new(true));
+    let proxy_denies = is_denied.clone();
     let proxy = Proxy::start(&etcd, move |path, _, response| match path {
-        "/v3/kv/compaction" | "/v3/maintenance/status" if denies.load(Ordering::SeqCst) => {
+        "/v3/kv/compaction" | "/v3/maintenance/status" if proxy_denies.load(Ordering::SeqCst) => {
             error(StatusCode::FORBIDDEN, 7, "etcdserver: permission denied")
         }
         _ => response,
@@ -64,10 +68,13 @@ fn denied_compaction_and_status_are_reported_while_serving_continues() {
 
 #[test]
 fn a_large_file_on_any_member_stops_new_transactions_but_not_commits() {
-    let (dir, etcd, is_large) = (tempdir().unwrap(), Etcd::start(1), Arc::new(AtomicBool::new(false)));
-    let inflates = is_large.clone();
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let is_large = Arc::new(AtomicBool::new(false));
+    let proxy_inflates = is_large.clone();
+    // The proxy poses as a second member, whose database file can be made to look nearly full.
     let second = Proxy::start(&etcd, move |path, _, (status, body)| {
-        if !(path.ends_with("/status") && inflates.load(Ordering::SeqCst)) {
+        if !(path.ends_with("/status") && proxy_inflates.load(Ordering::SeqCst)) {
             return (status, body);
         }
         let mut body: Value = serde_json::from_str(&body).unwrap();
@@ -91,7 +98,8 @@ fn a_large_file_on_any_member_stops_new_transactions_but_not_commits() {
 
 #[test]
 fn a_full_etcd_makes_a_coordinator_with_waiting_writes_unready() {
-    let (dir, etcd) = (tempdir().unwrap(), Etcd::start_with(1, &["--quota-backend-bytes=4194304"]));
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start_with(1, &["--quota-backend-bytes=4194304"]);
     let node = start(&dir, 0, &etcd, &[]);
     node.commit_retrying(1);
     etcd.fill();
@@ -106,7 +114,9 @@ fn a_full_etcd_makes_a_coordinator_with_waiting_writes_unready() {
 
 #[test]
 fn a_large_partition_loads_through_a_gateway_with_a_4_mib_limit() {
-    let (dir, etcd, has_rejected) = (tempdir().unwrap(), Etcd::start(1), Arc::new(AtomicBool::new(false)));
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let has_rejected = Arc::new(AtomicBool::new(false));
     // Megabytes of JSON are slow in a debug build.
     let [timeout, lease] = ["etcd_request_timeout_ms=20000", "lease_ttl_seconds=20"];
     let node = start(&dir, 0, &etcd, &[timeout, lease]);
@@ -117,16 +127,19 @@ fn a_large_partition_loads_through_a_gateway_with_a_4_mib_limit() {
         node.retry("POST", &format!("{}/prepare", txn(&id(number))), &prepare);
     }
     node.signal(Signal::TERM);
-    node.end();
-    let rejects = has_rejected.clone();
+    node.wait_for_exit();
+    let proxy_rejected = has_rejected.clone();
     let proxy = Proxy::start(&etcd, move |_, _, response| {
+        // The limit applies to the gRPC message, which is about 3/4 of the size of the base64 JSON.
         if response.1.len() * 3 / 4 <= 4 << 20 {
             return response;
         }
-        rejects.store(true, Ordering::SeqCst);
+        proxy_rejected.store(true, Ordering::SeqCst);
         error(StatusCode::TOO_MANY_REQUESTS, 8, "grpc: received message larger than max (4800000 vs. 4194304)")
     });
     let node = start(&dir, 1, &etcd, &[&proxy.setting(), timeout, lease]);
-    (0..80).for_each(|number| assert_eq!(node.state(number), "PREPARED"));
+    for number in 0..80 {
+        assert_eq!(node.state(number), "PREPARED");
+    }
     assert!(has_rejected.load(Ordering::SeqCst));
 }

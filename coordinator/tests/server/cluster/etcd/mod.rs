@@ -1,4 +1,4 @@
-//! Coordinators on an etcd that is secured, misconfigured or faulty.
+//! Coordinators on an etcd that is secured, misconfigured or faulty. This file holds the shared helpers.
 
 mod health;
 mod identity;
@@ -14,14 +14,15 @@ use tokio::runtime::Runtime;
 
 use super::{Node, id, txn};
 
-/// Starts a coordinator of a single partition with a short lease. `keys` override the defaults.
-fn start(dir: &TempDir, name: usize, etcd: &Etcd, keys: &[&str]) -> Node {
-    Node::start_with(dir.path(), name, etcd, &[&["partitions=1", "lease_ttl_seconds=2"], keys].concat())
+/// Starts a node of a cluster with one partition and a short lease. `settings` override the defaults.
+fn start(dir: &TempDir, index: usize, etcd: &Etcd, settings: &[&str]) -> Node {
+    Node::start_with(dir.path(), index, etcd, &[&["partitions=1", "lease_ttl_seconds=2"], settings].concat())
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait_for(what, || {
-        if holds() {
+/// Polls until the condition holds. `description` names it in the timeout message.
+fn until(description: &str, mut condition: impl FnMut() -> bool) {
+    wait_for(description, || {
+        if condition() {
             return Some(());
         }
         thread::sleep(Duration::from_millis(50));
@@ -54,12 +55,13 @@ impl Node {
         self.retry("POST", &format!("{}/commit", txn(&id(number))), &json!({"epoch": 1}));
     }
 
-    /// The state in the first response that is not a 503.
+    /// Returns a transaction's state from the first response that is not a 503.
     fn state(&self, number: usize) -> Value {
         let found = || Some(self.get(&txn(&id(number)))).filter(|(status, _)| *status != 503);
         wait_for("the transaction", found).1["state"].clone()
     }
 
+    /// Waits until `/metrics` has exactly this line.
     fn await_metric(&self, sample: &str) {
         let client = ratified_servers::http::client().build().unwrap();
         let runtime = Runtime::new().unwrap();
@@ -76,6 +78,7 @@ impl Node {
         until(text, || self.log().contains(text));
     }
 
+    /// Waits for the process to exit, and checks its exit code and that it logged `message`.
     fn assert_exits(mut self, code: i32, message: &str) {
         let status = wait_for(message, || self.launcher.try_wait().unwrap());
         assert!(status.code() == Some(code) && self.log().contains(message), "{status}, {message}: {}", self.log());

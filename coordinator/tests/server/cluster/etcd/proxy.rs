@@ -1,4 +1,4 @@
-//! An HTTP proxy in front of a real etcd, for responses that only other etcd versions give.
+//! An HTTP proxy in front of a real etcd. It edits responses to imitate faults and other etcd versions.
 
 use std::{
     net::SocketAddr,
@@ -12,6 +12,7 @@ use ratified_servers::{
 };
 use serde_json::json;
 
+/// A status and a JSON body.
 pub(super) type Response = (StatusCode, String);
 
 pub(super) struct Proxy {
@@ -21,7 +22,8 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// `edit` receives the path, the request body and the response of etcd's first member.
+    /// Starts a proxy to etcd's first member. `edit` receives the path, the request's body and etcd's response, and
+    /// returns the response to send.
     pub(super) fn start(etcd: &Etcd, edit: impl FnMut(&str, &str, Response) -> Response + Send + 'static) -> Self {
         let target = Arc::new(Mutex::new(etcd.address(0)));
         let upstream = target.clone();
@@ -36,16 +38,18 @@ impl Proxy {
         Self { url: http.url(), target, _http: http }
     }
 
+    /// Returns the `etcd_endpoints` setting that points to this proxy.
     pub(super) fn setting(&self) -> String {
         format!("etcd_endpoints={}", self.url)
     }
 
-    /// Puts another etcd at the same address, without closing a connection.
+    /// Forwards later requests to another etcd, without closing any connection.
     pub(super) fn redirect(&self, etcd: &Etcd) {
         *self.target.lock().unwrap() = etcd.address(0);
     }
 }
 
+/// Returns an error in the format of etcd's JSON gateway. `code` is a gRPC status code.
 pub(super) fn error(status: StatusCode, code: u32, message: &str) -> Response {
     (status, json!({"error": message, "message": message, "code": code}).to_string())
 }
