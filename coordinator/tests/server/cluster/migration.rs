@@ -14,6 +14,7 @@ use ratified_cluster::Partitions;
 use ratified_coordinator::{Config, Coordinator, backup, migration};
 use ratified_servers::{Etcd, launcher::Signal};
 use reqwest::header::HeaderMap;
+use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
 
 use super::{BINARY, Node, id, txn, wait_for_owner};
@@ -220,6 +221,29 @@ async fn store_is_split_into_partitions_and_merged_again() {
         assert_eq!(preserved_outcomes(&http, &handle.base_url(), client).await, *before);
     }
     handle.shutdown().await.unwrap();
+}
+
+#[test]
+fn migration_that_waited_stops_if_another_has_finished_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let [late_dir, early_dir] = ["late", "early"].map(|name| dir.path().join(name));
+    let node = Node::start(dir.path(), 0, &etcd, 2);
+    wait_for_owner(std::slice::from_ref(&node));
+    node.commit(&id(1));
+
+    let mut late = ratifyd(&late_dir, &etcd, &["move", "--to-dir"]).spawn().unwrap();
+    let mut stderr = BufReader::new(late.stderr.take().unwrap()).lines().map_while(Result::ok);
+    assert!(stderr.any(|line| line.contains("waiting for the coordinators to stop")));
+    kill_process(Pid::from_child(&late), Signal::STOP).unwrap();
+    stop(node);
+    let early = run(&early_dir, &etcd, &["move", "--to-dir"]);
+    kill_process(Pid::from_child(&late), Signal::CONT).unwrap();
+
+    let message: String = stderr.collect();
+    assert_eq!((early.0, late.wait().unwrap().code()), (Some(0), Some(1)), "{early:?} {message}");
+    assert!(message.contains("it was moved to a data directory"), "{message}");
+    assert!(is_dir_active(&early_dir) && !is_dir_active(&late_dir));
 }
 
 #[test]
