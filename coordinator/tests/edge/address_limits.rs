@@ -12,8 +12,8 @@ use tokio::{
 };
 
 use crate::{
-    raw_http::{connect_and_send, read_until_close, short},
-    support::{Control, Http, T1, config, start},
+    raw_http::{connect_and_send, read_until_close, status_and_code},
+    support::{Http, StoreControl, T1, config, start},
 };
 
 const GET: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -47,7 +47,7 @@ async fn begin_with_body_size(from: &str, to: SocketAddr, bytes: usize) -> (Stri
     stream.write_all(format!("{head}{}{{\"epoch\":1}}", " ".repeat(bytes - 11)).as_bytes()).await.unwrap();
     let response = read_until_close(&mut stream).await;
     let detail = response.split("\"detail\":\"").nth(1).and_then(|tail| tail.split('"').next()).unwrap_or_default();
-    (short(&response).0.to_owned(), detail.to_owned())
+    (status_and_code(&response).0.to_owned(), detail.to_owned())
 }
 
 fn small_upload_limits() -> Config {
@@ -60,7 +60,7 @@ fn small_upload_limits() -> Config {
 
 #[tokio::test]
 async fn declared_but_unsent_bodies_use_no_upload_memory() {
-    let handle = start(&Control::new(), small_upload_limits()).await;
+    let handle = start(&StoreControl::new(), small_upload_limits()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let mut stalled = Vec::new();
@@ -73,7 +73,7 @@ async fn declared_but_unsent_bodies_use_no_upload_memory() {
 
 #[tokio::test]
 async fn upload_memory_counts_received_bytes_and_exempts_small_bodies() {
-    let handle = start(&Control::new(), small_upload_limits()).await;
+    let handle = start(&StoreControl::new(), small_upload_limits()).await;
     let http = Http::to(&handle);
     let address = handle.local_addr();
     http.open("c").await;
@@ -106,7 +106,7 @@ async fn upload_memory_counts_received_bytes_and_exempts_small_bodies() {
 async fn upload_memory_is_limited_per_address_and_in_total() {
     let mut config = small_upload_limits();
     config.max_reading_bytes = 8192;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let address = handle.local_addr();
     Http::to(&handle).open("c").await;
     let first = start_upload(TcpStream::connect(address).await.unwrap(), 4096, 4095).await;
@@ -152,7 +152,7 @@ async fn flooding_client_delays_the_commit_of_another_by_one_batch() {
     const FLOOD: u64 = 40;
     let mut config = config();
     config.max_batch_requests = 4;
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config).await;
     let http = Http::to(&handle);
     for client in ["flood", "other"] {
@@ -190,7 +190,7 @@ async fn flooding_client_delays_the_commit_of_another_by_one_batch() {
 async fn one_address_may_use_half_of_the_connections() {
     let mut config = config();
     config.max_connections = 4;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let address = handle.local_addr();
     let mut held = Vec::new();
     for source in ["127.0.0.1", "127.0.0.1"] {
@@ -200,7 +200,7 @@ async fn one_address_may_use_half_of_the_connections() {
         held.push(stream);
     }
     let rejected = read_until_close(&mut connect_from("127.0.0.1", address).await).await;
-    assert_eq!(short(&rejected), ("429", "OVERLOADED"), "{rejected}");
+    assert_eq!(status_and_code(&rejected), ("429", "OVERLOADED"), "{rejected}");
     assert!(
         rejected.contains("\r\nconnection: close\r\n") && rejected.contains("\r\nretry-after: 1\r\n"),
         "{rejected}"

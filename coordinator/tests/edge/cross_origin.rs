@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use crate::{
-    raw_http::{say, short},
-    support::{Control, Http, T1, config, start},
+    raw_http::{send_raw, status_and_code},
+    support::{Http, StoreControl, T1, config, start},
 };
 
 #[tokio::test]
 async fn cross_origin_request_changes_nothing() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let address = handle.local_addr();
     let txn = format!("/v1/clients/c/txns/{T1}");
@@ -34,8 +34,8 @@ async fn cross_origin_request_changes_nothing() {
             "POST {txn}/abort HTTP/1.1\r\nHost: {host}\r\n{browser_headers}Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
             body.len()
         );
-        let response = say(address, &request).await;
-        assert_eq!(short(&response), ("403", "CROSS_ORIGIN"), "{host} {browser_headers}: {response}");
+        let response = send_raw(address, &request).await;
+        assert_eq!(status_and_code(&response), ("403", "CROSS_ORIGIN"), "{host} {browser_headers}: {response}");
         assert!(!response.to_ascii_lowercase().contains("access-control-"), "{response}");
         assert_eq!(http.get(&txn).await.body["state"], "PREPARED", "{host} {browser_headers}");
     }
@@ -43,7 +43,7 @@ async fn cross_origin_request_changes_nothing() {
 
 #[tokio::test]
 async fn cross_origin_check_covers_every_route_and_runs_after_routing() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let address = handle.local_addr();
     for (method, path, expected) in [
         ("GET", "/healthz", ("403", "CROSS_ORIGIN")),
@@ -61,7 +61,7 @@ async fn cross_origin_check_covers_every_route_and_runs_after_routing() {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: {address}\r\nOrigin: http://a.example\r\nConnection: close\r\n\r\n"
         );
-        assert_eq!(short(&say(address, &request).await), expected, "{method} {path}");
+        assert_eq!(status_and_code(&send_raw(address, &request).await), expected, "{method} {path}");
     }
 }
 
@@ -69,7 +69,7 @@ async fn cross_origin_check_covers_every_route_and_runs_after_routing() {
 async fn host_must_be_local_or_a_configured_server_name() {
     let mut config = config();
     config.server_names = vec!["Ratifyd.Example".parse().unwrap()];
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let address = handle.local_addr();
     for (host, expected) in [
         ("ratifyd.example:7117", ("200", "")),
@@ -79,14 +79,14 @@ async fn host_must_be_local_or_a_configured_server_name() {
         ("other.example", ("403", "CROSS_ORIGIN")),
     ] {
         let request = format!("GET /v1 HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        assert_eq!(short(&say(address, &request).await), expected, "{host}");
+        assert_eq!(status_and_code(&send_raw(address, &request).await), expected, "{host}");
     }
 }
 
 /// A proxy and the coordinator could interpret each of these requests differently.
 #[tokio::test]
 async fn ambiguous_request_is_rejected_or_closes_the_connection() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let address = handle.local_addr();
     for head in [
         "GET /v1 HTTP/1.1\r\n",
@@ -96,31 +96,33 @@ async fn ambiguous_request_is_rejected_or_closes_the_connection() {
         "GET /v1 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer a\r\nAuthorization: Bearer b\r\n",
         "GET http://localhost/v1 HTTP/1.1\r\nHost: localhost\r\n",
     ] {
-        let response = say(address, &format!("{head}Connection: close\r\n\r\n")).await;
-        assert_eq!(short(&response), ("400", "INVALID_ARGUMENT"), "{head}: {response}");
+        let response = send_raw(address, &format!("{head}Connection: close\r\n\r\n")).await;
+        assert_eq!(status_and_code(&response), ("400", "INVALID_ARGUMENT"), "{head}: {response}");
     }
     // With both `Content-Length` and `Transfer-Encoding`, the bytes after the body must not become a second request.
     let two_lengths = "POST /v1/clients/c/open HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\
                        Transfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /v1 HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let response = say(address, two_lengths).await;
+    let response = send_raw(address, two_lengths).await;
     assert_eq!(response.matches("HTTP/1.1 ").count(), 1, "{response}");
     assert!(response.to_ascii_lowercase().contains("connection: close"), "{response}");
 }
 
 #[tokio::test]
 async fn health_probes_may_send_any_host_or_none() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     for version_and_host in
         ["HTTP/1.1\r\nHost: ratifyd.prod.svc:80", "HTTP/1.1\r\nHost: outbound|80||ratifyd", "HTTP/1.0"]
     {
         for (method_and_path, is_probe) in
             [("GET /healthz", true), ("HEAD /readyz", true), ("OPTIONS /healthz", true), ("GET /metrics", false)]
         {
-            let response =
-                say(handle.local_addr(), &format!("{method_and_path} {version_and_host}\r\nConnection: close\r\n\r\n"))
-                    .await;
+            let response = send_raw(
+                handle.local_addr(),
+                &format!("{method_and_path} {version_and_host}\r\nConnection: close\r\n\r\n"),
+            )
+            .await;
             assert_eq!(
-                short(&response).0.starts_with('2'),
+                status_and_code(&response).0.starts_with('2'),
                 is_probe,
                 "{method_and_path} {version_and_host}: {response}"
             );

@@ -1,8 +1,8 @@
 //! Requests the dashboard's static files over raw HTTP, and checks their headers, caching and cross-origin rules.
 
 use crate::{
-    raw_http::{say, short},
-    support::{Control, start},
+    raw_http::{send_raw, status_and_code},
+    support::{StoreControl, start},
     token_files::Tokens,
 };
 
@@ -16,11 +16,11 @@ fn header<'a>(response: &'a str, name: &str) -> &'a str {
 #[tokio::test]
 async fn files_need_no_token_and_have_security_headers_and_etags() {
     let mut tokens = Tokens::new();
-    tokens.give("metrics = true\n");
-    let handle = start(&Control::new(), tokens.config()).await;
+    tokens.issue("metrics = true\n");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let send = async |line: &str, headers: &str| {
         let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n");
-        say(handle.local_addr(), &request).await
+        send_raw(handle.local_addr(), &request).await
     };
     let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                   form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -32,7 +32,7 @@ async fn files_need_no_token_and_have_security_headers_and_etags() {
         ("/ui/icon.svg", "image/svg+xml"),
     ] {
         let response = send(&format!("GET {path}"), "").await;
-        assert_eq!(short(&response), ("200", ""), "{path}");
+        assert_eq!(status_and_code(&response), ("200", ""), "{path}");
         for (name, value) in [
             ("content-type", media_type),
             ("content-security-policy", policy),
@@ -47,15 +47,15 @@ async fn files_need_no_token_and_have_security_headers_and_etags() {
         // A matching tag, even a weak one in a list, gets a 304 without a body.
         let if_none_match = format!("If-None-Match: \"x\", W/{}\r\n", header(&response, "etag"));
         let revalidated = send(&format!("GET {path}"), &if_none_match).await;
-        assert_eq!((short(&revalidated).0, revalidated.ends_with("\r\n\r\n")), ("304", true), "{path}");
+        assert_eq!((status_and_code(&revalidated).0, revalidated.ends_with("\r\n\r\n")), ("304", true), "{path}");
     }
     let outdated = send("GET /ui/app.js", "If-None-Match: \"1-1\"\r\n").await;
-    assert_eq!(short(&outdated).0, "200");
-    assert_eq!(short(&send("GET /ui/secret", "").await), ("404", "ROUTE_NOT_FOUND"));
+    assert_eq!(status_and_code(&outdated).0, "200");
+    assert_eq!(status_and_code(&send("GET /ui/secret", "").await), ("404", "ROUTE_NOT_FOUND"));
     let posted = send("POST /ui", "Content-Length: 0\r\n").await;
-    assert_eq!((short(&posted), header(&posted, "allow")), (("405", "METHOD_NOT_ALLOWED"), "GET, HEAD"));
+    assert_eq!((status_and_code(&posted), header(&posted, "allow")), (("405", "METHOD_NOT_ALLOWED"), "GET, HEAD"));
     assert_eq!(
-        short(&send("GET /v1/whoami", "").await),
+        status_and_code(&send("GET /v1/whoami", "").await),
         ("401", "UNAUTHENTICATED"),
         "the API must still require a token"
     );
@@ -63,7 +63,7 @@ async fn files_need_no_token_and_have_security_headers_and_etags() {
 
 #[tokio::test]
 async fn other_sites_may_link_to_the_dashboard_but_not_read_its_files() {
-    let handle = start(&Control::new(), crate::support::config()).await;
+    let handle = start(&StoreControl::new(), crate::support::config()).await;
     let address = handle.local_addr();
     // A browser sends these headers when the user follows a link from another site.
     let link = "Sec-Fetch-Site: cross-site\r\nSec-Fetch-Mode: navigate\r\n";
@@ -80,6 +80,6 @@ async fn other_sites_may_link_to_the_dashboard_but_not_read_its_files() {
         ("/v1", "localhost", link, ("403", "CROSS_ORIGIN")),
     ] {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n");
-        assert_eq!(short(&say(address, &request).await), expected, "{path} {host} {headers}");
+        assert_eq!(status_and_code(&send_raw(address, &request).await), expected, "{path} {host} {headers}");
     }
 }

@@ -7,8 +7,8 @@ use ratified_coordinator::{Config, Coordinator, Handle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
-    raw_http::{connect_and_send, read_until_close, say, short},
-    support::{Control, Http, T1, TestStore, config, start},
+    raw_http::{connect_and_send, read_until_close, send_raw, status_and_code},
+    support::{Http, StoreControl, T1, TestStore, config, start},
 };
 
 const BODY: &str = "{\"epoch\":1}";
@@ -32,7 +32,7 @@ async fn assert_connection_is_reusable(handle: &Handle, sent_head: &str, expecte
     let_server_catch_up(&Http::to(handle)).await;
     stream.write_all(format!("{BODY}{HEALTH_REQUEST}").as_bytes()).await.unwrap();
     let responses = read_until_close(&mut stream).await;
-    assert_eq!(short(&responses), expected, "{sent_head}: {responses}");
+    assert_eq!(status_and_code(&responses), expected, "{sent_head}: {responses}");
     let second_start = responses.rfind("HTTP/1.1 ").unwrap();
     assert!(second_start > 0 && responses[second_start..].starts_with("HTTP/1.1 200"), "{sent_head}: {responses}");
     assert!(!responses[..second_start].contains("connection: close"), "{sent_head}: {responses}");
@@ -40,7 +40,7 @@ async fn assert_connection_is_reusable(handle: &Handle, sent_head: &str, expecte
 
 #[tokio::test]
 async fn early_rejection_drains_the_body_and_keeps_the_connection() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let txn_path = format!("/v1/clients/c/txns/{T1}");
@@ -68,7 +68,7 @@ async fn oversized_body_is_drained_and_keeps_the_connection() {
     small.max_body_bytes = 10;
     small.max_batch_body_bytes = 1024;
     small.max_reading_bytes = 1024;
-    let handle = start(&Control::new(), small).await;
+    let handle = start(&StoreControl::new(), small).await;
     let txn_path = format!("/v1/clients/c/txns/{T1}");
     assert_connection_is_reusable(&handle, &request_head("PUT", &txn_path, "", BODY.len()), ("413", "TOO_LARGE")).await;
 
@@ -78,21 +78,21 @@ async fn oversized_body_is_drained_and_keeps_the_connection() {
     full.max_reading_bytes = 4096;
     full.max_reading_bytes_per_address = 4096;
     full.max_queue = 1;
-    let handle = start(&Control::new(), full).await;
+    let handle = start(&StoreControl::new(), full).await;
     // The size of a chunked body becomes known only while it is read.
     let chunked = format!(
         "PUT {txn_path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n2000\r\n{}\r\n0\r\n\r\n{HEALTH_REQUEST}",
         " ".repeat(0x2000)
     );
-    let responses = say(handle.local_addr(), &chunked).await;
-    assert_eq!(short(&responses), ("413", "TOO_LARGE"), "{responses}");
+    let responses = send_raw(handle.local_addr(), &chunked).await;
+    assert_eq!(status_and_code(&responses), ("413", "TOO_LARGE"), "{responses}");
     assert_eq!(responses.matches("HTTP/1.1 200").count(), 1, "{responses}");
 }
 
 /// Sends a request to a new coordinator, checks that the response has `Connection: close`, and returns it.
 async fn send_expecting_close(config: Config, sent: &str) -> String {
-    let handle = start(&Control::new(), config).await;
-    let response = say(handle.local_addr(), sent).await;
+    let handle = start(&StoreControl::new(), config).await;
+    let response = send_raw(handle.local_addr(), sent).await;
     assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
     response
 }
@@ -104,14 +104,14 @@ async fn body_that_exceeds_the_drain_limits_closes_the_connection() {
     let mut strict = config();
     strict.discard_timeout_ms = 20;
     let response = send_expecting_close(strict.clone(), &request_head("POST", "/nowhere", "", 10)).await;
-    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
+    assert_eq!(status_and_code(&response), ("404", "ROUTE_NOT_FOUND"));
     strict.read_timeout_ms = 20;
     let response = send_expecting_close(strict.clone(), &request_head("PUT", &txn_path, "", 10)).await;
-    assert_eq!(short(&response), ("429", "OVERLOADED"));
+    assert_eq!(status_and_code(&response), ("429", "OVERLOADED"));
     // The body is one byte too long to drain: first with a declared length, then chunked.
     strict.max_discard_bytes = 9;
     let response = send_expecting_close(strict.clone(), &request_head("POST", "/nowhere", "", 10)).await;
-    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
+    assert_eq!(status_and_code(&response), ("404", "ROUTE_NOT_FOUND"));
     let chunked =
         "POST /nowhere HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\na\r\n0123456789\r\n0\r\n\r\n";
     send_expecting_close(strict, chunked).await;
@@ -125,7 +125,7 @@ async fn body_that_exceeds_the_drain_limits_closes_the_connection() {
 async fn sender_that_keeps_uploading_still_receives_the_rejection() {
     let mut config = config();
     config.max_discard_bytes = 1024 * 1024;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let mut stream =
         connect_and_send(handle.local_addr(), &request_head("POST", "/nowhere", "", 2 * 1024 * 1024)).await;
     let_server_catch_up(&Http::to(&handle)).await;
@@ -135,14 +135,14 @@ async fn sender_that_keeps_uploading_still_receives_the_rejection() {
     }
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
-    assert_eq!(short(&response), ("404", "ROUTE_NOT_FOUND"));
+    assert_eq!(status_and_code(&response), ("404", "ROUTE_NOT_FOUND"));
 }
 
 #[tokio::test]
 async fn malformed_request_head_gets_a_problem_response() {
     let mut config = config();
     config.max_head_bytes = 128 * 1024;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let headers = (0..101).map(|n| format!("X-{n}: y\r\n")).collect::<String>();
     for (sent, status, code) in [
         ("BAD\r\n\r\n".to_owned(), "400", "INVALID_ARGUMENT"),
@@ -155,7 +155,7 @@ async fn malformed_request_head_gets_a_problem_response() {
     ] {
         let mut stream = connect_and_send(handle.local_addr(), &sent).await;
         let response = read_until_close(&mut stream).await;
-        assert_eq!(short(&response), (status, code), "{response}");
+        assert_eq!(status_and_code(&response), (status, code), "{response}");
         let (response_head, body) = response.split_once("\r\n\r\n").unwrap();
         for line in ["content-type: application/problem+json", "cache-control: no-store", "connection: close"] {
             assert!(response_head.lines().any(|actual| actual == line), "{line}: {response_head}");

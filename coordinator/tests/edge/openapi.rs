@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use crate::{
-    raw_http::{read_until_close, say, short},
-    support::{Control, Http, Response, T1, TestStore, config, start},
+    raw_http::{read_until_close, send_raw, status_and_code},
+    support::{Http, Response, StoreControl, T1, TestStore, config, start},
 };
 
 /// A `Ratified-Known` value that names a store other than the test's.
@@ -88,7 +88,7 @@ async fn http_errors_are_documented_for_every_operation() {
     let mut config = config();
     config.max_body_bytes = 1024;
     config.max_batch_body_bytes = 1024;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let http = Http::to(&handle);
     for operation in operations(&http).await {
         let wrong_method = http.request("DELETE", &operation.path).send().await.unwrap();
@@ -110,8 +110,8 @@ async fn http_errors_are_documented_for_every_operation() {
             (operation.head(&format!("?{}", "x".repeat(66_000)), ""), 414),
             (operation.head("", &"X: y\r\n".repeat(101)), 431),
         ] {
-            let response = say(handle.local_addr(), &head).await;
-            let (found, code) = short(&response);
+            let response = send_raw(handle.local_addr(), &head).await;
+            let (found, code) = status_and_code(&response);
             let expected = if status == 400 { "INVALID_ARGUMENT" } else { "TOO_LARGE" };
             operation.assert_documented_error((found.parse().unwrap(), code), (status, expected));
         }
@@ -120,14 +120,14 @@ async fn http_errors_are_documented_for_every_operation() {
 
 #[tokio::test]
 async fn connection_limit_error_is_documented_for_every_operation() {
-    let operations = operations(&Http::to(&start(&Control::new(), config()).await)).await;
+    let operations = operations(&Http::to(&start(&StoreControl::new(), config()).await)).await;
     let mut config = config();
     config.max_connections_per_address = 1;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let _only_connection = crate::raw_http::connect_and_send(handle.local_addr(), "").await;
     for operation in operations {
         let response = read_until_close(&mut TcpStream::connect(handle.local_addr()).await.unwrap()).await;
-        let (status, code) = short(&response);
+        let (status, code) = status_and_code(&response);
         operation.assert_documented_error((status.parse().unwrap(), code), (429, "OVERLOADED"));
     }
 }
@@ -161,7 +161,7 @@ async fn assert_store_operations_fail(handle: &Handle, headers: &[(&str, &str)],
 
 #[tokio::test]
 async fn store_errors_are_documented_for_every_operation_that_uses_the_store() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     assert_store_operations_fail(&handle, &[], (503, "COORDINATOR_LOADING")).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::{
     raw_http,
-    support::{Control, Http, T1, T2, T3, config, start},
+    support::{Http, StoreControl, T1, T2, T3, config, start},
 };
 
 fn config_with_operator_listener() -> Config {
@@ -21,10 +21,10 @@ fn config_with_operator_listener() -> Config {
 async fn operators_can_connect_at_the_connection_limit() {
     let mut config = config_with_operator_listener();
     config.max_connections = 1;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let get = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let mut first = raw_http::connect_and_send(handle.local_addr(), "").await;
-    assert_eq!(raw_http::short(&raw_http::round_trip(&mut first, get).await).0, "200");
+    assert_eq!(raw_http::status_and_code(&raw_http::round_trip(&mut first, get).await).0, "200");
     let mut second = raw_http::connect_and_send(handle.local_addr(), "").await;
     let waiting = tokio::spawn(async move { raw_http::round_trip(&mut second, get).await });
     let operators = Http::at(handle.operator_addr().unwrap());
@@ -33,7 +33,7 @@ async fn operators_can_connect_at_the_connection_limit() {
     }
     assert!(!waiting.is_finished());
     drop(first);
-    assert_eq!(raw_http::short(&waiting.await.unwrap()).0, "200");
+    assert_eq!(raw_http::status_and_code(&waiting.await.unwrap()).0, "200");
     handle.shutdown().await.unwrap();
     assert!(operators.request("GET", "/healthz").send().await.is_err());
 }
@@ -43,7 +43,7 @@ async fn operators_can_read_when_the_queue_is_full() {
     let mut config = config_with_operator_listener();
     config.max_queue = 1;
     config.max_batch_requests = 1;
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config).await;
     let http = Http::to(&handle);
     let operators = Http::at(handle.operator_addr().unwrap());

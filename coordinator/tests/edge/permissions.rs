@@ -11,8 +11,8 @@ use tokio::{
 
 use crate::{
     openapi::{Operation, operations, valid_body},
-    raw_http::{say, short},
-    support::{Control, Http, Response, T1, start},
+    raw_http::{send_raw, status_and_code},
+    support::{Http, Response, StoreControl, T1, start},
     token_files::Tokens,
 };
 
@@ -62,9 +62,9 @@ fn assert_challenge(operation: &Operation, response: &Response, expected: (u16, 
 
 #[tokio::test]
 async fn every_operation_requires_exactly_its_documented_permissions() {
-    let all_operations = operations(&Http::to(&start(&Control::new(), crate::support::config()).await)).await;
+    let all_operations = operations(&Http::to(&start(&StoreControl::new(), crate::support::config()).await)).await;
     let mut tokens = Tokens::new();
-    let expired = tokens.give(&format!(
+    let expired = tokens.issue(&format!(
         "expires = 2001-01-01T00:00:00Z\n{}",
         toml_fields(NAME_PERMISSIONS.into_iter().chain(FLAG_PERMISSIONS), "\"*\"")
     ));
@@ -77,14 +77,14 @@ async fn every_operation_requires_exactly_its_documented_permissions() {
             continue;
         };
         let required = || permissions.iter().map(String::as_str);
-        let sufficient = tokens.give(&toml_fields(required(), "\"c\", \"p\""));
-        let wrong_name = tokens.give(&toml_fields(required(), "\"c.*\", \"p2\", \"other\""));
+        let sufficient = tokens.issue(&toml_fields(required(), "\"c\", \"p\""));
+        let wrong_name = tokens.issue(&toml_fields(required(), "\"c.*\", \"p2\", \"other\""));
         let insufficient: Vec<_> = required()
-            .map(|missing| (missing.to_owned(), tokens.give(&toml_fields(all_permissions_except(missing), "\"*\""))))
+            .map(|missing| (missing.to_owned(), tokens.issue(&toml_fields(all_permissions_except(missing), "\"*\""))))
             .collect();
         cases.push((operation, Some((sufficient, wrong_name, insufficient))));
     }
-    let handle = start(&Control::new(), tokens.config()).await;
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     for (operation, tokens) in &cases {
         let anonymous = operation.send(&http, &[], valid_body(operation)).await;
@@ -125,9 +125,9 @@ async fn every_operation_requires_exactly_its_documented_permissions() {
 #[tokio::test]
 async fn forbidden_response_does_not_reveal_whether_a_client_exists() {
     let mut tokens = Tokens::new();
-    let job = tokens.give("write = [\"there\"]");
-    let other = tokens.give("write = [\"orders.*\"]\nread = [\"x\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let job = tokens.issue("write = [\"there\"]");
+    let other = tokens.issue("write = [\"orders.*\"]\nread = [\"x\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     let post = async |token: &str, path: &str, body: Value| {
         let request = http.request("POST", path).header("authorization", bearer(token)).json(&body);
@@ -146,8 +146,8 @@ async fn forbidden_response_does_not_reveal_whether_a_client_exists() {
 #[tokio::test]
 async fn checks_run_in_order_and_before_the_body_is_read() {
     let mut tokens = Tokens::new();
-    let token = tokens.give("write = [\"orders.*\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let token = tokens.issue("write = [\"orders.*\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let authorized = format!("Authorization: Bearer {token}\r\n");
     let duplicated = format!("{authorized}{authorized}");
     let own_txn = format!("/v1/clients/orders.1/txns/{T1}");
@@ -166,7 +166,7 @@ async fn checks_run_in_order_and_before_the_body_is_read() {
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999999\r\nExpect: 100-continue\r\n{headers}\r\n"
         );
-        assert_eq!(short(&say(handle.local_addr(), &head).await), expected, "{head}");
+        assert_eq!(status_and_code(&send_raw(handle.local_addr(), &head).await), expected, "{head}");
     }
 }
 
@@ -174,8 +174,8 @@ async fn checks_run_in_order_and_before_the_body_is_read() {
 #[tokio::test]
 async fn permissions_apply_to_the_decoded_name() {
     let mut tokens = Tokens::new();
-    let token = tokens.give("write = [\"orders.*\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let token = tokens.issue("write = [\"orders.*\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     for (name, expected) in [
         ("orders.1", ("404", "CLIENT_NOT_FOUND")),
         ("%6frders.1", ("404", "CLIENT_NOT_FOUND")),
@@ -191,15 +191,15 @@ async fn permissions_apply_to_the_decoded_name() {
             "GET /v1/clients/{name}/txns/{T1} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
              Authorization: Bearer {token}\r\n\r\n"
         );
-        assert_eq!(short(&say(handle.local_addr(), &request).await), expected, "{name}");
+        assert_eq!(status_and_code(&send_raw(handle.local_addr(), &request).await), expected, "{name}");
     }
 }
 
 #[tokio::test]
 async fn names_in_a_body_and_each_batch_item_are_checked() {
     let mut tokens = Tokens::new();
-    let token = tokens.give("write = [\"orders.*\"]\nenlist = [\"shard.1\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let token = tokens.issue("write = [\"orders.*\"]\nenlist = [\"shard.1\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     let send = async |method: &str, path: &str, body: Value| {
         let request = http.request(method, path).header("authorization", bearer(&token)).json(&body);
@@ -245,9 +245,9 @@ async fn names_in_a_body_and_each_batch_item_are_checked() {
 #[tokio::test]
 async fn lists_contain_only_names_that_the_caller_may_read() {
     let mut tokens = Tokens::new();
-    let all = tokens.give("write = [\"*\"]");
-    let narrow = tokens.give("write = [\"orders.*\"]\noperate = [\"x\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let all = tokens.issue("write = [\"*\"]");
+    let narrow = tokens.issue("write = [\"orders.*\"]\noperate = [\"x\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     let send = async |token: &str, method: &str, path: &str, body: Value| {
         let request = http.request(method, path).header("authorization", bearer(token)).json(&body);
@@ -281,9 +281,9 @@ async fn lists_contain_only_names_that_the_caller_may_read() {
 #[tokio::test]
 async fn operator_views_contain_only_names_that_the_caller_may_read() {
     let mut tokens = Tokens::new();
-    let all = tokens.give("write = [\"*\"]\noperate = [\"*\"]");
-    let narrow = tokens.give("operate = [\"orders.*\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let all = tokens.issue("write = [\"*\"]\noperate = [\"*\"]");
+    let narrow = tokens.issue("operate = [\"orders.*\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     let send = async |token: &str, method: &str, path: &str, body: Value| {
         let request = http.request(method, path).header("authorization", bearer(token)).json(&body);
@@ -316,13 +316,13 @@ async fn operator_views_contain_only_names_that_the_caller_may_read() {
 #[tokio::test]
 async fn whoami_returns_the_permissions_of_the_caller() {
     let mut tokens = Tokens::new();
-    let token = tokens.give("write = [\"orders.*\"]\nmetrics = true\nexpires = 2999-01-31T00:00:00Z");
+    let token = tokens.issue("write = [\"orders.*\"]\nmetrics = true\nexpires = 2999-01-31T00:00:00Z");
     let granted = json!({"name": "caller-1", "expires": "2999-01-31T00:00:00.000Z", "read": [], "write": ["orders.*"],
         "enlist": [], "apply": [], "operate": [], "metrics": true, "admin": false});
     let unrestricted = json!({"name": null, "expires": null, "read": ["*"], "write": ["*"], "enlist": ["*"], "apply": ["*"],
         "operate": ["*"], "metrics": true, "admin": true});
     for (config, expected) in [(tokens.config(), granted), (crate::support::config(), unrestricted)] {
-        let handle = start(&Control::new(), config).await;
+        let handle = start(&StoreControl::new(), config).await;
         let request = Http::to(&handle).request("GET", "/v1/whoami").header("authorization", bearer(&token));
         assert_eq!(Response::read(request.send().await.unwrap()).await.body, expected);
     }
@@ -386,12 +386,12 @@ impl Jobs {
 #[tokio::test]
 async fn token_rotation_fails_no_request() {
     let mut tokens = Tokens::new();
-    let old = tokens.give("write = [\"orders.*\"]");
-    let handle = start(&Control::new(), tokens.config()).await;
+    let old = tokens.issue("write = [\"orders.*\"]");
+    let handle = start(&StoreControl::new(), tokens.config()).await;
     let http = Http::to(&handle);
     let mut jobs = Jobs::start(&http, &old);
     // Add the new token, switch every job to it, and then revoke the old one.
-    let new = tokens.give("write = [\"orders.*\"]");
+    let new = tokens.issue("write = [\"orders.*\"]");
     tokens.write();
     while open_with(&http, &new).await != 200 {
         handle.reloader().reload();

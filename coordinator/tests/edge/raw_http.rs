@@ -22,7 +22,7 @@ pub(crate) async fn read_until_close(stream: &mut TcpStream) -> String {
 }
 
 /// Sends `text` on a new connection, and returns everything received until it closes.
-pub(crate) async fn say(address: SocketAddr, text: &str) -> String {
+pub(crate) async fn send_raw(address: SocketAddr, text: &str) -> String {
     read_until_close(&mut connect_and_send(address, text).await).await
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn round_trip(stream: &mut TcpStream, text: &str) -> String {
 }
 
 /// Returns the status and the error code of a raw response. A missing part is an empty string.
-pub(crate) fn short(response: &str) -> (&str, &str) {
+pub(crate) fn status_and_code(response: &str) -> (&str, &str) {
     let status = response.get(9..12).unwrap_or_default();
     let code = response.split("\"code\":\"").nth(1).and_then(|tail| tail.split('"').next()).unwrap_or_default();
     (status, code)

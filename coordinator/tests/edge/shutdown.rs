@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 use crate::{
-    raw_http::{connect_and_send, read_until_close, short},
-    support::{Control, Http, T1, config, start},
+    raw_http::{connect_and_send, read_until_close, status_and_code},
+    support::{Http, StoreControl, T1, config, start},
 };
 
 /// A timeout that never fires in a test. A shutdown that waited for it would fail the test.
@@ -22,7 +22,7 @@ async fn shutdown_does_not_wait_for_an_incomplete_request_head() {
     for sent in ["", "GET /healthz HTTP/1.1\r\nHo", get, "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /heal"] {
         let mut config = config();
         config.shutdown_timeout_ms = ONE_HOUR_MS;
-        let handle = start(&Control::new(), config).await;
+        let handle = start(&StoreControl::new(), config).await;
         let mut stream = connect_and_send(handle.local_addr(), sent).await;
         // These round trips give the server time to read the bytes above.
         for _ in 0..3 {
@@ -39,7 +39,7 @@ async fn shutdown_rejects_a_request_whose_body_has_not_arrived() {
     let mut config = config();
     config.shutdown_timeout_ms = ONE_HOUR_MS;
     config.read_timeout_ms = ONE_HOUR_MS;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let path = format!("/v1/clients/c/txns/{T1}");
     let head = format!("PUT {path} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 40\r\n\r\n");
     let mut stream = connect_and_send(handle.local_addr(), &head).await;
@@ -48,7 +48,7 @@ async fn shutdown_rejects_a_request_whose_body_has_not_arrived() {
     stream.read_exact(&mut continue_response).await.unwrap();
     within_a_minute(handle.shutdown()).await.unwrap();
     let response = read_until_close(&mut stream).await;
-    assert_eq!(short(&response), ("503", "SHUTTING_DOWN"), "{response}");
+    assert_eq!(status_and_code(&response), ("503", "SHUTTING_DOWN"), "{response}");
     assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
 }
 
@@ -75,7 +75,7 @@ async fn shutdown_does_not_wait_for_a_peer_that_stopped_reading() {
     config.shutdown_timeout_ms = ONE_HOUR_MS;
     config.write_timeout_ms = ONE_HOUR_MS;
     config.discard_timeout_ms = 20;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let _stalled = stalled_reader(&handle).await;
     within_a_minute(handle.shutdown()).await.unwrap();
 }
@@ -84,7 +84,7 @@ async fn shutdown_does_not_wait_for_a_peer_that_stopped_reading() {
 async fn write_timeout_disconnects_a_peer_that_stopped_reading() {
     let mut config = config();
     config.write_timeout_ms = 20;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let _stalled = stalled_reader(&handle).await;
     let http = Http::to(&handle);
     let open_connections = async || {
@@ -99,7 +99,7 @@ async fn write_timeout_disconnects_a_peer_that_stopped_reading() {
 async fn shutdown_completes_a_request_in_progress() {
     let mut config = config();
     config.shutdown_timeout_ms = ONE_HOUR_MS;
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config).await;
     let http = Http::to(&handle);
     let idle = TcpStream::connect(handle.local_addr()).await.unwrap();

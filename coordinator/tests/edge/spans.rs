@@ -4,7 +4,7 @@ use axum::{Router, extract::State, routing::post};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::support::{Control, Http, config, start};
+use crate::support::{Http, StoreControl, config, start};
 
 /// The mock collector's handler, which passes each export to the test.
 async fn collect(State(exports): State<mpsc::UnboundedSender<Value>>, body: String) {
@@ -19,7 +19,7 @@ async fn only_sampled_requests_are_exported_as_spans() {
     config.otlp_endpoint = Some(format!("http://{}/below/", listener.local_addr().unwrap()));
     let collector = Router::new().route("/below/v1/traces", post(collect)).with_state(sender);
     tokio::spawn(async move { axum::serve(listener, collector).await });
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let http = Http::to(&handle);
     let get_traced = async |path: &str, flags: &str| {
         let trace = format!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-{flags}");

@@ -21,8 +21,8 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
-    raw_http::{say, short},
-    support::{Control, start},
+    raw_http::{send_raw, status_and_code},
+    support::{StoreControl, start},
     token_files::Tokens,
 };
 
@@ -88,10 +88,10 @@ impl TlsFixture {
 #[tokio::test]
 async fn tls_listener_rejects_plaintext_and_accepts_the_hosts_in_its_certificate() {
     let fixture = TlsFixture::new();
-    let handle = start(&Control::new(), fixture.secure(crate::support::config(), ClientAuth::Off)).await;
+    let handle = start(&StoreControl::new(), fixture.secure(crate::support::config(), ClientAuth::Off)).await;
     assert!(handle.base_url().starts_with("https://127.0.0.1:"));
-    assert_eq!(short(&fixture.whoami(&handle, None, "").await), ("200", ""));
-    let plain = say(handle.local_addr(), "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    assert_eq!(status_and_code(&fixture.whoami(&handle, None, "").await), ("200", ""));
+    let plain = send_raw(handle.local_addr(), "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     assert!(!plain.contains("HTTP"), "{plain}");
     let request_for = |host: &str| format!("GET /v1 HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     for (host, status) in [("ratifyd.example", "200"), ("own", "403"), ("evil.example", "403")] {
@@ -99,7 +99,7 @@ async fn tls_listener_rejects_plaintext_and_accepts_the_hosts_in_its_certificate
         stream.write_all(request_for(host).as_bytes()).await.unwrap();
         let mut response = String::new();
         let _ = stream.read_to_string(&mut response).await;
-        assert_eq!(short(&response).0, status, "{host}");
+        assert_eq!(status_and_code(&response).0, status, "{host}");
     }
 }
 
@@ -107,10 +107,10 @@ async fn tls_listener_rejects_plaintext_and_accepts_the_hosts_in_its_certificate
 async fn certificate_is_identified_by_its_alternative_names_and_a_token_takes_precedence() {
     let fixture = TlsFixture::new();
     let mut tokens = Tokens::new();
-    let token = tokens.give("read = [\"x\"]");
+    let token = tokens.issue("read = [\"x\"]");
     tokens.add("[[certificate]]\nname = \"by-uri\"\nuri = \"spiffe://example/orders\"\nwrite = [\"orders.*\"]\n");
     tokens.add("[[certificate]]\nname = \"by-dns\"\ndns = \"orders.example\"\n");
-    let handle = start(&Control::new(), fixture.secure(tokens.config(), ClientAuth::Optional)).await;
+    let handle = start(&StoreControl::new(), fixture.secure(tokens.config(), ClientAuth::Optional)).await;
     let issue = |name: &str, alternative: &[&str]| fixture.authority.issue(fixture.path(), name, alternative);
     let by_uri = issue("a", &["other.example", "spiffe://example/orders"]);
     let by_dns = issue("b", &["Orders.example"]);
@@ -121,14 +121,17 @@ async fn certificate_is_identified_by_its_alternative_names_and_a_token_takes_pr
     assert_eq!(name(&fixture.whoami(&handle, Some(&by_uri), "").await).as_deref(), Some("by-uri"));
     assert_eq!(name(&fixture.whoami(&handle, Some(&by_dns), "").await).as_deref(), Some("by-dns"));
     let unauthenticated = ("401", "UNAUTHENTICATED");
-    assert_eq!(short(&fixture.whoami(&handle, Some(&by_common_name), "").await), unauthenticated);
-    assert_eq!(short(&fixture.whoami(&handle, None, "").await), unauthenticated);
+    assert_eq!(status_and_code(&fixture.whoami(&handle, Some(&by_common_name), "").await), unauthenticated);
+    assert_eq!(status_and_code(&fixture.whoami(&handle, None, "").await), unauthenticated);
     let with_token = fixture.whoami(&handle, Some(&by_uri), &format!("Authorization: Bearer {token}\r\n")).await;
     assert_eq!(name(&with_token).as_deref(), Some("caller-1"));
-    assert_eq!(short(&fixture.whoami(&handle, Some(&by_uri), "Authorization: Bearer x\r\n").await), unauthenticated);
+    assert_eq!(
+        status_and_code(&fixture.whoami(&handle, Some(&by_uri), "Authorization: Bearer x\r\n").await),
+        unauthenticated
+    );
     // A cluster node uses this header to name the caller of a forwarded request. Other callers must not be able to.
     let forged = "Ratified-Caller: uri:spiffe://example/orders\r\n";
-    assert_eq!(short(&fixture.whoami(&handle, None, forged).await), unauthenticated);
+    assert_eq!(status_and_code(&fixture.whoami(&handle, None, forged).await), unauthenticated);
 
     let untrusted = Authority::new("ca").issue(fixture.path(), "c", &["orders.example"]);
     assert_eq!(fixture.whoami(&handle, Some(&untrusted), "").await, "", "another authority signed this certificate");
@@ -137,7 +140,7 @@ async fn certificate_is_identified_by_its_alternative_names_and_a_token_takes_pr
 #[tokio::test]
 async fn removing_an_authority_rejects_new_connections_and_closes_existing_ones() {
     let fixture = TlsFixture::new();
-    let handle = start(&Control::new(), fixture.secure(crate::support::config(), ClientAuth::Required)).await;
+    let handle = start(&StoreControl::new(), fixture.secure(crate::support::config(), ClientAuth::Required)).await;
     let old = fixture.authority.issue(fixture.path(), "old", &["a"]);
     assert_eq!(fixture.whoami(&handle, None, "").await, "", "a client certificate is required");
     let mut existing = fixture.connect(&handle, Some(&old)).await.unwrap();

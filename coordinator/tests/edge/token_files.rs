@@ -27,7 +27,7 @@ impl Tokens {
     }
 
     /// Adds a caller named `caller-N` with these TOML fields, and returns its token.
-    pub(crate) fn give(&mut self, fields: &str) -> String {
+    pub(crate) fn issue(&mut self, fields: &str) -> String {
         self.issued += 1;
         let token = encode_token(&[self.issued; 32]);
         let hash: String =

@@ -7,7 +7,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::support::{Control, Http, T1, config, start};
+use crate::support::{Http, StoreControl, T1, config, start};
 
 const GET: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
@@ -34,7 +34,7 @@ fn incomplete_begin(bytes: usize) -> String {
 async fn connection_over_the_limit_waits_for_a_free_slot() {
     let mut config = config();
     config.max_connections = 1;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let mut first = connect(&handle).await;
     assert!(get_health(&mut first).await.starts_with("HTTP/1.1 200"));
     let mut second = connect(&handle).await;
@@ -51,7 +51,7 @@ async fn connection_over_the_limit_waits_for_a_free_slot() {
 async fn idle_connection_is_closed() {
     let mut config = config();
     config.idle_timeout_ms = 20;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     for sent in [&b""[..], b"GET /healthz HT", GET] {
         let mut stream = connect(&handle).await;
         stream.write_all(sent).await.unwrap();
@@ -65,7 +65,7 @@ async fn idle_connection_is_closed() {
 async fn body_timeout_returns_a_retryable_error() {
     let mut config = config();
     config.read_timeout_ms = 20;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let mut stream = connect(&handle).await;
     stream.write_all(incomplete_begin(10).as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -79,7 +79,7 @@ async fn body_timeout_returns_a_retryable_error() {
 async fn shutdown_timeout_ends_a_stalled_connection() {
     let mut config = config();
     config.shutdown_timeout_ms = 20;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     // A peer that does not read its responses keeps a request in progress.
     let mut stalled = connect(&handle).await;
     let get = b"GET /openapi.json HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -93,7 +93,7 @@ async fn excessive_wait_is_clamped_instead_of_rejected() {
     let mut config = config();
     // No request may wait, so each long poll returns at once.
     config.limits.max_waiting = 0;
-    let handle = start(&Control::new(), config).await;
+    let handle = start(&StoreControl::new(), config).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.put(&format!("/v1/clients/c/txns/{T1}"), json!({"epoch": 1, "participants": ["p"]})).await;

@@ -11,7 +11,7 @@ use std::sync::{
 use ratified_coordinator::{Failure, StartError};
 use serde_json::{Value, json};
 
-use crate::support::{Control, Fault, Http, Response, T1, T2, T3, T4, TestStore, config, start};
+use crate::support::{Fault, Http, Response, StoreControl, T1, T2, T3, T4, TestStore, config, start};
 
 fn txn(id: &str) -> String {
     format!("/v1/clients/c/txns/{id}")
@@ -37,7 +37,7 @@ async fn wait_for_queue_length(http: &Http, count: usize) {
 
 #[tokio::test]
 async fn response_is_sent_only_after_its_sync() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -56,7 +56,7 @@ async fn response_is_sent_only_after_its_sync() {
 
 #[tokio::test]
 async fn durable_outcome_is_returned_while_another_sync_is_in_flight() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -79,7 +79,7 @@ async fn durable_outcome_is_returned_while_another_sync_is_in_flight() {
 
 #[tokio::test]
 async fn concurrent_requests_share_one_sync() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -111,7 +111,7 @@ async fn wait_for_applied_begins(http: &Http, count: usize) {
 
 #[tokio::test]
 async fn batch_is_closed_at_the_change_limit_of_the_store() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.limit_changes(2);
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
@@ -136,7 +136,7 @@ async fn batch_is_closed_at_the_change_limit_of_the_store() {
 
 #[tokio::test]
 async fn disconnecting_does_not_cancel_an_applied_request() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -151,7 +151,7 @@ async fn disconnecting_does_not_cancel_an_applied_request() {
 
 #[tokio::test]
 async fn full_queue_rejects_new_requests_and_serves_queued_ones() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let mut config = config();
     config.max_queue = 2;
     config.max_batch_requests = 1;
@@ -176,7 +176,7 @@ async fn full_queue_rejects_new_requests_and_serves_queued_ones() {
 
 #[tokio::test]
 async fn queue_is_also_limited_in_bytes() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let mut config = config();
     config.max_body_bytes = 2000;
     config.max_batch_body_bytes = 2000;
@@ -208,7 +208,7 @@ async fn queue_is_also_limited_in_bytes() {
 #[tokio::test]
 async fn store_failure_fails_all_requests_and_stops_all_writes() {
     for fault in [Fault::WriteIndeterminate, Fault::SyncIndeterminate, Fault::SyncPanic] {
-        let control = Control::new();
+        let control = StoreControl::new();
         let handle = start(&control, config()).await;
         let http = Http::to(&handle);
         http.open("c").await;
@@ -236,7 +236,7 @@ async fn store_failure_fails_all_requests_and_stops_all_writes() {
 
 #[tokio::test]
 async fn sync_timeout_is_a_store_failure() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let mut config = config();
     config.storage_timeout_ms = 50;
     let handle = start(&control, config).await;
@@ -254,7 +254,7 @@ async fn sync_timeout_is_a_store_failure() {
 
 #[tokio::test]
 async fn crash_loses_only_unacknowledged_changes() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -280,7 +280,7 @@ fn load_count(handle: &ratified_coordinator::Handle) -> u64 {
 
 #[tokio::test]
 async fn shutdown_finishes_its_batch_and_rejects_waiting_requests() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -304,7 +304,7 @@ async fn shutdown_finishes_its_batch_and_rejects_waiting_requests() {
 
 #[tokio::test]
 async fn load_error_names_the_undecodable_record() {
-    let control = Control::new();
+    let control = StoreControl::new();
     start(&control, config()).await.shutdown().await.unwrap();
     for (key, value, problem) in [
         (b"\x02c".to_vec(), vec![9, 9], "client c: unknown version 9"),
@@ -326,10 +326,10 @@ async fn load_error_names_the_undecodable_record() {
 
 #[tokio::test]
 async fn missing_meta_record_is_reported_as_damage() {
-    let control = Control::new();
+    let control = StoreControl::new();
     start(&control, config()).await.shutdown().await.unwrap();
     for name in ["format", "clusterId", "loads", "batch", "uptime", "history"] {
-        let damaged = Control::new();
+        let damaged = StoreControl::new();
         let missing_key = [b"\x01".as_slice(), name.as_bytes()].concat();
         for (stored_key, value) in control.entries() {
             if stored_key != missing_key {
@@ -348,7 +348,7 @@ async fn missing_meta_record_is_reported_as_damage() {
 
 #[tokio::test]
 async fn transaction_times_out_without_a_further_request() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;

@@ -5,11 +5,11 @@ use ratified_coordinator::{Coordinator, store::MemoryStore};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::{Control, Http, Response, T1, T2, TestStore, config, start};
+use crate::support::{Http, Response, StoreControl, T1, T2, TestStore, config, start};
 
 #[tokio::test]
 async fn errors_follow_the_precedence_of_the_protocol() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let http = Http::to(&handle);
@@ -56,7 +56,7 @@ async fn errors_follow_the_precedence_of_the_protocol() {
 
 #[tokio::test]
 async fn only_informational_routes_are_served_while_loading() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.hold_load();
     let mut handle = Coordinator::listen_with(config(), Box::new(TestStore(control.clone()))).await.unwrap();
     let http = Http::to(&handle);
@@ -84,7 +84,7 @@ async fn only_informational_routes_are_served_while_loading() {
 
 #[tokio::test]
 async fn every_response_identifies_the_store() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let store = handle.store_id().unwrap().to_string();
     assert!(store.ends_with(".1"), "{store}");
@@ -111,7 +111,7 @@ async fn every_response_identifies_the_store() {
 
 #[tokio::test]
 async fn percent_encoded_name_equals_the_raw_name() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     assert_eq!(http.open("a.b_c:d@e~f-g").await.body["epoch"], 1);
     assert_eq!(http.open("a%2Eb%5Fc%3Ad%40e%7Ef%2Dg").await.body["epoch"], 1);
@@ -130,7 +130,7 @@ async fn percent_encoded_name_equals_the_raw_name() {
 
 #[tokio::test]
 async fn unsupported_method_is_rejected_with_an_allow_header() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let path = format!("/v1/clients/c/txns/{T1}");
     let response = Response::read(http.request("PATCH", &path).send().await.unwrap()).await;
@@ -146,7 +146,7 @@ async fn unsupported_method_is_rejected_with_an_allow_header() {
 
 #[tokio::test]
 async fn unknown_repeated_or_malformed_query_parameters_are_rejected() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
@@ -180,7 +180,7 @@ async fn unknown_repeated_or_malformed_query_parameters_are_rejected() {
 
 #[tokio::test]
 async fn bodies_are_accepted_up_to_the_size_limit() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let padded = |bytes: usize, body: &str| format!("{}{body}", " ".repeat(bytes - body.len()));
@@ -203,7 +203,7 @@ async fn bodies_are_accepted_up_to_the_size_limit() {
 
 #[tokio::test]
 async fn chunked_bodies_have_the_same_size_limit() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     Http::to(&handle).open("c").await;
     for (bytes, status) in [(1024 * 1024, "201"), (1024 * 1024 + 1, "413")] {
         let mut stream = tokio::net::TcpStream::connect(handle.local_addr()).await.unwrap();
@@ -222,7 +222,7 @@ async fn chunked_bodies_have_the_same_size_limit() {
 
 #[tokio::test]
 async fn compressed_body_is_rejected_by_its_content_encoding() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let path = format!("/v1/clients/c/txns/{T1}");
@@ -236,7 +236,7 @@ async fn compressed_body_is_rejected_by_its_content_encoding() {
 
 #[tokio::test]
 async fn missing_body_is_an_empty_object() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
@@ -248,7 +248,7 @@ async fn missing_body_is_an_empty_object() {
 
 #[tokio::test]
 async fn protocol_calls_work_end_to_end() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let txn = |id: &str| format!("/v1/clients/c/txns/{id}");
     assert_eq!(http.open("c").await.body["newestTxnId"], json!(null));
@@ -313,7 +313,7 @@ async fn coordinators_in_one_process_have_separate_metrics() {
 /// The OpenAPI document states these rules in prose, because its schemas cannot express them.
 #[tokio::test]
 async fn integers_reject_fractions_and_epoch_is_required_only_while_open() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     let txn = format!("/v1/clients/c/txns/{T1}");

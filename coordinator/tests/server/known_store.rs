@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ratified_coordinator::{Coordinator, Handle};
 use serde_json::{Value, json};
 
-use crate::support::{Control, Http, Response, T1, TestStore, config, start};
+use crate::support::{Http, Response, StoreControl, T1, TestStore, config, start};
 
 /// Returns the `Ratified-Known` value that a caller derives from this coordinator's responses.
 async fn known_header(handle: &Handle) -> String {
@@ -30,8 +30,8 @@ async fn begin(handle: &Handle, known_values: &[&str]) -> Response {
 }
 
 /// Returns a store that was loaded once and has client `c` at epoch 1, and the header value for that load.
-async fn store_after_first_load() -> (Arc<Control>, String) {
-    let control = Control::new();
+async fn store_after_first_load() -> (Arc<StoreControl>, String) {
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     Http::to(&handle).open("c").await;
     let first = known_header(&handle).await;
@@ -72,7 +72,7 @@ async fn future_load_and_different_store_are_rejected() {
     let (control, first) = store_after_first_load().await;
     let later = start(&control.crash(), config()).await;
     let second = known_header(&later).await;
-    let other_store = start(&Control::new(), config()).await;
+    let other_store = start(&StoreControl::new(), config()).await;
     assert_eq!(begin(&other_store, &[&first]).await.rejection(), (409, "STORE_CHANGED"));
     let forged = second.replacen(".2.", ".3.", 1);
     assert_eq!(begin(&later, &[&forged]).await.rejection(), (409, "STORE_CHANGED"));
@@ -99,7 +99,7 @@ async fn malformed_or_repeated_header_is_rejected() {
 #[tokio::test]
 async fn store_check_runs_after_validation_and_loading_but_before_lookups() {
     let (control, first) = store_after_first_load().await;
-    let other = start(&Control::new(), config()).await;
+    let other = start(&StoreControl::new(), config()).await;
     let invalid = send(&other, "POST", "/v1/clients/c/open", &[&first], &json!({"x": 1})).await;
     assert_eq!(invalid.rejection(), (400, "INVALID_ARGUMENT"));
     assert_eq!(begin(&other, &[&first]).await.rejection(), (409, "STORE_CHANGED"), "not 404 CLIENT_NOT_FOUND");

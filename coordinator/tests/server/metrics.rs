@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use crate::support::{Control, Http, Response, T1, T2, config, start};
+use crate::support::{Http, Response, StoreControl, T1, T2, config, start};
 
 async fn scrape(http: &Http) -> String {
     http.request("GET", "/metrics").send().await.unwrap().text().await.unwrap()
@@ -35,7 +35,7 @@ fn family<'a>(name: &'a str, types: &BTreeMap<&str, &str>) -> &'a str {
 
 #[tokio::test]
 async fn output_follows_the_prometheus_format_and_naming_rules() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
@@ -67,7 +67,7 @@ async fn output_follows_the_prometheus_format_and_naming_rules() {
 
 #[tokio::test]
 async fn requests_are_counted_by_route_and_status_and_rejections_by_code() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
@@ -105,7 +105,7 @@ async fn requests_are_counted_by_route_and_status_and_rejections_by_code() {
 
 #[tokio::test]
 async fn latency_is_reported_by_route_and_status_class() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;
@@ -130,7 +130,7 @@ async fn latency_is_reported_by_route_and_status_class() {
 
 #[tokio::test]
 async fn connection_process_and_build_metrics_are_exported() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let idle = tokio::net::TcpStream::connect(handle.local_addr()).await.unwrap();
     let http = Http::to(&handle);
     // Connections are accepted in order, so the idle one is counted before this request is served.
@@ -155,7 +155,7 @@ async fn connection_process_and_build_metrics_are_exported() {
 
 #[tokio::test]
 async fn payload_bytes_are_exported_under_both_names() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
     http.begin("c", T1).await;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Control, Http, T1, T2, config, start};
+use crate::support::{Http, StoreControl, T1, T2, config, start};
 
 fn txn(id: &str) -> String {
     format!("/v1/clients/c/txns/{id}")
@@ -18,7 +18,7 @@ async fn prepare_one(http: &Http) {
 
 #[tokio::test]
 async fn resolving_a_stuck_transaction_is_audited_durably() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     prepare_one(&http).await;
@@ -57,7 +57,7 @@ async fn resolving_a_stuck_transaction_is_audited_durably() {
 
 #[tokio::test]
 async fn operator_action_is_counted_and_audited_with_its_trace_id() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let forget = async |client: &str, traces: &[&str]| {
         http.open(client).await;
@@ -83,7 +83,7 @@ async fn operator_action_is_counted_and_audited_with_its_trace_id() {
 
 #[tokio::test]
 async fn dry_run_parameter_rejects_other_spellings_of_true() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     prepare_one(&http).await;
     let body = json!({"outcome": "ABORT", "reason": "gone"});
@@ -96,7 +96,7 @@ async fn dry_run_parameter_rejects_other_spellings_of_true() {
 
 #[tokio::test]
 async fn events_are_published_once_durable_and_wake_a_long_poll() {
-    let control = Control::new();
+    let control = StoreControl::new();
     let handle = start(&control, config()).await;
     let http = Http::to(&handle);
     http.open("c").await;
@@ -131,7 +131,7 @@ async fn events_are_published_once_durable_and_wake_a_long_poll() {
 
 #[tokio::test]
 async fn long_poll_does_not_delay_shutdown() {
-    let handle = start(&Control::new(), config()).await;
+    let handle = start(&StoreControl::new(), config()).await;
     let http = Http::to(&handle);
     let long_poll = tokio::spawn(async move { http.get("/v1/events?after=1.0&waitMs=30000").await.status });
     // This round trip gives the long poll time to arrive. If it arrives later, it is rejected, which is also fine.
@@ -144,7 +144,7 @@ async fn long_poll_does_not_delay_shutdown() {
 async fn overview_reports_totals_and_config_reports_effective_values() {
     let mut changed = config();
     changed.max_queue = 77;
-    let handle = start(&Control::new(), changed).await;
+    let handle = start(&StoreControl::new(), changed).await;
     let http = Http::to(&handle);
     prepare_one(&http).await;
     let overview = http.get("/v1/overview").await.body;

@@ -5,12 +5,12 @@
 use ratified_coordinator::{Coordinator, Failure};
 use serde_json::json;
 
-use crate::support::{Control, Fault, Http, Response, T1, T2, TestStore, config, start};
+use crate::support::{Fault, Http, Response, StoreControl, T1, T2, TestStore, config, start};
 
 #[tokio::test]
 async fn takeover_stops_only_the_previous_owner() {
-    let shared = Control::new();
-    let separate = Control::new();
+    let shared = StoreControl::new();
+    let separate = StoreControl::new();
     shared.make_shared();
     let first = start(&shared, config()).await;
     let bystander = start(&separate, config()).await;
@@ -34,8 +34,8 @@ async fn takeover_stops_only_the_previous_owner() {
 
 #[tokio::test]
 async fn store_failure_stops_only_its_own_coordinator() {
-    let failing = Control::new();
-    let separate = Control::new();
+    let failing = StoreControl::new();
+    let separate = StoreControl::new();
     let first = start(&failing, config()).await;
     let bystander = start(&separate, config()).await;
     Http::to(&bystander).open("c").await;
@@ -50,7 +50,7 @@ async fn store_failure_stops_only_its_own_coordinator() {
 /// Another coordinator may take over during the load, which would make the loaded state stale.
 #[tokio::test]
 async fn nothing_is_served_until_ownership_is_confirmed() {
-    let control = Control::new();
+    let control = StoreControl::new();
     control.fail(Fault::OwnershipLost);
     let store = Box::new(TestStore(control.clone()));
     let mut handle = Coordinator::listen_with(config(), store).await.unwrap();
@@ -63,7 +63,7 @@ async fn nothing_is_served_until_ownership_is_confirmed() {
 /// KAFKA-21349: a process that resumes after a pause may hold stale state without knowing it.
 #[tokio::test]
 async fn superseded_coordinator_returns_only_terminal_outcomes() {
-    let shared = Control::new();
+    let shared = StoreControl::new();
     shared.make_shared();
     let first = start(&shared, config()).await;
     let to_first = Http::to(&first);
@@ -84,7 +84,7 @@ async fn superseded_coordinator_returns_only_terminal_outcomes() {
 
 #[tokio::test]
 async fn ownership_check_timeout_fails_the_read_but_not_the_coordinator() {
-    let shared = Control::new();
+    let shared = StoreControl::new();
     shared.make_shared();
     let handle = start(&shared, config()).await;
     let http = Http::to(&handle);
@@ -99,7 +99,7 @@ async fn ownership_check_timeout_fails_the_read_but_not_the_coordinator() {
 
 #[tokio::test]
 async fn superseded_coordinator_does_not_report_its_successor_as_a_changed_store() {
-    let shared = Control::new();
+    let shared = StoreControl::new();
     shared.make_shared();
     let first = start(&shared, config()).await;
     Http::to(&first).open("c").await;

@@ -27,7 +27,7 @@ pub const T4: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e04";
 
 /// The test's handle on a [`TestStore`]. It injects faults, blocks calls and counts them.
 #[derive(Debug, Default)]
-pub struct Control {
+pub struct StoreControl {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -70,7 +70,7 @@ pub enum Fault {
     SyncPanic,
 }
 
-impl Control {
+impl StoreControl {
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
@@ -170,7 +170,7 @@ impl Control {
 }
 
 /// An in-memory store in which a batch survives a crash only if it was synced.
-pub struct TestStore(pub Arc<Control>);
+pub struct TestStore(pub Arc<StoreControl>);
 
 impl Store for TestStore {
     fn limits(&self) -> BatchLimits {
@@ -254,7 +254,7 @@ pub fn config() -> Config {
 }
 
 /// Starts a coordinator on the store behind `control`, and waits until it has loaded.
-pub async fn start(control: &Arc<Control>, config: Config) -> Handle {
+pub async fn start(control: &Arc<StoreControl>, config: Config) -> Handle {
     let mut handle = Coordinator::listen_with(config, Box::new(TestStore(control.clone()))).await.unwrap();
     handle.loaded().await.unwrap();
     handle
