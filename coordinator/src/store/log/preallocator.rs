@@ -14,6 +14,9 @@ use std::{
 use super::{locked_dir::Dir, segment};
 use crate::store::StoreStatus;
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::store::log::ahead";
+
 /// The file name of the preallocated segment.
 pub(super) const NEXT: &str = "next";
 /// The pause after a failed allocation.
@@ -110,12 +113,15 @@ impl Shared {
             while !state.is_stopping && state.requested_bytes.is_none() && state.obsolete.is_empty() {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
+            let has_more_to_delete = !state.obsolete.is_empty();
             obsolete.append(&mut state.obsolete);
             let requested_bytes = state.requested_bytes;
             let is_stopping = state.is_stopping;
             drop(state);
             // Delete first: the allocation may need the space.
-            remove_oldest_first(&self.dir, &mut obsolete);
+            if has_more_to_delete {
+                remove_oldest_first(&self.dir, &mut obsolete);
+            }
             if is_stopping {
                 return;
             }
@@ -135,7 +141,7 @@ impl Shared {
             Ok(file) => {
                 let was_low_on_space = self.status.set_low_on_space(false);
                 if was_low_on_space {
-                    tracing::info!(path = %path.display(), bytes, "disk space is available again; allocated the next segment");
+                    tracing::info!(target: LOG_TARGET, path = %path.display(), bytes, "disk space is available again; allocated the next segment");
                 }
                 state.ready = Some(PreallocatedSegment { file, bytes });
                 state.last_error = None;
@@ -148,7 +154,7 @@ impl Shared {
                 let _ = self.dir.remove(NEXT);
                 let was_low_on_space = self.status.set_low_on_space(true);
                 if !was_low_on_space {
-                    tracing::error!(path = %path.display(), bytes, %error, "cannot allocate the next segment; new transactions \
+                    tracing::error!(target: LOG_TARGET, path = %path.display(), bytes, %error, "cannot allocate the next segment; new transactions \
                          are rejected until disk space or file descriptors are freed");
                 }
                 state.last_error = Some(error);
@@ -173,7 +179,7 @@ fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
     for name in obsolete.iter() {
         if let Err(error) = dir.remove(name) {
             let path = dir.path_of(name);
-            tracing::warn!(path = %path.display(), %error, "cannot remove an old segment; the next start retries");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot remove an old segment; the next start retries");
             break;
         }
         removed += 1;
@@ -182,7 +188,7 @@ fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
     if removed > 0
         && let Err(error) = dir.sync()
     {
-        tracing::warn!(%error, "cannot sync the segment directory; removed segments may reappear after a crash");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot sync the segment directory; removed segments may reappear after a crash");
     }
 }
 
