@@ -16,6 +16,9 @@ use std::{
     time::Duration,
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::notify";
+
 /// How many heartbeats are sent within one watchdog timeout.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 
@@ -38,7 +41,7 @@ impl Supervisor {
         let address = match parse_address(&name) {
             Ok(address) => address,
             Err(error) => {
-                tracing::warn!(?name, %error, "NOTIFY_SOCKET is not a usable socket; systemd notifications are disabled");
+                tracing::warn!(target: LOG_TARGET, ?name, %error, "NOTIFY_SOCKET is not a usable socket; systemd notifications are disabled");
                 return Self::default();
             }
         };
@@ -68,7 +71,7 @@ impl Supervisor {
             if is_alive().await {
                 self.notify("WATCHDOG=1").await;
             } else {
-                tracing::warn!("the writer is stalled; skipping the watchdog notification");
+                tracing::warn!(target: LOG_TARGET, "the writer is stalled; skipping the watchdog notification");
             }
         }
     }
@@ -76,7 +79,7 @@ impl Supervisor {
     async fn notify(&self, state: &str) {
         let Some(address) = &self.address else { return };
         if let Err(error) = send(address, state.as_bytes()).await {
-            tracing::warn!(?state, %error, "cannot notify the supervisor");
+            tracing::warn!(target: LOG_TARGET, ?state, %error, "cannot notify the supervisor");
         }
     }
 }

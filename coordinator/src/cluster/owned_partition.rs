@@ -35,6 +35,9 @@ use crate::{
     },
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::cluster::tenant";
+
 /// A partition that this node is claiming, loading, serving or releasing. It lasts for one claim. The next claim gets a
 /// new thread, queue and store, so that no state carries over (KAFKA-16352).
 #[derive(Debug)]
@@ -123,6 +126,6 @@ async fn release(context: &NodeContext, token: FencingToken) {
     let partition = token.partition();
     let release = ReleasePartition::new(token, LoadNonce::new(Uuid::new_v4()));
     if let Err(error) = context.gateway.drive(release, context.poll_timeout()).await {
-        tracing::warn!(%partition, %error, "the partition could not be released");
+        tracing::warn!(target: LOG_TARGET, %partition, %error, "the partition could not be released");
     }
 }

@@ -22,6 +22,9 @@ use crate::{
     tls::{ReloadWatch, ServerTls, TlsFailure, TlsFiles, client_config, error_chain},
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::cluster::relay";
+
 /// The timeout for connecting. Peers are close by, so one that takes longer is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a forwarded request waits before each health check of its peer. A result is reused for as long.
@@ -123,7 +126,7 @@ impl PeerClient {
         failures.retain(|_, (failed_at, _)| failed_at.elapsed() < RETENTION);
         let previous = failures.insert(url.to_owned(), (Instant::now(), error.clone()));
         if previous.is_none_or(|(_, previous_error)| previous_error != error) {
-            tracing::warn!(error, url, "cannot forward a request");
+            tracing::warn!(target: LOG_TARGET, error, url, "cannot forward a request");
         }
     }
 
@@ -134,7 +137,7 @@ impl PeerClient {
             match build_client(&self.tls_files, self.uses_https) {
                 Ok(client) => http.client = client,
                 Err(error) => {
-                    tracing::error!(%error, "cannot reload the certificate for peers; keeping the previous one")
+                    tracing::error!(target: LOG_TARGET, %error, "cannot reload the certificate for peers; keeping the previous one")
                 }
             }
         }

@@ -8,6 +8,9 @@ use axum::{
 use ratified_protocol::{Code, PROBLEM_MEDIA_TYPE, Problem};
 use serde::Serialize;
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::http::shared::problem";
+
 /// The `Retry-After` header of 429 and 503 responses.
 const RETRY_AFTER_SECONDS: &str = "1";
 
@@ -21,7 +24,7 @@ const INITIAL_BUFFER_BYTES: usize = 512;
 pub(crate) fn json_response<T: Serialize>(status: StatusCode, body: &T) -> Result<Response, Problem> {
     let mut bytes = Vec::with_capacity(INITIAL_BUFFER_BYTES);
     serde_json::to_writer(&mut bytes, body).map_err(|e| {
-        tracing::error!(error = %e, "cannot serialize a response");
+        tracing::error!(target: LOG_TARGET, error = %e, "cannot serialize a response");
         Problem::new(Code::StorageUnavailable, "cannot serialize the response; see the coordinator's log")
     })?;
     Ok(typed_response(status, "application/json", bytes))

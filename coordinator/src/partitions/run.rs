@@ -18,6 +18,9 @@ use crate::{
     writer::{BatchCapacity, Inbox, RandomIds, Writer, WriterExit, WriterThreads},
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::cluster::tenure";
+
 /// Loads a partition and serves it. Blocks until its inbox is closed or its store fails. Calls `on_serving` once
 /// requests are accepted.
 ///
@@ -62,7 +65,7 @@ fn load_and_serve(
     let threads =
         WriterThreads::start(writer).map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;
     let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    tracing::info!(store = %history.store_id(), records, took_ms, "loaded");
+    tracing::info!(target: LOG_TARGET, store = %history.store_id(), records, took_ms, "loaded");
     registration.start_serving(ServingPartition::new(inbox, history).with_shared_store(is_shared));
     on_serving();
 

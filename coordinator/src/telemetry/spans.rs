@@ -18,6 +18,9 @@ use crate::{
     tls::{TlsFiles, client_config},
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::spans";
+
 /// The interval between exports.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for one request to the collector.
@@ -127,7 +130,7 @@ impl SpanExporter {
         if error.is_some() || dropped > 0 {
             let error = error.map(tracing::field::display);
             tracing::warn!(
-                count,
+                target: LOG_TARGET, count,
                 dropped,
                 error,
                 "spans were dropped because the collector is unavailable or too slow; check otlp_endpoint"

@@ -33,6 +33,9 @@ use crate::{
     telemetry::{log, metrics::Metrics},
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::writer::thread";
+
 /// Why the writer ended.
 #[derive(Debug)]
 pub(crate) enum WriterExit {
@@ -173,7 +176,7 @@ impl Writer {
             Ok(()) => {}
             // The check wrote nothing, so memory still matches the store and the writer can continue.
             Err(error) if was_ownership_check && error.kind() == ErrorKind::Indeterminate => {
-                tracing::warn!(%error, "cannot confirm ownership of the store; waiting reads fail and can be retried");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot confirm ownership of the store; waiting reads fail and can be retried");
                 for (ticket, code) in self.pipeline.fail_ownership_check() {
                     self.reply(ticket, Err(code));
                 }

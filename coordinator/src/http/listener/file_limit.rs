@@ -4,6 +4,9 @@
 
 use rustix::process::{Resource, getrlimit};
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::http::connections::descriptors";
+
 /// Descriptors for the store (its directory, lock file, mark file, current and next segment) and the rest
 /// of the process.
 const RESERVED_DESCRIPTORS: u64 = 256;
@@ -14,7 +17,7 @@ pub(super) fn max_connections(configured: usize) -> usize {
     let allowed = fit_to_file_limit(limit, configured);
     if allowed < configured {
         tracing::warn!(
-            descriptors = limit,
+            target: LOG_TARGET, descriptors = limit,
             max_connections = allowed,
             configured,
             "the open file limit allows fewer connections than max_connections; raise it (ulimit -n, LimitNOFILE)"

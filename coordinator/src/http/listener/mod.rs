@@ -34,6 +34,9 @@ use crate::{
     tls::{CertificateNames, ReloadWatch, TlsConnection},
 };
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::http::connections";
+
 /// The pause after a failed accept, for example when the process has no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum time between two warnings of one kind.
@@ -130,7 +133,7 @@ pub(crate) async fn serve(
                     let max = limits.max_connections_per_address;
                     if address_limit_warning.should_log() {
                         tracing::warn!(
-                            %address,
+                            target: LOG_TARGET, %address,
                             max,
                             "rejecting connections from an address that reached max_connections_per_address"
                         );
@@ -142,7 +145,7 @@ pub(crate) async fn serve(
             Err(e) => {
                 metrics.record_accept_error();
                 if accept_error_warning.should_log() {
-                    tracing::warn!(error = %e, "cannot accept connections");
+                    tracing::warn!(target: LOG_TARGET, error = %e, "cannot accept connections");
                 }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
@@ -211,7 +214,7 @@ async fn serve_connection(
         }
     };
     if let Err(e) = result {
-        tracing::debug!(error = %e, "connection failed");
+        tracing::debug!(target: LOG_TARGET, error = %e, "connection failed");
     }
 }
 
@@ -230,7 +233,7 @@ async fn handshake(
         }
         Err(e) => {
             frontend.metrics().http.record_tls_failure();
-            tracing::debug!(error = %e, "TLS handshake failed");
+            tracing::debug!(target: LOG_TARGET, error = %e, "TLS handshake failed");
             None
         }
     }

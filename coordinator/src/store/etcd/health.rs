@@ -10,6 +10,9 @@ use std::{
 
 use crate::store::etcd::Gateway;
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::cluster::health";
+
 /// A problem that needs an operator but does not by itself make the coordinator unready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
@@ -73,7 +76,7 @@ impl EtcdHealth {
         let mut state = self.lock();
         state.last_contact = Some(Instant::now());
         if state.error.take().is_some() {
-            tracing::info!("etcd is available again");
+            tracing::info!(target: LOG_TARGET, "etcd is available again");
         }
     }
 
@@ -89,12 +92,12 @@ impl EtcdHealth {
         match problem {
             Some(problem) if state.conditions.get(&condition) == Some(&problem) => {}
             Some(problem) => {
-                tracing::warn!(kind, problem, "etcd needs attention");
+                tracing::warn!(target: LOG_TARGET, kind, problem, "etcd needs attention");
                 state.conditions.insert(condition, problem);
             }
             None => {
                 if state.conditions.remove(&condition).is_some() {
-                    tracing::info!(kind, "etcd problem cleared");
+                    tracing::info!(target: LOG_TARGET, kind, "etcd problem cleared");
                 }
             }
         }

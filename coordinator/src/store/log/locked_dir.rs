@@ -18,6 +18,9 @@ use super::{
 };
 use crate::store::StoreError;
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::store::log::held";
+
 /// An open directory. Its operations stay in this directory even if it is renamed.
 #[derive(Debug)]
 pub(super) struct Dir {
@@ -97,7 +100,7 @@ impl Drop for LockedDir {
     // Closing the file is not enough: a child process that has a copy of the descriptor would keep the lock.
     fn drop(&mut self) {
         if let Err(error) = self.lock.unlock() {
-            tracing::warn!(%error, "the data directory cannot be unlocked");
+            tracing::warn!(target: LOG_TARGET, %error, "the data directory cannot be unlocked");
         }
     }
 }

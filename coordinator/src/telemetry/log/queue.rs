@@ -14,6 +14,9 @@ use std::{
 
 use super::escape::{self, LogFormat};
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::log::lines";
+
 /// How long the log thread pauses after a write, so that lines accumulate. Under load, lines arrive constantly, and
 /// waking the thread for each would cost more than the line itself.
 const LINGER: Duration = Duration::from_millis(5);
@@ -134,7 +137,7 @@ impl LineQueue {
             };
             // The warning is itself queued, so the lock must be released first.
             if dropped > 0 {
-                tracing::warn!(dropped, "log lines were dropped because stderr was blocked");
+                tracing::warn!(target: LOG_TARGET, dropped, "log lines were dropped because stderr was blocked");
             }
         }
     }

@@ -16,6 +16,9 @@ use tracing_subscriber::{
 
 use super::{escape, escape::LogFormat, queue::LineQueue, subscriber::Logger};
 
+/// Operators filter the log by target, so it does not follow this module's path.
+const LOG_TARGET: &str = "ratified_coordinator::log::output";
+
 /// The log level if [`FILTER_VARIABLE`] is unset, empty or invalid.
 const DEFAULT_LEVEL: LevelFilter = LevelFilter::INFO;
 /// The environment variable that holds the log filter.
@@ -45,9 +48,9 @@ pub fn log_to_stderr(format: LogFormat, max_queued_bytes: usize) -> io::Result<(
     let filter = parsed.unwrap_or_else(|_| Targets::new().with_default(DEFAULT_LEVEL));
     tracing::subscriber::set_global_default(Logger(queue).with(filter)).map_err(io::Error::other)?;
     if let Some(error) = filter_error {
-        tracing::warn!(value = ?directives, error, "{FILTER_VARIABLE} is invalid; logging at level {DEFAULT_LEVEL}");
+        tracing::warn!(target: LOG_TARGET, value = ?directives, error, "{FILTER_VARIABLE} is invalid; logging at level {DEFAULT_LEVEL}");
     }
-    panic::set_hook(Box::new(|info| tracing::error!(panic = %info, "a thread panicked")));
+    panic::set_hook(Box::new(|info| tracing::error!(target: LOG_TARGET, panic = %info, "a thread panicked")));
     Ok(())
 }
 
