@@ -22,32 +22,35 @@ mod rng;
 use faults::Defect;
 use model::simulation::Simulation;
 
-/// Seeds of each run of the tests.
+/// The number of seeds that are run without a defect.
 const SEEDS: u64 = 150;
-/// The rarest fault shows in about one of 300 seeds.
-const MAX_FAULT_SEEDS: u64 = 3000;
+/// The number of seeds that are searched for one that detects a defect. About one seed in 300 detects the rarest.
+const MAX_DEFECT_SEEDS: u64 = 3000;
 
-/// The first seed, and what it has found.
-fn find(fault: Option<Defect>, seeds: u64) -> Option<(u64, String)> {
-    (0..seeds).find_map(|seed| Simulation::run(seed, fault).err().map(|found| (seed, found)))
+/// Runs the seeds `0..seed_count`. Returns the first that violates an invariant, and a description of the violation.
+fn first_violation(defect: Option<Defect>, seed_count: u64) -> Option<(u64, String)> {
+    (0..seed_count).find_map(|seed| Simulation::run(seed, defect).err().map(|violation| (seed, violation)))
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_reversed_or_told_stale() {
-    assert_eq!(find(None, SEEDS), None);
+fn acknowledged_state_is_never_lost_reversed_or_read_stale() {
+    assert_eq!(first_violation(None, SEEDS), None);
 }
 
 #[test]
-fn each_fault_is_found() {
-    let mut missed = Vec::new();
-    for (fault, recorded) in Defect::ALL {
-        if Simulation::run(recorded, Some(fault)).is_err() {
+fn each_deliberate_defect_is_detected() {
+    let mut undetected = Vec::new();
+    for (defect, recorded_seed) in Defect::ALL {
+        if Simulation::run(recorded_seed, Some(defect)).is_err() {
             continue;
         }
-        match find(Some(fault), MAX_FAULT_SEEDS) {
-            Some((seed, found)) => println!("{fault:?}: record seed {seed} in place of {recorded} ({found})"),
-            None => missed.push(fault),
+        // A change to the simulation can alter the run of every seed, so search for another one.
+        match first_violation(Some(defect), MAX_DEFECT_SEEDS) {
+            Some((seed, violation)) => {
+                println!("{defect:?}: replace seed {recorded_seed} with {seed} in Defect::ALL ({violation})");
+            }
+            None => undetected.push(defect),
         }
     }
-    assert_eq!(missed, [], "not found");
+    assert_eq!(undetected, [], "no seed detects these defects");
 }

@@ -1,4 +1,6 @@
-//! Numbers that are the same for the same seed.
+//! A seeded pseudorandom generator (SplitMix64), the simulation's only source of randomness.
+//!
+//! Adding, removing or reordering a draw changes every run, and with it the seeds in `faults/defect.rs`.
 
 pub(crate) struct Rng(u64);
 
@@ -7,7 +9,6 @@ impl Rng {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
     }
 
-    /// The next one (splitmix64).
     pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -15,12 +16,13 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         (self.next_u64() % end.max(1) as u64) as usize
     }
 
-    /// Whether something happens that does so many times in a thousand.
-    pub(crate) fn chance_per_mille(&mut self, in_a_thousand: u64) -> bool {
-        self.next_u64() % 1000 < in_a_thousand
+    /// Returns `true` with a probability of `per_mille` in 1000.
+    pub(crate) fn chance_per_mille(&mut self, per_mille: u64) -> bool {
+        self.next_u64() % 1000 < per_mille
     }
 }

@@ -1,53 +1,57 @@
-//! What a node could do wrong. Each rule of the cluster is there for one of these.
+//! Deliberate bugs in the simulated nodes. Each one removes a safety rule of the protocol, and an invariant must detect
+//! the result.
+//!
+//! A *claim* is the etcd value that names a partition's owner, and every write compares it. A *load* is one owner's
+//! start on a partition, numbered like a leader epoch. The owner's first append, the *load record*, stores that number.
 
-use bytes::Bytes;
 use ratified_cluster::etcd::{Compare, Op, Revision, Txn};
 
 use crate::model::task::TaskKind;
 
-/// See the module.
+/// A bug that is enabled for one whole run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
-    /// Writes are not bound to the claim.
+    /// Appends and compactions do not compare the claim, so a fenced owner can still write.
     NoClaimCompare,
-    /// Writes are bound to the revision of the claim, which a restored etcd gives out again.
+    /// Writes compare the claim's revision instead of its value. A restored etcd reuses revisions.
     ComparesRevision,
-    /// Two claims of a node are equal.
+    /// A node reuses its nonce and load number, so two of its claims have the same value.
     EqualClaims,
-    /// A load reads what was there before the claim.
+    /// A load reads at a revision from before the claim, and can miss the previous owner's last writes.
     ReadsBeforeClaim,
-    /// Requests are carried out before the load record has landed.
+    /// An owner serves requests before its load record is durable.
     ServesBeforeLoadRecord,
-    /// An append without an answer counts as not landed.
+    /// An owner assumes that a timed-out append was not applied, and reuses its log position.
     SeqReused,
-    /// An append without an answer counts as landed.
+    /// An owner assumes that a timed-out append was applied, and continues after its log position.
     SeqSkipped,
-    /// A load takes what is there of a batch whose owner died in the midst of it.
+    /// A load applies the first parts of a batch whose owner crashed before it wrote the last part.
     LoadsIncompleteBatch,
-    /// An append is not bound to the entry before it.
+    /// An append does not require the previous log entry to exist.
     NoPredecessorCompare,
-    /// A fold takes the batch that is under way.
+    /// A compaction includes the batch that is still being appended.
     CompactsUnacknowledged,
-    /// The log is cut before its records are in the map.
+    /// A compaction truncates the log before it has written the compacted records.
     TruncatesEarly,
-    /// A fold is not bound to the count of the folds.
+    /// A compaction's writes do not compare the compaction count, so a delayed duplicate can be applied.
     NoCompactionCountCompare,
-    /// A write that was under way counts as proof.
+    /// An append that began before a request arrived counts as confirmation of ownership for that request.
     ConfirmsByEarlierAppend,
-    /// What was forwarded is forwarded again.
+    /// A node forwards a request that another node forwarded to it.
     ForwardsTwice,
-    /// A node has another number of partitions, and nobody compares.
+    /// Some nodes use the wrong partition count, and no node checks the partition of a forwarded request.
     WrongPartitionCount,
-    /// A page leaves out a partition that does not answer.
+    /// A merged page of clients omits a partition that did not respond.
     PartialPage,
-    /// A cursor of another load counts.
+    /// An owner accepts a decision cursor from another load, which numbered the decisions differently.
     CursorOfOtherLoad,
-    /// An answer names the load of another partition.
+    /// A response reports its load number for the wrong partition.
     WrongStoreId,
 }
 
 impl Defect {
-    /// Each fault with a seed that finds it. If a change moves it, the test tries other seeds and prints the one to record.
+    /// Each defect with a seed that detects it. If that seed stops working, the test searches for another one and
+    /// prints it.
     pub(crate) const ALL: [(Self, u64); 18] = [
         (Self::NoClaimCompare, 5),
         (Self::ComparesRevision, 3),
@@ -70,28 +74,38 @@ impl Defect {
     ];
 }
 
-/// Makes of a transaction what a node with this fault would ask for; `before` is a revision at which its partition had another owner.
-pub(crate) fn apply_defect(fault: Option<Defect>, work: TaskKind, before: Option<Revision>, txn: &mut Txn) {
-    let drop_compares = |txn: &mut Txn, of: &str| {
-        let is_of = |key: &Bytes| key.starts_with(of.as_bytes());
-        txn.compares.retain(|compare| match compare {
-            Compare::Equals(key, _) | Compare::Present(key) => !is_of(key),
-            Compare::Absent(_) => true,
-        });
-    };
-    match (fault, work) {
+/// Changes `txn` into the transaction that a node with this defect would send.
+///
+/// `revision_before_claim` is the revision at which the node decided to claim the partition, or `None` if the partition
+/// had no previous owner.
+pub(crate) fn apply_defect(
+    defect: Option<Defect>,
+    kind: TaskKind,
+    revision_before_claim: Option<Revision>,
+    txn: &mut Txn,
+) {
+    match (defect, kind) {
         (Some(Defect::NoClaimCompare), TaskKind::Append | TaskKind::Compact) => drop_compares(txn, "r/claims/"),
         (Some(Defect::NoPredecessorCompare), TaskKind::Append) => drop_compares(txn, "r/log/"),
         (Some(Defect::NoCompactionCountCompare), TaskKind::Compact) => drop_compares(txn, "r/fold/"),
         (Some(Defect::ReadsBeforeClaim), TaskKind::Load) => {
+            // The claim is still read at the current revision, so that the load does not fail as fenced.
             for op in &mut txn.then {
                 if let Op::Range { keys, at, .. } = op
                     && !keys.from.starts_with(b"r/claims/")
                 {
-                    *at = before.or(*at);
+                    *at = revision_before_claim.or(*at);
                 }
             }
         }
         _ => {}
     }
+}
+
+/// Removes the compares that require a key under `prefix` to exist or to have a given value.
+fn drop_compares(txn: &mut Txn, prefix: &str) {
+    txn.compares.retain(|compare| match compare {
+        Compare::Equals(key, _) | Compare::Present(key) => !key.starts_with(prefix.as_bytes()),
+        Compare::Absent(_) => true,
+    });
 }

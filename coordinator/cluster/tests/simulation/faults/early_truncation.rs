@@ -1,7 +1,8 @@
-//! A defective compaction: it truncates the log before it has written the records to the map.
+//! Implements the defect `TruncatesEarly`: a compaction that truncates the log before it has written the compacted
+//! records. If the owner crashes in between, those records are lost.
 
 use ratified_cluster::{
-    Partition, Seq,
+    Seq,
     compaction::{CompactLog, FinishedCompaction},
     etcd::{Compare, KeyRange, Op, Txn, TxnResponse},
     machine::{Machine, MachineError, Progress},
@@ -9,15 +10,18 @@ use ratified_cluster::{
     schema::Record,
 };
 
-pub(crate) fn truncation_txn(hold: &FencingToken, next: Seq) -> Txn {
-    let (keys, partition): (_, Partition) = (hold.keys(), hold.partition());
-    let range = KeyRange { to: Some(keys.entry(partition, Seq(next.0 - 1))), ..keys.log(partition) };
-    let compares = vec![Compare::Equals(keys.claim(partition), hold.claim().encode())];
+/// Returns a transaction that deletes all log entries except the newest, which is the one before `next_seq`.
+pub(crate) fn truncation_txn(token: &FencingToken, next_seq: Seq) -> Txn {
+    let keys = token.keys();
+    let partition = token.partition();
+    let range = KeyRange { to: Some(keys.entry(partition, Seq(next_seq.0 - 1))), ..keys.log(partition) };
+    let compares = vec![Compare::Equals(keys.claim(partition), token.claim().encode())];
     Txn { compares, then: vec![Op::Delete(range)], otherwise: vec![Op::get(keys.claim(partition))] }
 }
 
-/// A fold that begins with its end.
+/// Sends the truncation, then runs the real compaction.
 pub(crate) struct EarlyTruncation {
+    /// The result of [`truncation_txn`], or `None` once etcd has responded to it.
     pub(crate) truncation: Option<Txn>,
     pub(crate) compaction: CompactLog,
 }
@@ -29,10 +33,10 @@ impl Machine for EarlyTruncation {
         self.truncation.clone().unwrap_or_else(|| self.compaction.command())
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
         if self.truncation.take().is_some() {
             return Ok(Progress::Goes);
         }
-        self.compaction.answer(answer)
+        self.compaction.answer(response)
     }
 }

@@ -12,97 +12,121 @@ use crate::{
         node::keys,
         request::Cluster,
         simulation::{NODES, Simulation, USERS},
-        task::TaskKind,
+        task::{EtcdResponse, TaskKind},
         user::User,
     },
-    rng::Rng,
 };
 
-/// The revision at which the cluster was made.
+/// The revision at which the cluster was bootstrapped.
 const BOOTSTRAP_REVISION: Revision = Revision(2);
 
 impl Simulation {
-    /// etcd is put back to what was shortly before a partition was claimed, and everybody begins anew, as after an operator has
-    /// accepted that. What coordinators that nobody had stopped were writing may still come.
+    /// Restores etcd to a revision shortly before the latest claim of a random partition.
+    ///
+    /// Nodes, users and the history start over, as they would after an operator has accepted the loss. Appends that the
+    /// old nodes had sent can still reach etcd, and must be rejected.
     pub(crate) fn restore_etcd(&mut self) {
         let partitions: Vec<_> = Partitions::new(2).unwrap().all().collect();
         let partition = partitions[self.rng.below(partitions.len())];
-        let Some(claimed) = self.etcd.mod_revision(&keys().claim(partition)) else { return };
-        // About as many revisions as it takes until new coordinators claim it.
-        let to = claimed.0.saturating_sub(3 + self.rng.below(6) as u64);
-        let Some(leases) = self.etcd.restore(Revision(to.max(BOOTSTRAP_REVISION.0))) else { return };
-        // Their coordinators are gone.
+        let Some(claim_revision) = self.etcd.mod_revision(&keys().claim(partition)) else { return };
+        // Go back about as many revisions as the new nodes need to claim the partition. The new claim may then have the
+        // same revision as the old one.
+        let target = claim_revision.0.saturating_sub(3 + self.rng.below(6) as u64);
+        let Some(leases) = self.etcd.restore(Revision(target.max(BOOTSTRAP_REVISION.0))) else { return };
+        // The restored leases belong to nodes that no longer run, so `inject_fault` will expire them.
         self.leases = leases.into_iter().map(|lease| (lease.0 as u128, lease)).collect();
         self.delayed.append(&mut self.in_flight);
-        self.delayed.retain(|message| message.kind == TaskKind::Append);
+        self.delayed.retain(|request| request.kind == TaskKind::Append);
         self.cluster = Cluster::default();
-        (0..NODES).for_each(|_| self.start_node());
-        (self.users, self.history) = (USERS.map(User::new).into(), History::default());
+        for _ in 0..NODES {
+            self.start_node();
+        }
+        self.users = USERS.map(User::new).into();
+        self.history = History::default();
     }
 
-    /// etcd gets a request; not always the oldest, not always once, and not always with an answer.
+    /// Delivers a random request to etcd. The network may lose, delay or duplicate the request, or lose the response.
     pub(crate) fn deliver_message(&mut self) {
-        let is_end = self.is_final_phase;
-        let luck = |rng: &mut Rng, in_a_thousand| !is_end && rng.chance_per_mille(in_a_thousand);
         if !self.delayed.is_empty() && self.rng.chance_per_mille(60) {
-            let late = self.delayed.swap_remove(self.rng.below(self.delayed.len()));
-            drop(self.apply_to_etcd(&late));
+            let request = self.delayed.swap_remove(self.rng.below(self.delayed.len()));
+            // The sender never gets the response to a delayed request.
+            drop(self.apply_to_etcd(&request));
             return;
         }
         if self.in_flight.is_empty() {
             return;
         }
-        let message = self.in_flight.swap_remove(self.rng.below(self.in_flight.len()));
-        if luck(&mut self.rng, 40) {
-            // It is lost, or comes when nobody expects it.
+        let request = self.in_flight.swap_remove(self.rng.below(self.in_flight.len()));
+        if self.network_fails(40) {
+            // Delay half of these requests, and lose the others.
             if self.rng.chance_per_mille(500) {
-                self.delayed.push(message);
+                self.delayed.push(request);
             }
             return;
         }
-        let writes = message.txn.then.iter().any(|op| !matches!(op, Op::Range { .. }));
-        if writes && luck(&mut self.rng, 200) {
-            self.delayed.push(message.clone());
+        let is_write = request.txn.then.iter().any(|op| !matches!(op, Op::Range { .. }));
+        if is_write && self.network_fails(200) {
+            // Deliver a duplicate later.
+            self.delayed.push(request.clone());
         }
-        let answer = self.apply_to_etcd(&message);
-        if luck(&mut self.rng, 60) {
+        let result = self.apply_to_etcd(&request);
+        if self.network_fails(60) {
+            // Lose the response.
             return;
         }
-        if let Some(node) = self.cluster.nodes.get_mut(&message.node) {
-            node.etcd_responses.push((message.task, message.request_id, answer));
+        if let Some(node) = self.cluster.nodes.get_mut(&request.node) {
+            node.etcd_responses.push(EtcdResponse { task_id: request.task_id, request_id: request.request_id, result });
         }
     }
 
+    /// Returns `true` with a probability of `per_mille` in 1000, but never in the final phase.
+    fn network_fails(&mut self, per_mille: u64) -> bool {
+        !self.is_final_phase && self.rng.chance_per_mille(per_mille)
+    }
+
+    /// Injects a random fault, or lets the cluster recover from an earlier one.
     pub(crate) fn inject_fault(&mut self) {
-        let Some(number) = self.random_node() else { return };
-        let dead = self.leases.keys().find(|number| !self.cluster.nodes.contains_key(*number)).copied();
+        let Some(node_number) = self.random_node() else { return };
+        let crashed_node = self.leases.keys().find(|number| !self.cluster.nodes.contains_key(*number)).copied();
         match self.rng.below(10) {
+            // The lease of a crashed node expires.
             0..=2 => {
-                if let Some(lease) = dead.and_then(|number| self.leases.remove(&number)) {
-                    self.etcd.expire_lease(lease);
+                if let Some(crashed_node) = crashed_node {
+                    self.expire_lease_of(crashed_node);
                 }
             }
+            // etcd compacts its old revisions, which can interrupt a load.
             3 => {
-                let back = self.rng.below(30) as u64;
-                self.etcd.compact(Revision(self.etcd.revision().0.saturating_sub(back)));
+                let kept_revisions = self.rng.below(30) as u64;
+                self.etcd.compact(Revision(self.etcd.revision().0.saturating_sub(kept_revisions)));
             }
-            4..=6 => self.cluster.nodes.values_mut().for_each(|node| node.is_paused = false),
+            4..=6 => self.resume_paused_nodes(),
+            // The remaining faults disrupt a running node, so the final phase omits them.
             _ if self.is_final_phase => {}
+            // The node crashes, and a new one starts.
             7 => {
-                self.cluster.nodes.remove(&number);
+                self.cluster.nodes.remove(&node_number);
                 self.start_node();
             }
-            // One that is paused, or cut off, for longer than its lease.
-            8 => {
-                if let Some(lease) = self.leases.remove(&number) {
-                    self.etcd.expire_lease(lease);
-                }
-            }
+            // The node keeps running but loses its lease, as after a long pause or a network partition.
+            8 => self.expire_lease_of(node_number),
             _ => {
-                if let Some(node) = self.cluster.nodes.get_mut(&number) {
+                if let Some(node) = self.cluster.nodes.get_mut(&node_number) {
                     node.is_paused = true;
                 }
             }
+        }
+    }
+
+    pub(crate) fn resume_paused_nodes(&mut self) {
+        for node in self.cluster.nodes.values_mut() {
+            node.is_paused = false;
+        }
+    }
+
+    fn expire_lease_of(&mut self, node_number: u128) {
+        if let Some(lease) = self.leases.remove(&node_number) {
+            self.etcd.expire_lease(lease);
         }
     }
 }

@@ -1,4 +1,7 @@
-//! A load with a fault: it takes a batch whose end is missing.
+//! Implements the defect `LoadsIncompleteBatch`.
+//!
+//! A large batch is split into several log entries, its *parts*. A correct load ignores a batch whose last part is
+//! missing. This one applies the parts that exist.
 
 use ratified_cluster::{
     Partition,
@@ -10,28 +13,30 @@ use ratified_cluster::{
 
 use crate::model::node::keys;
 
+/// Runs the real load, then applies the incomplete batch at the end of the log, if there is one.
 pub(crate) struct IncompleteBatchLoad {
-    loading: LoadPartition,
+    load: LoadPartition,
     partition: Partition,
-    /// Of the batch that has no end so far.
-    begun: Vec<Change>,
+    /// The changes of the newest batch, as long as its last part has not been read.
+    incomplete_changes: Vec<Change>,
 }
 
 impl IncompleteBatchLoad {
-    pub(crate) fn new(loading: LoadPartition, partition: Partition) -> Self {
-        Self { loading, partition, begun: Vec::new() }
+    pub(crate) fn new(load: LoadPartition, partition: Partition) -> Self {
+        Self { load, partition, incomplete_changes: Vec::new() }
     }
 
-    fn note(&mut self, answer: &TxnResponse) {
-        let found = (0..answer.results.len()).flat_map(|operation| answer.key_values(operation));
-        for (key, bytes) in found {
+    /// Updates `incomplete_changes` from the log entries in a response.
+    fn track_entries(&mut self, response: &TxnResponse) {
+        let key_values = (0..response.results.len()).flat_map(|operation| response.key_values(operation));
+        for (key, bytes) in key_values {
             let Some(seq) = keys().parse_entry(self.partition, key) else { continue };
             let Ok(Entry { part, changes }) = Entry::decode(self.partition, seq, key, bytes) else { continue };
             if part.index == 0 || part.is_last {
-                self.begun.clear();
+                self.incomplete_changes.clear();
             }
             if !part.is_last {
-                self.begun.extend(changes);
+                self.incomplete_changes.extend(changes);
             }
         }
     }
@@ -41,15 +46,15 @@ impl Machine for IncompleteBatchLoad {
     type Done = Loaded;
 
     fn command(&self) -> Txn {
-        self.loading.command()
+        self.load.command()
     }
 
-    fn answer(&mut self, answer: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
-        self.note(&answer);
-        Ok(match self.loading.answer(answer)? {
+    fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
+        self.track_entries(&response);
+        Ok(match self.load.answer(response)? {
             Progress::Goes => Progress::Goes,
             Progress::Done(mut loaded) => {
-                for Change { key, value } in self.begun.drain(..) {
+                for Change { key, value } in self.incomplete_changes.drain(..) {
                     match value {
                         Some(value) => loaded.records.insert(key, value),
                         None => loaded.records.remove(&key),
@@ -61,7 +66,7 @@ impl Machine for IncompleteBatchLoad {
     }
 
     fn compacted(&mut self) -> Result<(), MachineError> {
-        self.begun.clear();
-        self.loading.compacted()
+        self.incomplete_changes.clear();
+        self.load.compacted()
     }
 }

@@ -7,56 +7,68 @@ use ratified_protocol::{ClientName, TxnId};
 
 use crate::model::state_machine::txn_id;
 
-type Txn = (ClientName, u8);
+/// Identifies a transaction by its client and its number within that client.
+type TxnKey = (ClientName, u8);
 
-/// All that anybody was told.
+/// The combined observations of all users.
 #[derive(Default)]
 pub(crate) struct History {
-    pub(crate) outcomes: BTreeMap<Txn, bool>,
+    /// The outcome of each decided transaction: `true` if it committed.
+    pub(crate) outcomes: BTreeMap<TxnKey, bool>,
+    /// The highest epoch of each client.
     pub(crate) epochs: BTreeMap<ClientName, u64>,
-    /// Every epoch that somebody was given.
+    /// Every epoch that was returned, with its client.
     pub(crate) issued_epochs: BTreeSet<(ClientName, u64)>,
+    /// The highest load number of each partition. A load number grows with each new owner, like a leader epoch.
     pub(crate) loads: BTreeMap<Partition, u64>,
-    /// What the participant has heard.
+    /// The transactions whose decision the participant, which polls for decisions, has received.
     pub(crate) delivered_decisions: BTreeSet<(ClientName, TxnId)>,
-    /// Outcomes that were asked for again in the end.
-    pub(crate) reread_outcomes: BTreeSet<Txn>,
+    /// The transactions whose outcome was returned to a client. The final phase clears this when it begins.
+    pub(crate) reread_outcomes: BTreeSet<TxnKey>,
+    /// The number of client listings that reached their last page. The final phase resets this when it begins.
     pub(crate) listings: u64,
 }
 
-/// What was known when something was asked.
+/// A snapshot of the history when a request was sent. The response must be at least this recent.
 pub(crate) struct HistoryAtSend {
+    /// Whether the request's transaction had committed, or `None` if no outcome was known.
     pub(crate) outcome: Option<bool>,
+    /// The highest epoch of the request's client, or 0 if it had none.
     pub(crate) epoch: u64,
+    /// The highest load number of each partition.
     pub(crate) loads: BTreeMap<Partition, u64>,
 }
 
 impl History {
-    /// Whether everything was asked for and heard in the end.
+    /// Returns whether the final phase is done: a listing has finished, and every outcome is verified.
     pub(crate) fn is_complete(&self) -> bool {
-        self.listings > 0
-            && self.outcomes.keys().all(|txn| {
-                self.reread_outcomes.contains(txn) && self.delivered_decisions.contains(&(txn.0.clone(), txn_id(txn.1)))
-            })
+        self.listings > 0 && self.outcomes.keys().all(|txn| self.is_verified(txn))
     }
 
-    /// What is still to be asked for or heard.
+    /// Describes the checks of the final phase that are still outstanding.
     pub(crate) fn describe_missing(&self) -> String {
-        let of = |txn: &&Txn| {
-            !self.reread_outcomes.contains(*txn) || !self.delivered_decisions.contains(&(txn.0.clone(), txn_id(txn.1)))
-        };
-        let missing: Vec<_> = self.outcomes.keys().filter(of).collect();
-        format!("{missing:?} and {} listings", self.listings)
+        let unverified: Vec<_> = self.outcomes.keys().filter(|txn| !self.is_verified(txn)).collect();
+        format!("unverified outcomes: {unverified:?}; finished listings: {}", self.listings)
     }
 
-    /// Everything is to be asked for again.
+    /// Returns whether a client has read this transaction's outcome again, and the participant has received it.
+    fn is_verified(&self, txn: &TxnKey) -> bool {
+        let (client, number) = txn;
+        self.reread_outcomes.contains(txn) && self.delivered_decisions.contains(&(client.clone(), txn_id(*number)))
+    }
+
+    /// Requires every outcome to be read again, and the clients to be listed again.
     pub(crate) fn begin_final_checks(&mut self) {
         self.reread_outcomes.clear();
         self.listings = 0;
     }
 
-    pub(super) fn check_outcome(&mut self, txn: Txn, told: bool) -> Result<(), String> {
-        let known = *self.outcomes.entry(txn.clone()).or_insert(told);
-        if known == told { Ok(()) } else { Err(format!("{txn:?} was {known} and is {told}")) }
+    /// Records an observed outcome. Fails if it contradicts an earlier one.
+    pub(super) fn check_outcome(&mut self, txn: TxnKey, is_committed: bool) -> Result<(), String> {
+        let was_committed = *self.outcomes.entry(txn.clone()).or_insert(is_committed);
+        if was_committed != is_committed {
+            return Err(format!("the outcome of {txn:?} changed from committed={was_committed} to {is_committed}"));
+        }
+        Ok(())
     }
 }

@@ -1,7 +1,8 @@
-//! Checks each response that a user receives against the history, and adds it to the history.
+//! Checks each response that a user receives against the history of earlier responses, and adds it to that history.
+//! `mod.rs` lists the invariants.
 
 use ratified_cluster::routing::Listed;
-use ratified_protocol::{DecisionsAnswer, Outcome};
+use ratified_protocol::{ClientItem, DecisionsAnswer, List, Outcome};
 
 use super::History;
 use crate::model::{
@@ -11,71 +12,82 @@ use crate::model::{
 };
 
 impl User {
-    /// Takes the answer, and says what cannot be.
-    pub(crate) fn check_response(&mut self, answer: MergedResponse, known: &mut History) -> Result<(), String> {
-        let Some((_, before)) = self.request.take() else { return Ok(()) };
-        for (partition, loads) in answer.loads {
-            let least = before.loads.get(&partition).copied().unwrap_or_default();
-            if loads < least {
-                return Err(format!("partition {partition} was loaded {least} times and now {loads}"));
+    /// Ends the pending request with its response.
+    ///
+    /// # Errors
+    /// The response violates an invariant.
+    pub(crate) fn check_response(&mut self, merged: MergedResponse, history: &mut History) -> Result<(), String> {
+        let Some((_, at_send)) = self.request.take() else { return Ok(()) };
+        for (partition, load) in merged.loads {
+            let min_load = at_send.loads.get(&partition).copied().unwrap_or_default();
+            if load < min_load {
+                return Err(format!("the load number of partition {partition} decreased from {min_load} to {load}"));
             }
-            let known = known.loads.entry(partition).or_default();
-            *known = loads.max(*known);
+            let highest_load = history.loads.entry(partition).or_default();
+            *highest_load = load.max(*highest_load);
         }
-        if answer.response == Response::Unknown {
+        if merged.response == Response::Unknown {
+            // `self.call` stays set, so the user retries it.
             return Ok(());
         }
         let Some(call) = self.call.take() else { return Ok(()) };
         let client = self.client.clone();
-        match (answer.response, &client, call) {
+        match (merged.response, &client, call) {
             (Response::Epoch(epoch), Some(client), _) => {
-                if epoch <= before.epoch {
-                    return Err(format!("{client} had epoch {} and is given {epoch}", before.epoch));
+                if epoch <= at_send.epoch {
+                    return Err(format!("{client} got epoch {epoch} after it had epoch {}", at_send.epoch));
                 }
-                if !known.issued_epochs.insert((client.clone(), epoch)) {
-                    return Err(format!("epoch {epoch} of {client} is given to two"));
+                if !history.issued_epochs.insert((client.clone(), epoch)) {
+                    return Err(format!("epoch {epoch} of {client} was issued twice"));
                 }
-                let newest = known.epochs.entry(client.clone()).or_default();
-                *newest = epoch.max(*newest);
+                let highest_epoch = history.epochs.entry(client.clone()).or_default();
+                *highest_epoch = epoch.max(*highest_epoch);
             }
-            (Response::Outcome(outcome), Some(client), Call::Get(txn) | Call::Decide(txn, _)) => {
-                known.reread_outcomes.insert((client.clone(), txn));
-                known.check_outcome((client.clone(), txn), outcome)?;
+            (Response::Outcome(is_committed), Some(client), Call::Get(txn) | Call::Decide(txn, _)) => {
+                history.reread_outcomes.insert((client.clone(), txn));
+                history.check_outcome((client.clone(), txn), is_committed)?;
             }
             (Response::Absent, Some(client), Call::Get(txn)) => {
-                if let Some(outcome) = before.outcome {
-                    return Err(format!("{client}/{txn} was {outcome} and is told to be absent"));
+                if let Some(was_committed) = at_send.outcome {
+                    return Err(format!("{client}/{txn} is absent, but had the outcome committed={was_committed}"));
                 }
             }
-            (Response::Clients(page), ..) => {
-                for item in &page.items {
-                    if self.listed.last().is_some_and(|last| *last >= item.client_name) {
-                        return Err(format!("{} is listed behind {:?}", item.mark(), self.listed));
-                    }
-                    self.listed.push(item.client_name.clone());
-                }
-                self.page_token = page.next_page_token;
-                if self.page_token.is_none() {
-                    known.listings += 1;
-                    if let Some(missing) = self.expected.iter().find(|name| !self.listed.contains(name)) {
-                        return Err(format!("{missing} is not listed among {:?}", self.listed));
-                    }
-                }
+            (Response::Clients(page), ..) => self.check_page(page, history)?,
+            (Response::Decisions(response), ..) => self.check_decisions(response, history)?,
+            (response, client, call) => {
+                return Err(format!("unexpected response {response:?} to {call:?} of client {client:?}"));
             }
-            (Response::Decisions(answer), ..) => self.check_decisions(answer, known)?,
-            (told, client, call) => return Err(format!("{client:?} is answered {told:?} to {call:?}")),
         }
         Ok(())
     }
 
-    fn check_decisions(&mut self, answer: DecisionsAnswer, known: &mut History) -> Result<(), String> {
-        for decision in answer.decisions {
+    /// Checks that a page continues the listing in order, and that a finished listing has every expected client.
+    fn check_page(&mut self, page: List<ClientItem>, history: &mut History) -> Result<(), String> {
+        for item in &page.items {
+            if self.listed.last().is_some_and(|last| *last >= item.client_name) {
+                return Err(format!("{} is listed out of order, after {:?}", item.mark(), self.listed));
+            }
+            self.listed.push(item.client_name.clone());
+        }
+        self.page_token = page.next_page_token;
+        if self.page_token.is_none() {
+            history.listings += 1;
+            if let Some(missing) = self.expected.iter().find(|name| !self.listed.contains(name)) {
+                return Err(format!("{missing} is missing from the listing {:?}", self.listed));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks each polled decision against the known outcomes, and advances the cursor.
+    fn check_decisions(&mut self, response: DecisionsAnswer, history: &mut History) -> Result<(), String> {
+        for decision in response.decisions {
             let txn = (0..TXNS_PER_CLIENT).find(|txn| txn_id(*txn) == decision.txn_id).unwrap();
             let is_committed = decision.outcome.known() == Some(Outcome::Committed);
-            known.check_outcome((decision.client_name.clone(), txn), is_committed)?;
-            known.delivered_decisions.insert((decision.client_name, decision.txn_id));
+            history.check_outcome((decision.client_name.clone(), txn), is_committed)?;
+            history.delivered_decisions.insert((decision.client_name, decision.txn_id));
         }
-        self.cursor = Some(answer.cursor);
+        self.cursor = Some(response.cursor);
         Ok(())
     }
 }

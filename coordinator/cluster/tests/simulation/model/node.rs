@@ -1,12 +1,17 @@
-//! A node: it looks, claims, loads, serves and gives up, as its machines say.
+//! A simulated coordinator process. It runs the real machines of `ratified-cluster`, each as a task (`task.rs`).
+//!
+//! 1. It polls etcd continuously for a *view* of the cluster: the members and the owner of each partition.
+//! 2. From each view, it computes which partitions to claim or release.
+//! 3. After a successful claim, it loads the partition and serves it (`ownership_term.rs`).
+//! 4. It releases a partition to rebalance, or when one of the partition's tasks is fenced or times out.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use ratified_cluster::{
     Keys, NodeId, Partition, Partitions, View,
-    etcd::{Revision, TxnResponse},
+    etcd::{EtcdError, Revision},
     log::LoadPartition,
-    machine::{Driver, MachineError},
+    machine::MachineError,
     membership::ReadView,
     ownership::{ClaimPartition, ClaimResult, FencingToken, LocalNode, OwnershipChange, ReleasePartition, assign},
     routing::PartitionLocation,
@@ -15,73 +20,89 @@ use ratified_protocol::{ClientName, LoadNonce};
 use uuid::Uuid;
 
 use super::{
-    ownership_term::{MACHINE_TIMEOUT, OwnerRequest, OwnershipTerm},
-    state_machine::{LAYOUT, Response},
-    task::{AnyDriver, EtcdRequest, Task, TaskKind, TaskResult},
+    ownership_term::{OwnerRequest, OwnershipTerm},
+    request::Reply,
+    state_machine::LAYOUT,
+    task::{AnyDriver, EtcdRequest, EtcdResponse, Task, TaskKind, TaskResult, new_driver},
 };
 use crate::{
     faults::{Defect, IncompleteBatchLoad, apply_defect},
     rng::Rng,
 };
 
-/// How long a node waits for an answer before it asks again.
-const TIMEOUT: Duration = Duration::from_millis(150);
+/// How long a node waits for etcd's response before it retries the request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// An answer of a node: the ticket, what it says, and which load of which partition says so.
-pub(crate) type Reply = (u64, Response, Option<(Partition, u64)>);
-
-/// A partition that the node has claimed, or claims.
-struct Held {
-    number: u64,
-    /// When it had its last owner, if it had one.
-    before: Option<Revision>,
-    claimed_at: Revision,
+/// A partition that the node is claiming, loading or serving.
+struct HeldPartition {
+    /// Distinguishes this ownership term from the node's earlier terms of the same partition.
+    term_id: u64,
+    /// The revision of the view that led to the claim, or `None` if the partition had no previous owner. Only the
+    /// defect `ReadsBeforeClaim` uses this.
+    revision_before_claim: Option<Revision>,
+    /// The revision of etcd's response to the claim. Only the defect `ComparesRevision` uses this.
+    claim_revision: Revision,
+    /// `None` until the partition is loaded.
     term: Option<OwnershipTerm>,
 }
 
+impl HeldPartition {
+    fn is_serving(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| term.is_serving)
+    }
+}
+
 pub(crate) struct Node {
+    /// Identifies the node within the run. Its id and URL are derived from this.
     pub(crate) number: u128,
     pub(crate) url: String,
     pub(crate) is_paused: bool,
-    /// Whether it has seen that it is no member.
+    /// Whether the node must register as a member, because it is new or its latest view does not list it.
     pub(crate) needs_lease: bool,
-    pub(crate) polls: u64,
-    pub(crate) etcd_responses: Vec<(u64, u64, Result<TxnResponse, ratified_cluster::etcd::EtcdError>)>,
-    pub(crate) replies: Vec<Reply>,
+    /// The number of views that the node has read.
+    pub(crate) poll_count: u64,
+    /// The responses from etcd that the next step will handle.
+    pub(crate) etcd_responses: Vec<EtcdResponse>,
+    /// The replies to users that the simulation has yet to collect, each with the ticket of its request.
+    pub(crate) replies: Vec<(u64, Reply)>,
     defect: Option<Defect>,
     partitions: Partitions,
+    /// The latest view, or `None` before the first poll.
     view: Option<View>,
+    /// The highest revision in any response from etcd.
     known_revision: Revision,
-    drawn: u64,
+    /// The last number given to a task, a request, a term or a nonce.
+    last_id: u64,
     tasks: BTreeMap<u64, Task>,
-    held: BTreeMap<Partition, Held>,
-    /// What is being loaded.
-    holds: BTreeMap<Partition, FencingToken>,
+    held: BTreeMap<Partition, HeldPartition>,
+    /// The fencing token of each partition that is being loaded.
+    loading_tokens: BTreeMap<Partition, FencingToken>,
 }
 
+/// Returns the etcd keys of the simulated cluster, whose prefix is `r`.
 pub(crate) fn keys() -> Keys {
     "r".parse().unwrap()
 }
 
 impl Node {
-    pub(crate) fn new(number: u128, partitions: Partitions, fault: Option<Defect>) -> Self {
-        let is_odd = fault == Some(Defect::WrongPartitionCount) && number.is_multiple_of(3);
+    pub(crate) fn new(number: u128, partitions: Partitions, defect: Option<Defect>) -> Self {
+        let has_wrong_partition_count = defect == Some(Defect::WrongPartitionCount) && number.is_multiple_of(3);
         Self {
             number,
             url: format!("http://{number}"),
             is_paused: false,
             needs_lease: true,
-            polls: 0,
+            poll_count: 0,
             etcd_responses: Vec::new(),
             replies: Vec::new(),
-            defect: fault,
-            partitions: if is_odd { Partitions::ONE } else { partitions },
+            defect,
+            partitions: if has_wrong_partition_count { Partitions::ONE } else { partitions },
             view: None,
             known_revision: Revision(0),
-            drawn: 0,
+            last_id: 0,
             tasks: BTreeMap::new(),
             held: BTreeMap::new(),
-            holds: BTreeMap::new(),
+            loading_tokens: BTreeMap::new(),
         }
     }
 
@@ -89,254 +110,273 @@ impl Node {
         NodeId::new(Uuid::from_u128(self.number))
     }
 
-    fn draw(&mut self) -> u64 {
-        self.drawn += 1;
-        self.drawn
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
-    fn nonce(&mut self) -> LoadNonce {
-        let drawn = if self.defect == Some(Defect::EqualClaims) { 0 } else { self.draw() };
-        LoadNonce::new(Uuid::from_u128(self.number * 1_000_000 + u128::from(drawn)))
+    fn next_nonce(&mut self) -> LoadNonce {
+        let id = if self.defect == Some(Defect::EqualClaims) { 0 } else { self.next_id() };
+        LoadNonce::new(Uuid::from_u128(self.number * 1_000_000 + u128::from(id)))
     }
 
     pub(crate) fn partition_of(&self, client: &ClientName) -> Partition {
         self.partitions.of(client)
     }
 
-    /// Where a partition is, as this node sees it.
+    /// Returns where this node believes that a partition is served.
     pub(crate) fn locate(&self, partition: Partition) -> PartitionLocation {
         match self.held.get(&partition) {
-            Some(Held { term: Some(tenure), .. }) if tenure.is_serving => PartitionLocation::Here,
+            Some(held) if held.is_serving() => PartitionLocation::Here,
             Some(_) => PartitionLocation::Loading,
             None => self.view.as_ref().map_or(PartitionLocation::Nowhere, |view| view.locate(partition, self.id())),
         }
     }
 
-    /// Carries a request out.
-    pub(crate) fn handle_request(&mut self, partition: Partition, asked: &OwnerRequest<'_>) {
-        if let Some(tenure) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut()) {
-            tenure.handle_request(asked);
+    /// Executes a user's request on a partition that this node serves. A later step adds the reply to `replies`.
+    pub(crate) fn handle_request(&mut self, partition: Partition, request: &OwnerRequest<'_>) {
+        if let Some(term) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut()) {
+            term.handle_request(request);
         }
     }
 
-    /// Does what there is to do; gives what is to be sent.
+    /// Handles etcd's responses and timeouts, and starts new tasks. Returns the requests to send to etcd.
     ///
     /// # Errors
-    /// What no node may meet.
+    /// A task failed for a reason other than fencing or a timeout.
     pub(crate) fn step(&mut self, now: Duration, rng: &mut Rng) -> Result<Vec<EtcdRequest>, String> {
-        for (task, number, heard) in std::mem::take(&mut self.etcd_responses) {
-            self.hear(now, rng, task, number, heard)?;
+        for response in std::mem::take(&mut self.etcd_responses) {
+            self.handle_etcd_response(now, rng, response)?;
         }
-        let is_late = |task: &Task| task.in_flight.is_some_and(|(_, at)| now - at > TIMEOUT);
-        let late: Vec<_> = self.tasks.iter().filter(|(_, task)| is_late(task)).map(|(id, _)| *id).collect();
-        for id in late {
-            let Some((number, _)) = self.tasks.get(&id).and_then(|task| task.in_flight) else { continue };
-            let nothing = ratified_cluster::etcd::EtcdError::Unanswered("late".to_owned());
-            self.hear(now, rng, id, number, Err(nothing))?;
+
+        let is_overdue = |task: &Task| task.in_flight.is_some_and(|(_, sent_at)| now - sent_at > REQUEST_TIMEOUT);
+        let overdue: Vec<_> = self.tasks.iter().filter(|(_, task)| is_overdue(task)).map(|(id, _)| *id).collect();
+        for task_id in overdue {
+            // An earlier timeout in this loop may have released the partition, which removes its other tasks.
+            let Some((request_id, _)) = self.tasks.get(&task_id).and_then(|task| task.in_flight) else { continue };
+            let result = Err(EtcdError::Unanswered("late".to_owned()));
+            self.handle_etcd_response(now, rng, EtcdResponse { task_id, request_id, result })?;
         }
-        if !self.tasks.values().any(|task| task.kind == TaskKind::ReadView) {
-            self.start(TaskKind::ReadView, None, Box::new(Driver::new(ReadView::new(keys()), MACHINE_TIMEOUT)));
+
+        let is_polling = self.tasks.values().any(|task| task.kind == TaskKind::ReadView);
+        if !is_polling {
+            self.start_task(TaskKind::ReadView, None, new_driver(ReadView::new(keys())));
         }
         for partition in self.held.keys().copied().collect::<Vec<_>>() {
             self.serve(partition);
         }
-        Ok(self.send(now))
+        Ok(self.next_etcd_requests(now))
     }
 
+    /// Starts the tasks that a loaded partition needs, and replies to its requests whose responses are ready.
     fn serve(&mut self, partition: Partition) {
-        let Some(Held { number, term: Some(tenure), .. }) = self.held.get_mut(&partition) else { return };
-        let (number, begun) = (*number, tenure.start_tasks());
-        let loads = tenure.token.claim().loads;
-        let signed = match self.defect {
+        let Some(held) = self.held.get_mut(&partition) else { return };
+        let Some(term) = &mut held.term else { return };
+        let term_id = held.term_id;
+        let new_tasks = term.start_tasks();
+        let reported_partition = match self.defect {
             Some(Defect::WrongStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
             _ => partition,
         };
-        self.replies.extend(
-            tenure.take_ready_responses().into_iter().map(|(ticket, told)| (ticket, told, Some((signed, loads)))),
-        );
-        for (work, machine) in begun {
-            self.start(work, Some((partition, number)), machine);
+        let load = Some((reported_partition, term.token.claim().loads));
+        for (ticket, response) in term.take_ready_responses() {
+            self.replies.push((ticket, Reply { response, load }));
+        }
+        for (kind, driver) in new_tasks {
+            self.start_task(kind, Some((partition, term_id)), driver);
         }
     }
 
-    fn start(&mut self, work: TaskKind, of: Option<(Partition, u64)>, machine: Box<dyn AnyDriver>) {
-        let id = self.draw();
-        self.tasks.insert(id, Task { kind: work, term: of, machine, in_flight: None });
+    fn start_task(&mut self, kind: TaskKind, term: Option<(Partition, u64)>, driver: Box<dyn AnyDriver>) {
+        let task_id = self.next_id();
+        self.tasks.insert(task_id, Task { kind, term, driver, in_flight: None });
     }
 
-    fn send(&mut self, now: Duration) -> Vec<EtcdRequest> {
-        let mut messages = Vec::new();
-        for (id, task) in self.tasks.iter_mut().filter(|(_, task)| task.in_flight.is_none()) {
-            self.drawn += 1;
-            task.in_flight = Some((self.drawn, now));
-            let mut txn = task.machine.next_txn(now, self.known_revision);
+    /// Returns the next request of each task that has none in flight, and marks those requests as sent.
+    fn next_etcd_requests(&mut self, now: Duration) -> Vec<EtcdRequest> {
+        let mut requests = Vec::new();
+        for (task_id, task) in self.tasks.iter_mut().filter(|(_, task)| task.in_flight.is_none()) {
+            self.last_id += 1;
+            let request_id = self.last_id;
+            task.in_flight = Some((request_id, now));
+            let kind = task.kind;
+            let mut txn = task.driver.next_txn(now, self.known_revision);
+
             let held = task.term.and_then(|(partition, _)| Some((partition, self.held.get(&partition)?)));
-            apply_defect(self.defect, task.kind, held.and_then(|(_, held)| held.before), &mut txn);
-            let is_write = matches!(task.kind, TaskKind::Append | TaskKind::Compact);
-            let claimed = held.filter(|_| is_write).map(|(partition, held)| (partition, held.claimed_at));
-            messages.push(EtcdRequest {
-                node: self.number,
-                task: *id,
-                request_id: self.drawn,
-                txn,
-                kind: task.kind,
-                claimed,
-            });
+            let revision_before_claim = held.and_then(|(_, held)| held.revision_before_claim);
+            apply_defect(self.defect, kind, revision_before_claim, &mut txn);
+            let is_write = matches!(kind, TaskKind::Append | TaskKind::Compact);
+            let claim_revision = held.filter(|_| is_write).map(|(partition, held)| (partition, held.claim_revision));
+            requests.push(EtcdRequest { node: self.number, task_id: *task_id, request_id, txn, kind, claim_revision });
         }
-        messages
+        requests
     }
 
-    fn hear(
-        &mut self,
-        now: Duration,
-        rng: &mut Rng,
-        id: u64,
-        number: u64,
-        heard: Result<TxnResponse, ratified_cluster::etcd::EtcdError>,
-    ) -> Result<(), String> {
-        // An answer to an earlier request is dropped.
-        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.in_flight.is_some_and(|(sent, _)| sent == number))
-        else {
-            return Ok(());
-        };
-        task.in_flight = None;
-        let revision = heard.as_ref().map_or(Revision(0), |answer| answer.revision);
-        self.known_revision = self.known_revision.max(revision);
-        let done = match task.machine.handle_response(now, heard) {
-            Ok(None) => return Ok(()),
-            Ok(Some(done)) => Ok(done),
-            Err(stop) => Err(stop),
-        };
-        let Some(Task { kind: work, term: of, .. }) = self.tasks.remove(&id) else { return Ok(()) };
-        // What an earlier claim had begun is nobody's business any more.
-        let is_ours =
-            |(partition, number): (Partition, u64)| self.held.get(&partition).is_some_and(|held| held.number == number);
-        if of.is_some_and(|of| !is_ours(of)) {
+    /// Passes a response to its task, and handles the task's result if it has finished.
+    fn handle_etcd_response(&mut self, now: Duration, rng: &mut Rng, response: EtcdResponse) -> Result<(), String> {
+        let Some(task) = self.tasks.get_mut(&response.task_id) else { return Ok(()) };
+        // Drop the response to an earlier attempt.
+        let is_awaited = task.in_flight.is_some_and(|(request_id, _)| request_id == response.request_id);
+        if !is_awaited {
             return Ok(());
         }
-        match done {
-            Ok(done) => {
-                let of = of.map(|(partition, _)| partition);
-                if let Some(held) = of.filter(|_| work == TaskKind::Claim).and_then(|of| self.held.get_mut(&of)) {
-                    held.claimed_at = revision;
+        task.in_flight = None;
+        let revision = response.result.as_ref().map_or(Revision(0), |txn_response| txn_response.revision);
+        self.known_revision = self.known_revision.max(revision);
+        let task_result = match task.driver.handle_response(now, response.result) {
+            Ok(None) => return Ok(()),
+            Ok(Some(result)) => Ok(result),
+            Err(error) => Err(error),
+        };
+
+        let Some(Task { kind, term, .. }) = self.tasks.remove(&response.task_id) else { return Ok(()) };
+        // Ignore the result of a task whose ownership term has ended.
+        if let Some((partition, term_id)) = term
+            && self.held.get(&partition).is_none_or(|held| held.term_id != term_id)
+        {
+            return Ok(());
+        }
+        let partition = term.map(|(partition, _)| partition);
+        match task_result {
+            Ok(result) => {
+                if kind == TaskKind::Claim
+                    && let Some(held) = partition.and_then(|partition| self.held.get_mut(&partition))
+                {
+                    held.claim_revision = revision;
                 }
-                self.done(rng, work, of, done);
+                self.on_task_finished(rng, kind, partition, result);
                 Ok(())
             }
-            Err(stop) => self.stopped(work, of.map(|(partition, _)| partition), stop),
+            Err(error) => self.on_task_failed(kind, partition, error),
         }
     }
 
-    fn done(&mut self, rng: &mut Rng, work: TaskKind, of: Option<Partition>, done: TaskResult) {
-        if let TaskResult::View(view) = done {
-            return self.looked(rng, *view);
+    fn on_task_finished(&mut self, rng: &mut Rng, kind: TaskKind, partition: Option<Partition>, result: TaskResult) {
+        if let TaskResult::View(view) = result {
+            return self.on_view(rng, *view);
         }
-        let Some(partition) = of else { return };
-        if let TaskResult::Claimed(claimed) = done {
-            return self.claimed(partition, claimed);
+        let Some(partition) = partition else { return };
+        if let TaskResult::Claimed(claim_result) = result {
+            return self.on_claim_result(partition, claim_result);
         }
         let Some(held) = self.held.get_mut(&partition) else { return };
-        match (done, &mut held.term) {
+        match (result, &mut held.term) {
             (TaskResult::Loaded(_), Some(_)) => {}
-            (TaskResult::Loaded(loaded), tenure) => {
-                let hold = self.holds.remove(&partition);
-                *tenure = hold.map(|hold| OwnershipTerm::new(hold, *loaded, self.defect));
+            (TaskResult::Loaded(loaded), term) => {
+                let token = self.loading_tokens.remove(&partition);
+                *term = token.map(|token| OwnershipTerm::new(token, *loaded, self.defect));
             }
-            (TaskResult::Appended(appended), Some(tenure)) => tenure.on_appended(appended),
-            (TaskResult::Compacted(folded), Some(tenure)) => tenure.on_compacted(folded),
-            (TaskResult::Nothing, Some(tenure)) if work == TaskKind::Confirm => tenure.on_confirmed(),
+            (TaskResult::Appended(appended), Some(term)) => term.on_appended(appended),
+            (TaskResult::Compacted(finished), Some(term)) => term.on_compacted(finished),
+            (TaskResult::Nothing, Some(term)) if kind == TaskKind::Confirm => term.on_confirmed(),
             _ => {}
         }
     }
 
-    fn looked(&mut self, rng: &mut Rng, view: View) {
-        self.polls += 1;
+    /// Starts the claims and releases that a new view calls for.
+    fn on_view(&mut self, rng: &mut Rng, view: View) {
+        self.poll_count += 1;
         self.needs_lease = !view.members.contains_key(&self.id());
         let busy = self.held.keys().copied().collect();
-        let is_open = |held: &Held| held.term.as_ref().is_some_and(|tenure| tenure.is_serving);
-        let loading = self.held.values().filter(|held| !is_open(held)).count();
-        let acts =
-            assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_calm: rng.chance_per_mille(200) });
-        for act in acts {
-            match act {
-                OwnershipChange::Claim(partition) => self.claim(&view, partition),
-                OwnershipChange::Release(partition) => match self.held.get(&partition).map(|held| held.term.as_ref()) {
-                    Some(Some(tenure)) if tenure.is_idle() => self.give_up(partition),
-                    Some(_) => {}
-                    None => {
-                        let nonce = self.nonce();
-                        let stray =
-                            ReleasePartition::from_view(keys(), partition, view.claims[&partition].clone(), nonce);
-                        self.start(TaskKind::Release, None, Box::new(Driver::new(stray, MACHINE_TIMEOUT)));
-                    }
-                },
+        let loading = self.held.values().filter(|held| !held.is_serving()).count();
+        // A real node rebalances once the membership has been stable for a while. This one does so at random.
+        let is_calm = rng.chance_per_mille(200);
+        for change in assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_calm }) {
+            match change {
+                OwnershipChange::Claim(partition) => self.start_claim(&view, partition),
+                OwnershipChange::Release(partition) => self.release_if_idle(&view, partition),
             }
         }
         self.view = Some(view);
     }
 
-    fn claim(&mut self, view: &View, partition: Partition) {
-        let mut seen = view.clone();
+    /// Releases a partition unless it is loading or has work in progress. A later view can request the release again.
+    fn release_if_idle(&mut self, view: &View, partition: Partition) {
+        match self.held.get(&partition) {
+            Some(held) if held.term.as_ref().is_some_and(OwnershipTerm::is_idle) => self.release(partition),
+            Some(_) => {}
+            // etcd names this node as the owner, but the node has no token. Release the claim that the view shows.
+            None => {
+                let nonce = self.next_nonce();
+                let release = ReleasePartition::from_view(keys(), partition, view.claims[&partition].clone(), nonce);
+                self.start_task(TaskKind::Release, None, new_driver(release));
+            }
+        }
+    }
+
+    fn start_claim(&mut self, view: &View, partition: Partition) {
+        let mut claim_view = view.clone();
         if self.defect == Some(Defect::EqualClaims) {
-            seen.revision = Revision(0);
-            if let Some(claim) = seen.claims.get_mut(&partition) {
+            // The new load number is derived from these two values. Zero them, so that it is always the same.
+            claim_view.revision = Revision(0);
+            if let Some(claim) = claim_view.claims.get_mut(&partition) {
                 claim.record.loads = 0;
             }
         }
-        let nonce = self.nonce();
-        let machine = ClaimPartition::new(keys(), &seen, partition, self.id(), self.url.clone(), nonce);
-        let number = self.draw();
-        let before = view.claims.contains_key(&partition).then_some(view.revision);
-        self.held.insert(partition, Held { number, before, claimed_at: Revision(0), term: None });
-        self.start(TaskKind::Claim, Some((partition, number)), Box::new(Driver::new(machine, MACHINE_TIMEOUT)));
+        let nonce = self.next_nonce();
+        let claim = ClaimPartition::new(keys(), &claim_view, partition, self.id(), self.url.clone(), nonce);
+        let term_id = self.next_id();
+        let revision_before_claim = view.claims.contains_key(&partition).then_some(view.revision);
+        let held = HeldPartition { term_id, revision_before_claim, claim_revision: Revision(0), term: None };
+        self.held.insert(partition, held);
+        self.start_task(TaskKind::Claim, Some((partition, term_id)), new_driver(claim));
     }
 
-    fn claimed(&mut self, partition: Partition, claimed: ClaimResult) {
-        let ClaimResult::Ours(hold) = claimed else {
+    /// Starts to load the partition if the claim succeeded, and forgets the partition otherwise.
+    fn on_claim_result(&mut self, partition: Partition, result: ClaimResult) {
+        let ClaimResult::Ours(token) = result else {
             self.held.remove(&partition);
             return;
         };
-        let Some(number) = self.held.get(&partition).map(|held| held.number) else { return };
+        let Some(term_id) = self.held.get(&partition).map(|held| held.term_id) else { return };
         let partitions = Partitions::new(2).unwrap();
-        let loading = LoadPartition::new(hold.as_ref().clone(), partitions, LAYOUT);
-        self.holds.insert(partition, *hold);
-        let machine: Box<dyn AnyDriver> = if self.defect == Some(Defect::LoadsIncompleteBatch) {
-            Box::new(Driver::new(IncompleteBatchLoad::new(loading, partition), MACHINE_TIMEOUT))
+        let load = LoadPartition::new(token.as_ref().clone(), partitions, LAYOUT);
+        self.loading_tokens.insert(partition, *token);
+        let driver = if self.defect == Some(Defect::LoadsIncompleteBatch) {
+            new_driver(IncompleteBatchLoad::new(load, partition))
         } else {
-            Box::new(Driver::new(loading, MACHINE_TIMEOUT))
+            new_driver(load)
         };
-        self.start(TaskKind::Load, Some((partition, number)), machine);
+        self.start_task(TaskKind::Load, Some((partition, term_id)), driver);
     }
 
-    fn stopped(&mut self, work: TaskKind, of: Option<Partition>, stop: MachineError) -> Result<(), String> {
-        let is_timeout = matches!(stop, MachineError::TimedOut { .. });
-        match stop {
-            MachineError::Lost { .. } | MachineError::TimedOut { .. } => {}
-            stop => return Err(format!("{work:?}: {stop}")),
-        }
-        let Some(partition) = of else { return Ok(()) };
-        let tenure = self.held.get_mut(&partition).and_then(|held| held.term.as_mut());
-        if is_timeout && work == TaskKind::Append && tenure.is_some_and(OwnershipTerm::ignore_append_timeout) {
+    /// Releases the task's partition after fencing or a timeout. Any other error fails the run.
+    fn on_task_failed(
+        &mut self,
+        kind: TaskKind,
+        partition: Option<Partition>,
+        error: MachineError,
+    ) -> Result<(), String> {
+        let is_timeout = match error {
+            MachineError::TimedOut { .. } => true,
+            MachineError::Lost { .. } => false,
+            error => return Err(format!("{kind:?} failed: {error}")),
+        };
+        let Some(partition) = partition else { return Ok(()) };
+        // Two defects keep the partition after an append has timed out.
+        if is_timeout
+            && kind == TaskKind::Append
+            && let Some(term) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut())
+            && term.ignore_append_timeout()
+        {
             return Ok(());
         }
-        self.give_up(partition);
+        self.release(partition);
         Ok(())
     }
 
-    /// Serves a partition no longer, and frees it if it is still its own.
-    fn give_up(&mut self, partition: Partition) {
+    /// Ends the ownership term: cancels its tasks, fails its waiting requests, and frees the claim in etcd unless
+    /// another node has replaced it.
+    fn release(&mut self, partition: Partition) {
         let Some(held) = self.held.remove(&partition) else { return };
-        self.tasks.retain(|_, task| task.term != Some((partition, held.number)));
-        let loading = self.holds.remove(&partition);
-        let waiting = held.term.iter().flat_map(OwnershipTerm::waiting_tickets);
-        self.replies.extend(waiting.map(|ticket| (ticket, Response::Unknown, None)));
-        if let Some(hold) = held.term.map(|tenure| tenure.token).or(loading) {
-            let nonce = self.nonce();
-            self.start(
-                TaskKind::Release,
-                None,
-                Box::new(Driver::new(ReleasePartition::new(hold, nonce), MACHINE_TIMEOUT)),
-            );
+        self.tasks.retain(|_, task| task.term != Some((partition, held.term_id)));
+        let loading_token = self.loading_tokens.remove(&partition);
+        if let Some(term) = &held.term {
+            self.replies.extend(term.waiting_tickets().map(|ticket| (ticket, Reply::UNKNOWN)));
+        }
+        if let Some(token) = held.term.map(|term| term.token).or(loading_token) {
+            let nonce = self.next_nonce();
+            self.start_task(TaskKind::Release, None, new_driver(ReleasePartition::new(token, nonce)));
         }
     }
 }

@@ -1,13 +1,18 @@
-//! A partition at the node that has claimed it, from the load record on.
-
-use std::time::Duration;
+//! An *ownership term*: one node's service of one partition, from the end of the load until the release.
+//!
+//! 1. The owner appends a *load record* with its load number, which acts as a leader epoch. Then it starts to serve.
+//! 2. It applies each request to the in-memory state machine, and holds the response back.
+//! 3. It appends the changes to the log, one batch at a time, and compacts the log when it is long.
+//! 4. It returns a response once the batch that the response depends on is durable. A response with mutable state also
+//!    needs *confirmation* that this node was still the owner after the request arrived. Any append that starts later
+//!    provides that, and so does a read of the claim.
 
 use ratified_cluster::{
     Log,
     compaction::{CompactionThresholds, FinishedCompaction},
     etcd::{Revision, TxnResponse},
     log::{AppendBatch, Appended, Loaded},
-    machine::{Driver, Machine, Progress},
+    machine::{Machine, Progress},
     ownership::{ConfirmOwnership, FencingToken},
     schema::Batch,
 };
@@ -15,34 +20,34 @@ use ratified_protocol::ClientName;
 
 use super::{
     state_machine::{Call, Response, StateMachine, StepResult},
-    task::{AnyDriver, TaskKind},
+    task::{AnyDriver, TaskKind, new_driver},
 };
 use crate::faults::{Defect, EarlyTruncation, truncation_txn};
 
-/// How long a machine is patient.
-pub(crate) const MACHINE_TIMEOUT: Duration = Duration::from_millis(600);
-/// A batch of more is written in parts.
+/// The maximum size of a log entry. A larger batch is split into several entries.
 const MAX_ENTRY_BYTES: usize = 150;
-/// The same, so that nearly every batch is.
-const FEW_ENTRY_BYTES: usize = 70;
-const LIMITS: CompactionThresholds = CompactionThresholds { bytes: 400, entries: 5 };
+/// A smaller maximum for the defect `LoadsIncompleteBatch`, so that nearly every batch is split.
+const SMALL_MAX_ENTRY_BYTES: usize = 70;
+const COMPACTION_THRESHOLDS: CompactionThresholds = CompactionThresholds { bytes: 400, entries: 5 };
 
-/// An answer that waits until it may be told.
-struct Staged {
+/// A response that is held back until it is safe to return.
+struct PendingResponse {
     ticket: u64,
     response: Response,
-    /// The step that has made it.
-    step: u64,
-    after: u64,
-    may_change: bool,
+    /// The position of the request among this term's requests, counted from 1.
+    request_number: u64,
+    /// The batch that must be durable first.
+    required_batch: u64,
+    needs_confirmation: bool,
 }
 
-/// An append that is under way.
-struct UnderWay {
+/// An append that has started and not finished.
+struct RunningAppend {
+    /// A copy of the machine in its initial state. Defects use it to fake the append's success.
     machine: AppendBatch,
     batch: Batch,
-    /// How many steps there were when it began.
-    steps: u64,
+    /// The number of requests handled before the append started. Its success confirms ownership for those.
+    request_count: u64,
 }
 
 pub(crate) struct OwnershipTerm {
@@ -50,159 +55,183 @@ pub(crate) struct OwnershipTerm {
     log: Log,
     state_machine: StateMachine,
     defect: Option<Defect>,
-    /// Whether the load record has landed.
+    /// Whether the term accepts requests, which it does once the load record is durable.
     pub(crate) is_serving: bool,
-    steps: u64,
-    /// The newest batch that has landed.
-    synced: u64,
-    /// What was stepped until then is proven to be the present.
-    proven: u64,
-    append: Option<UnderWay>,
-    confirms: Option<u64>,
-    folds: bool,
-    staged: Vec<Staged>,
+    /// The number of requests handled so far.
+    request_count: u64,
+    /// The number of the newest durable batch.
+    durable_batch: u64,
+    /// Ownership is confirmed for all requests up to this number.
+    confirmed_requests: u64,
+    running_append: Option<RunningAppend>,
+    /// The number of requests that the running read of the claim will confirm, or `None` if no such read is running.
+    running_confirmation: Option<u64>,
+    is_compacting: bool,
+    pending_responses: Vec<PendingResponse>,
 }
 
-/// What was asked for.
+/// A user's request as the owner receives it.
 pub(crate) struct OwnerRequest<'a> {
+    /// Matches the reply to the request.
     pub(crate) ticket: u64,
+    /// `None` for a call that spans all clients.
     pub(crate) client: Option<&'a ClientName>,
     pub(crate) call: &'a Call,
-    /// The load that the caller knows of the partition.
+    /// The highest load number that the caller has seen for this partition, if any.
     pub(crate) known_load: Option<u64>,
 }
 
 impl OwnershipTerm {
-    pub(crate) fn new(hold: FencingToken, loaded: Loaded, fault: Option<Defect>) -> Self {
-        let mut engine = StateMachine::new(loaded.records, hold.claim().loads);
-        engine.record_load();
-        let synced = engine.next_batch - 1;
-        let is_open = fault == Some(Defect::ServesBeforeLoadRecord);
-        let (append, confirms, folds, staged) = (None, None, false, Vec::new());
-        let log = loaded.log;
+    pub(crate) fn new(token: FencingToken, loaded: Loaded, defect: Option<Defect>) -> Self {
+        let mut state_machine = StateMachine::new(loaded.records, token.claim().loads);
+        state_machine.record_load();
+        let durable_batch = state_machine.next_batch - 1;
         Self {
-            token: hold,
-            log,
-            state_machine: engine,
-            defect: fault,
-            is_serving: is_open,
-            steps: 0,
-            synced,
-            proven: 0,
-            append,
-            confirms,
-            folds,
-            staged,
+            token,
+            log: loaded.log,
+            state_machine,
+            defect,
+            is_serving: defect == Some(Defect::ServesBeforeLoadRecord),
+            request_count: 0,
+            durable_batch,
+            confirmed_requests: 0,
+            running_append: None,
+            running_confirmation: None,
+            is_compacting: false,
+            pending_responses: Vec::new(),
         }
     }
 
-    pub(crate) fn handle_request(&mut self, asked: &OwnerRequest<'_>) {
-        self.steps += 1;
-        let (ticket, step) = (asked.ticket, self.steps);
-        if asked.known_load.is_some_and(|known| !self.state_machine.has_load(known)) {
-            let after = self.state_machine.newest_batch();
-            self.staged.push(Staged { ticket, response: Response::StoreChanged, step, after, may_change: true });
-            return;
-        }
-        let StepResult { response: told, required_batch: after, needs_confirmation: may_change } =
-            self.state_machine.step(asked.client, asked.call, self.defect);
-        self.staged.push(Staged { ticket, response: told, step, after, may_change });
+    /// Applies a request to the state machine, and holds its response back.
+    pub(crate) fn handle_request(&mut self, request: &OwnerRequest<'_>) {
+        self.request_count += 1;
+        // Either the store has lost that load, or this owner is fenced. In the second case the confirmation fails, so
+        // the caller never gets the rejection.
+        let is_unknown_load = request.known_load.is_some_and(|load| !self.state_machine.has_load(load));
+        let StepResult { response, required_batch, needs_confirmation } = if is_unknown_load {
+            let required_batch = self.state_machine.newest_batch();
+            StepResult { response: Response::StoreChanged, required_batch, needs_confirmation: true }
+        } else {
+            self.state_machine.step(request.client, request.call, self.defect)
+        };
+        self.pending_responses.push(PendingResponse {
+            ticket: request.ticket,
+            response,
+            request_number: self.request_count,
+            required_batch,
+            needs_confirmation,
+        });
     }
 
-    /// The answers that may be told by now.
+    /// Removes and returns the responses that are safe to return, each with its ticket.
     pub(crate) fn take_ready_responses(&mut self) -> Vec<(u64, Response)> {
-        let (synced, proven) = (self.synced, self.proven);
-        let is_due = |one: &Staged| one.after <= synced && (!one.may_change || one.step <= proven);
-        let (due, rest) = std::mem::take(&mut self.staged).into_iter().partition(is_due);
-        self.staged = rest;
-        due.into_iter().map(|one| (one.ticket, one.response)).collect()
+        let pending_responses = std::mem::take(&mut self.pending_responses);
+        let is_ready = |pending: &PendingResponse| {
+            pending.required_batch <= self.durable_batch && !self.awaits_confirmation(pending)
+        };
+        let (ready, waiting) = pending_responses.into_iter().partition(is_ready);
+        self.pending_responses = waiting;
+        ready.into_iter().map(|pending| (pending.ticket, pending.response)).collect()
     }
 
-    /// Who waits, when the partition is given up.
+    fn awaits_confirmation(&self, pending: &PendingResponse) -> bool {
+        pending.needs_confirmation && pending.request_number > self.confirmed_requests
+    }
+
+    /// Returns the tickets of the requests whose responses are still held back.
     pub(crate) fn waiting_tickets(&self) -> impl Iterator<Item = u64> {
-        self.staged.iter().map(|one| one.ticket)
+        self.pending_responses.iter().map(|pending| pending.ticket)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
         self.is_serving
-            && self.append.is_none()
-            && !self.folds
-            && self.staged.is_empty()
+            && self.running_append.is_none()
+            && !self.is_compacting
+            && self.pending_responses.is_empty()
             && self.state_machine.pending_changes.is_empty()
     }
 
-    /// What is to be begun.
+    /// Returns the append, compaction and confirmation that are due, and marks them as running.
     pub(crate) fn start_tasks(&mut self) -> Vec<(TaskKind, Box<dyn AnyDriver>)> {
-        let mut begun: Vec<(TaskKind, Box<dyn AnyDriver>)> = Vec::new();
-        let may_append = self.append.is_none()
+        let mut tasks = Vec::new();
+        let may_append = self.running_append.is_none()
             && !self.state_machine.pending_changes.is_empty()
-            && !self.log.must_wait_for_compaction(&LIMITS);
+            && !self.log.must_wait_for_compaction(&COMPACTION_THRESHOLDS);
         if may_append {
             let (number, changes) = self.state_machine.take_batch();
             let batch = Batch { number, changes };
-            let is_cut = self.defect == Some(Defect::LoadsIncompleteBatch);
-            let max_bytes = if is_cut { FEW_ENTRY_BYTES } else { MAX_ENTRY_BYTES };
-            let machine = self.log.append(self.token.clone(), batch.clone(), max_bytes).unwrap();
-            begun.push((TaskKind::Append, Box::new(Driver::new(machine.clone(), MACHINE_TIMEOUT))));
-            self.append = Some(UnderWay { machine, batch, steps: self.steps });
+            let max_entry_bytes = match self.defect {
+                Some(Defect::LoadsIncompleteBatch) => SMALL_MAX_ENTRY_BYTES,
+                _ => MAX_ENTRY_BYTES,
+            };
+            let machine = self.log.append(self.token.clone(), batch.clone(), max_entry_bytes).unwrap();
+            tasks.push((TaskKind::Append, new_driver(machine.clone())));
+            self.running_append = Some(RunningAppend { machine, batch, request_count: self.request_count });
         }
-        if !self.folds
-            && self.log.needs_compaction(&LIMITS)
-            && let Some(machine) = self.fold()
+
+        if !self.is_compacting
+            && self.log.needs_compaction(&COMPACTION_THRESHOLDS)
+            && let Some(driver) = self.compaction_driver()
         {
-            self.folds = true;
-            begun.push((TaskKind::Compact, machine));
+            self.is_compacting = true;
+            tasks.push((TaskKind::Compact, driver));
         }
-        let wants_proof = self.staged.iter().any(|one| one.may_change && one.step > self.proven);
-        if wants_proof && self.append.is_none() && self.confirms.is_none() {
-            self.confirms = Some(self.steps);
-            begun.push((
-                TaskKind::Confirm,
-                Box::new(Driver::new(ConfirmOwnership::new(self.token.clone()), MACHINE_TIMEOUT)),
-            ));
+
+        // An append also confirms ownership, so the claim is read only while no append is running.
+        let needs_confirmation = self.pending_responses.iter().any(|pending| self.awaits_confirmation(pending));
+        if needs_confirmation && self.running_append.is_none() && self.running_confirmation.is_none() {
+            self.running_confirmation = Some(self.request_count);
+            tasks.push((TaskKind::Confirm, new_driver(ConfirmOwnership::new(self.token.clone()))));
         }
-        begun
+        tasks
     }
 
-    fn fold(&self) -> Option<Box<dyn AnyDriver>> {
+    /// Returns the driver of a new compaction, or `None` if every batch is already compacted.
+    fn compaction_driver(&self) -> Option<Box<dyn AnyDriver>> {
         let mut log = self.log.clone();
-        if let Some(append) = self.append.as_ref().filter(|_| self.defect == Some(Defect::CompactsUnacknowledged)) {
-            log.finish_append(pretend(append.machine.clone()));
+        if self.defect == Some(Defect::CompactsUnacknowledged)
+            && let Some(append) = &self.running_append
+        {
+            log.finish_append(fake_success(append.machine.clone()));
         }
-        let folding = log.start_compaction(self.token.clone())?;
+        let compaction = log.start_compaction(self.token.clone())?;
         if self.defect == Some(Defect::TruncatesEarly) {
-            let cut = Some(truncation_txn(&self.token, log.next()));
-            return Some(Box::new(Driver::new(
-                EarlyTruncation { truncation: cut, compaction: folding },
-                MACHINE_TIMEOUT,
-            )));
+            let truncation = Some(truncation_txn(&self.token, log.next()));
+            return Some(new_driver(EarlyTruncation { truncation, compaction }));
         }
-        Some(Box::new(Driver::new(folding, MACHINE_TIMEOUT)))
+        Some(new_driver(compaction))
     }
 
     pub(crate) fn on_appended(&mut self, appended: Appended) {
         self.log.finish_append(appended);
-        let Some(append) = self.append.take() else { return };
-        self.synced = append.batch.number;
-        let steps = if self.defect == Some(Defect::ConfirmsByEarlierAppend) { self.steps } else { append.steps };
-        self.proven = self.proven.max(steps);
+        let Some(append) = self.running_append.take() else { return };
+        self.durable_batch = append.batch.number;
+        let confirmed = match self.defect {
+            Some(Defect::ConfirmsByEarlierAppend) => self.request_count,
+            _ => append.request_count,
+        };
+        self.confirmed_requests = self.confirmed_requests.max(confirmed);
+        // The term's first batch contains the load record.
         self.is_serving = true;
     }
 
-    pub(crate) fn on_compacted(&mut self, folded: FinishedCompaction) {
-        self.folds = false;
-        self.log.finish_compaction(folded);
+    pub(crate) fn on_compacted(&mut self, finished: FinishedCompaction) {
+        self.is_compacting = false;
+        self.log.finish_compaction(finished);
     }
 
     pub(crate) fn on_confirmed(&mut self) {
-        self.proven = self.proven.max(self.confirms.take().unwrap_or_default());
+        let confirmed = self.running_confirmation.take().unwrap_or_default();
+        self.confirmed_requests = self.confirmed_requests.max(confirmed);
     }
 
-    /// Goes on after an append without an answer, as no node may; whether it does.
+    /// Lets a defective owner guess whether a timed-out append was applied, and returns `true` if it keeps serving.
+    /// A correct owner cannot know, so it must release the partition.
     pub(crate) fn ignore_append_timeout(&mut self) -> bool {
         match self.defect {
             Some(Defect::SeqReused) => {
-                let Some(append) = self.append.take() else { return false };
+                // Return the changes to the next batch, unless a newer change has replaced them.
+                let Some(append) = self.running_append.take() else { return false };
                 self.state_machine.next_batch = append.batch.number;
                 for change in append.batch.changes {
                     self.state_machine.pending_changes.entry(change.key).or_insert(change.value);
@@ -210,8 +239,8 @@ impl OwnershipTerm {
                 true
             }
             Some(Defect::SeqSkipped) => {
-                let Some(append) = &self.append else { return false };
-                let appended = pretend(append.machine.clone());
+                let Some(append) = &self.running_append else { return false };
+                let appended = fake_success(append.machine.clone());
                 self.on_appended(appended);
                 true
             }
@@ -220,11 +249,11 @@ impl OwnershipTerm {
     }
 }
 
-/// What an append comes to if all of it lands.
-fn pretend(mut machine: AppendBatch) -> Appended {
+/// Returns the result that an append would have if etcd applied all of its entries, without sending any.
+fn fake_success(mut machine: AppendBatch) -> Appended {
     loop {
-        let answer = TxnResponse { revision: Revision(0), succeeded: true, results: Vec::new() };
-        if let Progress::Done(appended) = machine.answer(answer).unwrap() {
+        let response = TxnResponse { revision: Revision(0), succeeded: true, results: Vec::new() };
+        if let Progress::Done(appended) = machine.answer(response).unwrap() {
             return appended;
         }
     }

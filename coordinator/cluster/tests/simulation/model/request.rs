@@ -1,4 +1,9 @@
-//! A call on its way through the nodes: to the owner of a partition, or to those of all.
+//! Routes a user's request through the simulated nodes, with the real [`RequestRouter`].
+//!
+//! 1. The request arrives at any node, its *entry node*.
+//! 2. It becomes one subrequest for its client's partition. A listing or a poll becomes one for every partition.
+//! 3. The entry node serves each subrequest, or forwards it to the partition's owner.
+//! 4. Once all subrequests have a reply, the replies are merged into one response.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,205 +20,242 @@ use super::{
 };
 use crate::faults::Defect;
 
-/// How long a node holds a request whose partition nobody serves.
-const HOLD: Duration = Duration::from_millis(800);
-/// How long a caller waits for a node that is silent.
-const PATIENCE: Duration = Duration::from_millis(1500);
+/// How long a node holds a request while the partition has no reachable owner.
+const OWNER_WAIT_TIMEOUT: Duration = Duration::from_millis(800);
+/// How long a user waits for a response.
+const USER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Nodes that live, by their numbers.
-pub(crate) type Nodes = BTreeMap<u128, Node>;
-
-/// An answer, and which load of which partition gives it.
-pub(crate) type Reply = (Response, Option<(Partition, u64)>);
-
-/// The nodes, and what they have answered.
-#[derive(Default)]
-pub(crate) struct Cluster {
-    pub(crate) nodes: Nodes,
-    /// By their tickets.
-    pub(crate) replies: BTreeMap<u64, Reply>,
-    tickets: u64,
+/// The response to one subrequest.
+pub(crate) struct Reply {
+    pub(crate) response: Response,
+    /// The partition and the load number of the owner that responded, or `None` if no owner did. A load number grows
+    /// with each new owner, like a leader epoch.
+    pub(crate) load: Option<(Partition, u64)>,
 }
 
-/// What one partition is asked.
-struct Part {
+impl Reply {
+    /// The reply to a subrequest that failed or timed out.
+    pub(crate) const UNKNOWN: Self = Self { response: Response::Unknown, load: None };
+}
+
+/// The running nodes, and their replies that no user has collected yet.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    /// The nodes by number.
+    pub(crate) nodes: BTreeMap<u128, Node>,
+    /// The replies by *ticket*, the number that a subrequest gets when an owner accepts it.
+    pub(crate) replies: BTreeMap<u64, Reply>,
+    last_ticket: u64,
+}
+
+/// The part of a request that goes to one partition.
+struct Subrequest {
     partition: Partition,
     call: Call,
+    /// The highest load number that the user has seen for the partition, if any.
     known_load: Option<u64>,
-    way: RequestRouter,
-    at: At,
+    /// The routing state at the entry node.
+    router: RequestRouter,
+    stage: Stage,
     reply: Option<Reply>,
 }
 
-/// Where a call is.
-enum At {
-    /// At the node that the caller has asked.
-    First,
-    /// At another one.
-    Second(u128, RequestRouter),
-    /// In the queue of the owner.
-    Queued(u128, u64),
+/// How far a subrequest has come.
+enum Stage {
+    /// The entry node is routing it.
+    AtEntryNode,
+    /// The entry node has forwarded it to `node`, which is routing it.
+    Forwarded { node: u128, router: RequestRouter },
+    /// `node` has executed it as the owner, and will reply under `ticket`.
+    AwaitingReply { node: u128, ticket: u64 },
 }
 
+/// One attempt at a call.
 pub(crate) struct Request {
-    first: u128,
+    entry_node: u128,
     client: Option<ClientName>,
     call: Call,
-    since: Duration,
-    parts: Vec<Part>,
+    sent_at: Duration,
+    subrequests: Vec<Subrequest>,
 }
 
-/// What became of a call, and which loads of which partitions have said so.
+/// The response that the user receives.
 pub(crate) struct MergedResponse {
     pub(crate) response: Response,
+    /// The partition and the load number of each owner that responded.
     pub(crate) loads: Vec<(Partition, u64)>,
 }
 
 impl Request {
-    /// A call that arrives at a node. `known` are the loads that the caller has met.
+    /// Creates a request at `entry_node`. `known_loads` has the highest load number seen for each partition.
     pub(crate) fn new(
-        first: &Node,
+        entry_node: &Node,
         client: Option<ClientName>,
         call: Call,
-        known: &BTreeMap<Partition, u64>,
+        known_loads: &BTreeMap<Partition, u64>,
         now: Duration,
     ) -> Self {
-        let all = Partitions::new(2).unwrap();
-        let part = |partition: Partition, call: Call| {
-            let known = known.get(&partition).copied();
-            Part { partition, call, known_load: known, way: RequestRouter::new(false), at: At::First, reply: None }
+        let partitions = Partitions::new(2).unwrap();
+        let subrequest = |partition: Partition, call: Call| Subrequest {
+            partition,
+            call,
+            known_load: known_loads.get(&partition).copied(),
+            router: RequestRouter::new(false),
+            stage: Stage::AtEntryNode,
+            reply: None,
         };
-        let parts = match (&client, &call) {
-            (Some(client), call) => vec![part(first.partition_of(client), call.clone())],
-            (None, Call::PollDecisions(after)) => {
-                let cursors = after.as_deref().map_or_else(Cursors::default, |after| after.parse().unwrap());
-                all.all().map(|p| part(p, Call::PollDecisions(cursors.of(p).map(str::to_owned)))).collect()
+        let subrequests = match (&client, &call) {
+            (Some(client), call) => vec![subrequest(entry_node.partition_of(client), call.clone())],
+            (None, Call::PollDecisions(cursor)) => {
+                let cursors = parse_cursors(cursor.as_deref());
+                let poll_of = |partition| Call::PollDecisions(cursors.of(partition).map(str::to_owned));
+                partitions.all().map(|partition| subrequest(partition, poll_of(partition))).collect()
             }
-            (None, call) => all.all().map(|partition| part(partition, call.clone())).collect(),
+            (None, call) => partitions.all().map(|partition| subrequest(partition, call.clone())).collect(),
         };
-        Self { first: first.number, client, call, since: now, parts }
+        Self { entry_node: entry_node.number, client, call, sent_at: now, subrequests }
     }
 
-    /// Goes as far as it can.
+    /// Takes one routing step for each subrequest that has no reply yet.
     ///
     /// # Errors
-    /// It went where no request may go.
-    pub(crate) fn advance(&mut self, floor: &mut Cluster, now: Duration, fault: Option<Defect>) -> Result<(), String> {
-        let waited = now - self.since;
-        for part in &mut self.parts {
-            if part.reply.is_none() {
-                let is_gone = waited > PATIENCE || !floor.nodes.contains_key(&self.first);
-                part.reply = if is_gone {
-                    Some((Response::Unknown, None))
-                } else {
-                    part.advance(self.first, self.client.as_ref(), floor, waited > HOLD, fault)?
-                };
+    /// A subrequest was forwarded twice.
+    pub(crate) fn advance(
+        &mut self,
+        cluster: &mut Cluster,
+        now: Duration,
+        defect: Option<Defect>,
+    ) -> Result<(), String> {
+        let elapsed = now - self.sent_at;
+        let is_past_deadline = elapsed > OWNER_WAIT_TIMEOUT;
+        for subrequest in &mut self.subrequests {
+            if subrequest.reply.is_some() {
+                continue;
             }
+            let entry_node_crashed = !cluster.nodes.contains_key(&self.entry_node);
+            subrequest.reply = if elapsed > USER_TIMEOUT || entry_node_crashed {
+                Some(Reply::UNKNOWN)
+            } else {
+                subrequest.advance(self.entry_node, self.client.as_ref(), cluster, is_past_deadline, defect)?
+            };
         }
         Ok(())
     }
 
-    /// The answer, once all have answered.
-    pub(crate) fn merged_response(&self, fault: Option<Defect>, turn: usize) -> Option<MergedResponse> {
-        let told: Option<Vec<_>> = self.parts.iter().map(|part| part.reply.as_ref()).collect();
-        let told = told?;
-        let loads = told.iter().filter_map(|(_, from)| *from).collect();
-        let told = match &self.call {
+    /// Returns the merged response, or `None` while a subrequest has no reply.
+    ///
+    /// `rotation` selects the partition whose decisions come first in the response to a poll.
+    pub(crate) fn merged_response(&self, defect: Option<Defect>, rotation: usize) -> Option<MergedResponse> {
+        let replies: Vec<_> =
+            self.subrequests.iter().map(|subrequest| subrequest.reply.as_ref()).collect::<Option<_>>()?;
+        let loads = replies.iter().filter_map(|reply| reply.load).collect();
+        let response = match &self.call {
+            // A page needs every partition. Otherwise its token would skip the clients of the missing one.
             Call::ListClients(_) => {
-                let pages = told.iter().filter_map(|(told, _)| match told {
-                    Response::Clients(page) => Some(page.clone()),
-                    _ => None,
-                });
-                let pages: Vec<_> = pages.collect();
-                let is_missing = pages.len() < told.len() && fault != Some(Defect::PartialPage);
-                if is_missing || pages.is_empty() {
+                let mut pages = Vec::new();
+                for reply in &replies {
+                    if let Response::Clients(page) = &reply.response {
+                        pages.push(page.clone());
+                    }
+                }
+                let lacks_a_partition = pages.len() < replies.len() && defect != Some(Defect::PartialPage);
+                if lacks_a_partition || pages.is_empty() {
                     Response::Unknown
                 } else {
                     Response::Clients(merge_by_name(pages, PAGE_SIZE).unwrap())
                 }
             }
-            Call::PollDecisions(after) => {
-                let answers: BTreeMap<_, _> = self
-                    .parts
-                    .iter()
-                    .zip(&told)
-                    .filter_map(|(part, (told, _))| match told {
-                        Response::Decisions(answer) => Some((part.partition, answer.clone())),
-                        _ => None,
-                    })
-                    .collect();
-                let cursors = after.as_deref().map_or_else(Cursors::default, |after| after.parse().unwrap());
-                if answers.is_empty() {
+            // A poll needs only one partition, because each partition has its own cursor.
+            Call::PollDecisions(cursor) => {
+                let mut responses = BTreeMap::new();
+                for (subrequest, reply) in self.subrequests.iter().zip(&replies) {
+                    if let Response::Decisions(decisions) = &reply.response {
+                        responses.insert(subrequest.partition, decisions.clone());
+                    }
+                }
+                let cursors = parse_cursors(cursor.as_deref());
+                if responses.is_empty() {
                     Response::Unknown
                 } else {
-                    Response::Decisions(cursors.merge_decisions(answers, turn))
+                    Response::Decisions(cursors.merge_decisions(responses, rotation))
                 }
             }
-            _ => told.first().map_or(Response::Unknown, |(told, _)| told.clone()),
+            _ => replies.first().map_or(Response::Unknown, |reply| reply.response.clone()),
         };
-        Some(MergedResponse { response: told, loads })
+        Some(MergedResponse { response, loads })
     }
 }
 
-impl Part {
+/// Splits a user's cursor into one cursor for each partition.
+fn parse_cursors(cursor: Option<&str>) -> Cursors {
+    cursor.map_or_else(Cursors::default, |cursor| cursor.parse().unwrap())
+}
+
+impl Subrequest {
+    /// Takes one routing step. Returns the reply, or `None` if the subrequest is still in progress.
     fn advance(
         &mut self,
-        first: u128,
+        entry_node: u128,
         client: Option<&ClientName>,
-        floor: &mut Cluster,
-        is_late: bool,
-        fault: Option<Defect>,
+        cluster: &mut Cluster,
+        is_past_deadline: bool,
+        defect: Option<Defect>,
     ) -> Result<Option<Reply>, String> {
-        let Cluster { nodes, replies, tickets } = floor;
-        let unknown = Ok(Some((Response::Unknown, None)));
-        let at = match &self.at {
-            At::First => first,
-            At::Second(at, _) => *at,
-            At::Queued(at, ticket) => {
+        let Cluster { nodes, replies, last_ticket } = cluster;
+        let node_number = match &self.stage {
+            Stage::AtEntryNode => entry_node,
+            Stage::Forwarded { node, .. } => *node,
+            Stage::AwaitingReply { node, ticket } => {
                 let reply = replies.remove(ticket);
-                return if reply.is_none() && !nodes.contains_key(at) { unknown } else { Ok(reply) };
+                let crashed_before_reply = reply.is_none() && !nodes.contains_key(node);
+                return Ok(if crashed_before_reply { Some(Reply::UNKNOWN) } else { reply });
             }
         };
-        let Some(node) = nodes.get(&at) else { return unknown };
+        let Some(node) = nodes.get(&node_number) else { return Ok(Some(Reply::UNKNOWN)) };
         if node.is_paused {
             return Ok(None);
         }
-        let is_its = client.is_none_or(|client| node.partition_of(client) == self.partition);
-        let place = match &self.at {
-            At::Second(..) if !is_its && fault != Some(Defect::WrongPartitionCount) => PartitionLocation::Nowhere,
-            _ => node.locate(self.partition),
+
+        // A node rejects a forwarded request if it maps the client to a different partition than the entry node did.
+        let was_forwarded = matches!(self.stage, Stage::Forwarded { .. });
+        let agrees_on_partition = client.is_none_or(|client| node.partition_of(client) == self.partition);
+        let location = if was_forwarded && !agrees_on_partition && defect != Some(Defect::WrongPartitionCount) {
+            PartitionLocation::Nowhere
+        } else {
+            node.locate(self.partition)
         };
-        let way = if let At::Second(_, way) = &mut self.at { way } else { &mut self.way };
-        match way.next(&place, node.polls, is_late) {
+        let router = if let Stage::Forwarded { router, .. } = &mut self.stage { router } else { &mut self.router };
+        match router.next(&location, node.poll_count, is_past_deadline) {
             RoutingStep::Wait => Ok(None),
             RoutingStep::Serve => {
-                *tickets += 1;
-                let asked = OwnerRequest { ticket: *tickets, client, call: &self.call, known_load: self.known_load };
-                if let Some(node) = nodes.get_mut(&at) {
-                    node.handle_request(self.partition, &asked);
+                *last_ticket += 1;
+                let ticket = *last_ticket;
+                let request = OwnerRequest { ticket, client, call: &self.call, known_load: self.known_load };
+                if let Some(node) = nodes.get_mut(&node_number) {
+                    node.handle_request(self.partition, &request);
                 }
-                self.at = At::Queued(at, *tickets);
+                self.stage = Stage::AwaitingReply { node: node_number, ticket };
                 Ok(None)
             }
-            RoutingStep::Forward(_) if matches!(self.at, At::Second(..)) => {
-                Err("what was forwarded is forwarded again".into())
-            }
+            RoutingStep::Forward(_) if was_forwarded => Err("a request was forwarded twice".into()),
             RoutingStep::Forward(owner) => {
-                match nodes.values().find(|node| node.url == owner.url) {
-                    Some(node) => {
-                        self.at = At::Second(node.number, RequestRouter::new(fault != Some(Defect::ForwardsTwice)))
-                    }
-                    None => {
-                        self.way.on_forward_failure(ForwardFailure::Unreached);
-                    }
+                if let Some(owner_node) = nodes.values().find(|node| node.url == owner.url) {
+                    let is_marked_as_forwarded = defect != Some(Defect::ForwardsTwice);
+                    let router = RequestRouter::new(is_marked_as_forwarded);
+                    self.stage = Stage::Forwarded { node: owner_node.number, router };
+                } else {
+                    // The owner has crashed. The entry node tries again after its next poll.
+                    self.router.on_forward_failure(ForwardFailure::Unreached);
                 }
                 Ok(None)
             }
+            // The subrequest returns to the entry node, whose router either retries it or fails it.
             RoutingStep::Refuse(RoutingError::NotOwner) => {
-                self.at = At::First;
-                Ok(self.way.on_forward_failure(ForwardFailure::NotOwner).map(|_| (Response::Unknown, None)))
+                self.stage = Stage::AtEntryNode;
+                let error = self.router.on_forward_failure(ForwardFailure::NotOwner);
+                Ok(error.map(|_| Reply::UNKNOWN))
             }
-            RoutingStep::Refuse(_) => unknown,
+            RoutingStep::Refuse(_) => Ok(Some(Reply::UNKNOWN)),
         }
     }
 }

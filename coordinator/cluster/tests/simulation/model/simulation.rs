@@ -1,4 +1,8 @@
-//! Everything together, one event after the other.
+//! The event loop. Each tick advances the clock by 1 ms and runs one random event: a node takes a step, etcd receives a
+//! request, a user takes a step, or a fault occurs.
+//!
+//! A run has two phases. The first injects faults. The *final phase* stops them, and lasts until the users have read
+//! every outcome again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +11,7 @@ use std::{
 
 use ratified_cluster::{
     Partitions,
-    etcd::{Compare, LeaseId, Op, Txn, TxnResponse},
+    etcd::{Compare, EtcdError, LeaseId, Op, Txn, TxnResponse},
     membership::BootstrapCluster,
     schema::{ClusterState, Member, Meta, Record},
 };
@@ -22,26 +26,31 @@ use super::{
 };
 use crate::{faults::Defect, invariants::History, rng::Rng};
 
-/// Events with trouble, and most events without it until everything is well.
+/// The length of the first phase.
 const FAULTY_TICKS: u32 = 5000;
+/// The maximum length of the final phase.
 const MAX_FINAL_TICKS: u32 = 20_000;
 pub(crate) const NODES: usize = 3;
-/// In one of so many seeds etcd is restored.
+/// One in this many seeds restores etcd during the first phase.
 const RESTORE_EVERY: u64 = 4;
 pub(crate) const USERS: [Role; 6] =
     [Role::Client, Role::Client, Role::Client, Role::Client, Role::Participant, Role::Lister];
 
+/// The state of one run. `faults/environment.rs` has the methods that inject faults.
 pub(crate) struct Simulation {
+    /// The deliberate bug that the nodes have in this run, if any.
     defect: Option<Defect>,
     pub(crate) rng: Rng,
     now: Duration,
     pub(crate) etcd: Etcd,
     pub(crate) cluster: Cluster,
-    /// Of each node that lives or has died, if it has not run out.
+    /// The unexpired lease of each node, by node number. A crashed node's lease stays here until it expires.
     pub(crate) leases: BTreeMap<u128, LeaseId>,
+    /// The last number given to a node or a lease.
     last_id: u128,
+    /// The requests on their way to etcd.
     pub(crate) in_flight: Vec<EtcdRequest>,
-    /// Requests that etcd gets a second time, much later.
+    /// Delayed requests and duplicates, which reach etcd much later.
     pub(crate) delayed: Vec<EtcdRequest>,
     pub(crate) users: Vec<User>,
     pub(crate) history: History,
@@ -49,40 +58,42 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    /// Lives through a seed.
+    /// Runs both phases with one seed.
     ///
     /// # Errors
-    /// What cannot be.
-    pub(crate) fn run(seed: u64, fault: Option<Defect>) -> Result<(), String> {
-        let mut world = Self::new(seed, fault);
-        // Not drawn by the world: those that restore nothing are the same without it.
-        let restores = seed % RESTORE_EVERY == RESTORE_EVERY - 1 || fault == Some(Defect::ComparesRevision);
-        let restored_at = restores.then(|| Rng::new(!seed).below(FAULTY_TICKS as usize) as u32);
+    /// A description of the first invariant that was violated.
+    pub(crate) fn run(seed: u64, defect: Option<Defect>) -> Result<(), String> {
+        let mut simulation = Self::new(seed, defect);
+        // Only a restore can expose `ComparesRevision`, so every run with that defect has one.
+        let has_restore = seed % RESTORE_EVERY == RESTORE_EVERY - 1 || defect == Some(Defect::ComparesRevision);
+        // The tick comes from a separate generator, so choosing it does not shift the run's other draws.
+        let restore_tick = has_restore.then(|| Rng::new(!seed).below(FAULTY_TICKS as usize) as u32);
         for tick in 0..FAULTY_TICKS {
-            if restored_at == Some(tick) {
-                world.restore_etcd();
+            if restore_tick == Some(tick) {
+                simulation.restore_etcd();
             }
-            world.tick()?;
+            simulation.tick()?;
         }
-        world.is_final_phase = true;
-        world.history.begin_final_checks();
-        world.cluster.nodes.values_mut().for_each(|node| node.is_paused = false);
+
+        simulation.is_final_phase = true;
+        simulation.history.begin_final_checks();
+        simulation.resume_paused_nodes();
         for _ in 0..MAX_FINAL_TICKS {
-            world.tick()?;
-            if world.history.is_complete() {
+            simulation.tick()?;
+            if simulation.history.is_complete() {
                 return Ok(());
             }
         }
-        Err(format!("it does not come to rest: {}", world.history.describe_missing()))
+        Err(format!("the final phase did not finish; {}", simulation.history.describe_missing()))
     }
 
-    fn new(seed: u64, fault: Option<Defect>) -> Self {
+    fn new(seed: u64, defect: Option<Defect>) -> Self {
         let mut etcd = Etcd::default();
         let partitions = Partitions::new(2).unwrap();
         let meta = Meta { cluster_id: Uuid::from_u128(9), partitions, state: ClusterState::Ready };
         etcd.run(BootstrapCluster::new(keys(), meta)).unwrap();
-        let mut world = Self {
-            defect: fault,
+        let mut simulation = Self {
+            defect,
             rng: Rng::new(seed),
             now: Duration::ZERO,
             etcd,
@@ -95,8 +106,10 @@ impl Simulation {
             history: History::default(),
             is_final_phase: false,
         };
-        (0..NODES).for_each(|_| world.start_node());
-        world
+        for _ in 0..NODES {
+            simulation.start_node();
+        }
+        simulation
     }
 
     pub(crate) fn start_node(&mut self) {
@@ -108,28 +121,26 @@ impl Simulation {
     fn tick(&mut self) -> Result<(), String> {
         self.now += Duration::from_millis(1);
         match self.rng.below(1000) {
-            0..=299 => self.step_node(),
-            300..=749 => {
-                self.deliver_message();
-                Ok(())
-            }
-            750..=984 => self.step_user(),
-            _ => {
-                self.inject_fault();
-                Ok(())
-            }
+            0..=299 => self.step_node()?,
+            300..=749 => self.deliver_message(),
+            750..=984 => self.step_user()?,
+            _ => self.inject_fault(),
         }
+        Ok(())
     }
 
+    /// Returns the number of a random node, which may be paused.
     pub(crate) fn random_node(&mut self) -> Option<u128> {
-        let place = self.rng.below(self.cluster.nodes.len());
-        self.cluster.nodes.keys().nth(place).copied()
+        let index = self.rng.below(self.cluster.nodes.len());
+        self.cluster.nodes.keys().nth(index).copied()
     }
 
+    /// Lets a random node take a step, unless it is paused. Collects its requests to etcd and its replies to users.
     fn step_node(&mut self) -> Result<(), String> {
         let Some(number) = self.random_node() else { return Ok(()) };
         let Some(node) = self.cluster.nodes.get_mut(&number).filter(|node| !node.is_paused) else { return Ok(()) };
         if std::mem::take(&mut node.needs_lease) {
+            // Register the node as a member. This bypasses the simulated network, so it cannot fail.
             let member =
                 Member { url: node.url.clone(), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() };
             let key = keys().member(node.id());
@@ -141,44 +152,40 @@ impl Simulation {
             self.leases.insert(number, lease);
         }
         self.in_flight.extend(node.step(self.now, &mut self.rng)?);
-        for (ticket, told, from) in std::mem::take(&mut node.replies) {
-            self.cluster.replies.insert(ticket, (told, from));
-        }
+        self.cluster.replies.extend(std::mem::take(&mut node.replies));
         Ok(())
     }
 
-    pub(crate) fn apply_to_etcd(
-        &mut self,
-        message: &EtcdRequest,
-    ) -> Result<TxnResponse, ratified_cluster::etcd::EtcdError> {
-        let mut txn = message.txn.clone();
-        if let Some((partition, at)) = message.claimed.filter(|_| self.defect == Some(Defect::ComparesRevision)) {
-            let claim = keys().claim(partition);
-            txn.compares.retain(|compare| !matches!(compare, Compare::Equals(key, _) if *key == claim));
-            if self.etcd.mod_revision(&claim) != Some(at) {
-                // There is no such key.
+    /// Applies a node's request to etcd, and returns etcd's response.
+    pub(crate) fn apply_to_etcd(&mut self, request: &EtcdRequest) -> Result<TxnResponse, EtcdError> {
+        let mut txn = request.txn.clone();
+        // `Compare` cannot express a comparison of revisions, so this defect's compare is evaluated here.
+        if self.defect == Some(Defect::ComparesRevision)
+            && let Some((partition, claim_revision)) = request.claim_revision
+        {
+            let claim_key = keys().claim(partition);
+            txn.compares.retain(|compare| !matches!(compare, Compare::Equals(key, _) if *key == claim_key));
+            if self.etcd.mod_revision(&claim_key) != Some(claim_revision) {
+                // Make the transaction fail, by requiring a key that never exists.
                 txn.compares.push(Compare::Present(keys().all().from));
             }
         }
         self.etcd.txn(&txn)
     }
 
-    /// Somebody asks, or hears.
+    /// Advances the request of a random user, and checks the response if it is ready. An idle user first sends a
+    /// request to a random node.
     fn step_user(&mut self) -> Result<(), String> {
-        let at = self.rng.below(self.users.len());
-        if self.users[at].pending_request().is_none() {
+        let index = self.rng.below(self.users.len());
+        if self.users[index].pending_request().is_none() {
             let Some(number) = self.random_node() else { return Ok(()) };
-            self.users[at].send_request(
-                &self.cluster.nodes[&number],
-                &mut self.rng,
-                &self.history,
-                self.now,
-                self.is_final_phase,
-            );
+            let node = &self.cluster.nodes[&number];
+            self.users[index].send_request(node, &mut self.rng, &self.history, self.now, self.is_final_phase);
         }
-        let Some(request) = self.users[at].pending_request() else { return Ok(()) };
+        let Some(request) = self.users[index].pending_request() else { return Ok(()) };
         request.advance(&mut self.cluster, self.now, self.defect)?;
-        let Some(answer) = request.merged_response(self.defect, self.rng.below(2)) else { return Ok(()) };
-        self.users[at].check_response(answer, &mut self.history)
+        let rotation = self.rng.below(2);
+        let Some(response) = request.merged_response(self.defect, rotation) else { return Ok(()) };
+        self.users[index].check_response(response, &mut self.history)
     }
 }

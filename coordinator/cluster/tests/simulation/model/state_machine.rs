@@ -1,4 +1,14 @@
-//! What a partition serves: clients with an epoch, and transactions with an outcome.
+//! A small stand-in for the coordinator's state machine of one partition. A *client*, like a Kafka `transactional.id`,
+//! has an epoch and a few transactions, each of which is decided once.
+//!
+//! The state is a map of text records:
+//!
+//! | Key | Value |
+//! |---|---|
+//! | `p<client>` | The client's epoch |
+//! | `c<client>/<txn>` | `true` if the transaction committed, `false` if it aborted |
+//! | `mloads/<number>` | Empty. It records a *load*: one owner's start on the partition, numbered like a leader epoch |
+//! | `mbatch` | The number of the newest batch of changes |
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -9,129 +19,144 @@ use uuid::Uuid;
 
 use crate::faults::Defect;
 
-/// `m...` is the partition's, `p<client>` the client's, `c<client>/<txn>` in its cell.
+/// Maps a key to its client. After compaction, the outcomes of one client share one etcd value, the client's *cell*.
 pub(crate) const LAYOUT: Layout = Layout(|key| {
-    let name = |key: &[u8]| key.iter().position(|b| *b == b'/').unwrap_or(key.len());
+    let name_len = |key: &[u8]| key.iter().position(|byte| *byte == b'/').unwrap_or(key.len());
     match key.split_first() {
-        Some((b'p', rest)) => Placement::Client(&rest[..name(rest)]),
-        Some((b'c', rest)) => Placement::Cell(&rest[..name(rest)]),
+        Some((b'p', rest)) => Placement::Client(&rest[..name_len(rest)]),
+        Some((b'c', rest)) => Placement::Cell(&rest[..name_len(rest)]),
         _ => Placement::Partition,
     }
 });
 
-/// The number of the newest batch.
-const BATCH: &str = "mbatch";
-/// Items of a page, and decisions of an answer.
+const BATCH_NUMBER_KEY: &str = "mbatch";
+/// The maximum number of clients in a page, and of decisions in the response to a poll.
 pub(crate) const PAGE_SIZE: usize = 2;
 
-/// What is asked of a partition.
+/// An operation that a user requests. A `u8` is the number of one of the client's transactions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// Raises the epoch of a client.
+    /// Increments the client's epoch.
     Open,
-    /// Decides a transaction, unless it is decided.
+    /// Commits (`true`) or aborts (`false`) a transaction, unless it is already decided.
     Decide(u8, bool),
-    /// Asks for its outcome.
+    /// Reads a transaction's outcome.
     Get(u8),
-    /// Lists clients behind a token.
+    /// Lists the clients after a page token, or from the start.
     ListClients(Option<String>),
-    /// Pulls decisions behind a cursor.
+    /// Reads the decisions after a cursor, or from the start.
     PollDecisions(Option<String>),
 }
 
-/// What is answered.
+/// The response to a [`Call`].
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Response {
+    /// The client's new epoch.
     Epoch(u64),
+    /// The transaction's outcome: `true` if it committed.
     Outcome(bool),
+    /// The transaction is not decided.
     Absent,
     Clients(List<ClientItem>),
     Decisions(DecisionsAnswer),
-    /// The load that the caller knows was none of this store.
+    /// The caller has seen a load that this store has no record of, so the store has lost data.
     StoreChanged,
-    /// Nothing is known: ask again.
+    /// The call may or may not have been applied. The caller must retry it.
     Unknown,
 }
 
-/// What a request comes to.
+/// A response, and the conditions under which the owner may return it.
 pub(crate) struct StepResult {
     pub(crate) response: Response,
-    /// The batch that it depends on.
+    /// The batch that must be durable first.
     pub(crate) required_batch: u64,
-    /// Whether it may be otherwise by now at another owner.
+    /// Whether a newer owner could have changed this state, so that the node must first confirm its ownership.
     pub(crate) needs_confirmation: bool,
 }
 
 pub(crate) struct StateMachine {
+    /// The current records, including those that are not yet durable.
     records: BTreeMap<Bytes, Bytes>,
-    /// Which batch has written a key; those that were loaded are not here.
-    written: BTreeMap<Bytes, u64>,
-    /// Decided transactions by their numbers, which begin anew with each load.
-    decided: Vec<Bytes>,
-    loads: u64,
-    /// What the next batch changes.
+    /// The batch that last wrote each key. Keys that are unchanged since the load have no entry.
+    batch_of_key: BTreeMap<Bytes, u64>,
+    /// The keys of the decided transactions, in the order in which polls return them. Each load rebuilds this order.
+    decided_keys: Vec<Bytes>,
+    /// The number of the current load.
+    load: u64,
+    /// The changes that the next batch will contain.
     pub(crate) pending_changes: BTreeMap<Bytes, Option<Bytes>>,
-    /// Its number.
+    /// The number of the next batch.
     pub(crate) next_batch: u64,
 }
 
+/// Returns the protocol's id for a transaction number.
 pub(crate) fn txn_id(number: u8) -> TxnId {
     let id = Uuid::from_u128(0x0190_f2c4_7a61_7c3e_9d0a_0d0f_6b1c_2e00 + u128::from(number));
     id.to_string().parse().unwrap()
 }
 
 impl StateMachine {
-    pub(crate) fn new(records: BTreeMap<Bytes, Bytes>, loads: u64) -> Self {
-        let decided = records.keys().filter(|key| key.starts_with(b"c")).cloned().collect();
-        let batch = records.get(BATCH.as_bytes()).map_or(0, |number| text(number).parse::<u64>().unwrap());
-        let (written, changes) = (BTreeMap::new(), BTreeMap::new());
-        Self { records, written, decided, loads, pending_changes: changes, next_batch: batch + 1 }
+    /// Creates the state machine from the records that the load with number `load` has read.
+    pub(crate) fn new(records: BTreeMap<Bytes, Bytes>, load: u64) -> Self {
+        let decided_keys = records.keys().filter(|key| key.starts_with(b"c")).cloned().collect();
+        let last_batch = records.get(BATCH_NUMBER_KEY.as_bytes()).map_or(0, |value| parse_number(value));
+        Self {
+            records,
+            batch_of_key: BTreeMap::new(),
+            decided_keys,
+            load,
+            pending_changes: BTreeMap::new(),
+            next_batch: last_batch + 1,
+        }
     }
 
-    /// Notes this load: later ones know that it was one.
+    /// Writes the record of the current load, so that later owners recognize its number.
     pub(crate) fn record_load(&mut self) {
-        self.put(format!("mloads/{}", self.loads), String::new());
+        self.put(format!("mloads/{}", self.load), String::new());
     }
 
-    pub(crate) fn has_load(&self, loads: u64) -> bool {
-        loads <= self.loads && self.records.contains_key(format!("mloads/{loads}").as_bytes())
+    /// Returns whether `load` is the current load, or an earlier one that this store has recorded.
+    pub(crate) fn has_load(&self, load: u64) -> bool {
+        load <= self.load && self.records.contains_key(format!("mloads/{load}").as_bytes())
     }
 
     fn put(&mut self, key: String, value: String) {
-        let (key, value) = (Bytes::from(key), Bytes::from(value));
-        self.written.insert(key.clone(), self.next_batch);
+        let key = Bytes::from(key);
+        let value = Bytes::from(value);
+        self.batch_of_key.insert(key.clone(), self.next_batch);
         self.records.insert(key.clone(), value.clone());
         self.pending_changes.insert(key, Some(value));
     }
 
-    /// What is to be appended.
+    /// Closes the next batch, and returns its number and its changes.
     pub(crate) fn take_batch(&mut self) -> (u64, Vec<Change>) {
         let number = self.next_batch;
-        self.put(BATCH.to_owned(), number.to_string());
+        self.put(BATCH_NUMBER_KEY.to_owned(), number.to_string());
         self.next_batch += 1;
         let changes = std::mem::take(&mut self.pending_changes);
         (number, changes.into_iter().map(|(key, value)| Change { key, value }).collect())
     }
 
-    /// The newest batch that anything depends on.
+    /// Returns the number of the batch that contains the newest change.
     pub(crate) fn newest_batch(&self) -> u64 {
         if self.pending_changes.is_empty() { self.next_batch - 1 } else { self.next_batch }
     }
 
-    pub(crate) fn step(&mut self, client: Option<&ClientName>, call: &Call, fault: Option<Defect>) -> StepResult {
+    /// Applies a call. `client` is `None` for a listing or a poll.
+    pub(crate) fn step(&mut self, client: Option<&ClientName>, call: &Call, defect: Option<Defect>) -> StepResult {
         let name = client.map_or("", ClientName::as_str);
-        let told = match call {
+        let response = match call {
             Call::Open => {
                 let key = format!("p{name}");
-                let epoch = self.records.get(key.as_bytes()).map_or(0, |epoch| text(epoch).parse::<u64>().unwrap()) + 1;
+                let epoch = self.records.get(key.as_bytes()).map_or(0, |value| parse_number(value)) + 1;
                 self.put(key, epoch.to_string());
                 Response::Epoch(epoch)
             }
-            Call::Decide(txn, outcome) => {
+            Call::Decide(txn, is_commit) => {
                 let key = format!("c{name}/{txn}");
                 if !self.records.contains_key(key.as_bytes()) {
-                    self.put(key.clone(), outcome.to_string());
-                    self.decided.push(key.clone().into());
+                    self.put(key.clone(), is_commit.to_string());
+                    self.decided_keys.push(key.clone().into());
                 }
                 return self.outcome(&key);
             }
@@ -142,43 +167,51 @@ impl StateMachine {
                 }
                 Response::Absent
             }
-            Call::ListClients(after) => Response::Clients(self.clients(after.as_deref())),
-            Call::PollDecisions(after) => Response::Decisions(self.pull(after.as_deref(), fault)),
+            Call::ListClients(page_token) => Response::Clients(self.list_clients(page_token.as_deref())),
+            Call::PollDecisions(cursor) => Response::Decisions(self.poll_decisions(cursor.as_deref(), defect)),
         };
-        StepResult { response: told, required_batch: self.newest_batch(), needs_confirmation: true }
+        StepResult { response, required_batch: self.newest_batch(), needs_confirmation: true }
     }
 
-    /// What is decided is true for ever.
+    /// Returns a transaction's outcome. A durable outcome never changes, so even a fenced owner may return it.
     fn outcome(&self, key: &str) -> StepResult {
-        let outcome = text(&self.records[key.as_bytes()]).parse().unwrap();
-        let after = self.written.get(key.as_bytes()).copied().unwrap_or_default();
-        StepResult { response: Response::Outcome(outcome), required_batch: after, needs_confirmation: false }
+        let is_committed = text(&self.records[key.as_bytes()]).parse().unwrap();
+        let required_batch = self.batch_of_key.get(key.as_bytes()).copied().unwrap_or_default();
+        StepResult { response: Response::Outcome(is_committed), required_batch, needs_confirmation: false }
     }
 
-    fn clients(&self, after: Option<&str>) -> List<ClientItem> {
-        let from = after.map_or_else(|| Bytes::from_static(b"p"), |after| format!("p{after}").into());
-        let all = self.records.range((Bound::Excluded(from), Bound::Unbounded)).map(|(key, _)| key);
-        let mut names = all.take_while(|key| key.starts_with(b"p")).map(|key| text(&key[1..]));
+    /// Returns the next page of clients. A page token is the last name of the previous page.
+    fn list_clients(&self, page_token: Option<&str>) -> List<ClientItem> {
+        let start = page_token.map_or_else(|| Bytes::from_static(b"p"), |name| format!("p{name}").into());
+        let later_keys = self.records.range((Bound::Excluded(start), Bound::Unbounded)).map(|(key, _)| key);
+        let mut names = later_keys.take_while(|key| key.starts_with(b"p")).map(|key| text(&key[1..]));
         let page: Vec<_> = names.by_ref().take(PAGE_SIZE).collect();
-        let token = page.last().filter(|_| names.next().is_some()).map(|last| (*last).to_owned());
-        List::new(page.iter().map(|name| ClientItem::new(name.parse().unwrap(), Epoch::FIRST)).collect(), token)
+        let has_more = names.next().is_some();
+        let next_token = page.last().filter(|_| has_more).map(|last| (*last).to_owned());
+        List::new(page.iter().map(|name| ClientItem::new(name.parse().unwrap(), Epoch::FIRST)).collect(), next_token)
     }
 
-    fn pull(&self, after: Option<&str>, fault: Option<Defect>) -> DecisionsAnswer {
-        let (loads, number) = after.map_or(("0", "0"), |after| after.split_once('.').unwrap());
-        let is_ours = loads == self.loads.to_string() || fault == Some(Defect::CursorOfOtherLoad);
-        let heard = if is_ours { number.parse().unwrap() } else { 0 };
-        let next: Vec<_> = self.decided.iter().skip(heard).take(PAGE_SIZE).collect();
-        let decision = |key: &&Bytes| {
+    /// Returns the next decisions. A cursor is `<load>.<position in decided_keys>`.
+    fn poll_decisions(&self, cursor: Option<&str>, defect: Option<Defect>) -> DecisionsAnswer {
+        let (cursor_load, position) = cursor.map_or(("0", "0"), |cursor| cursor.split_once('.').unwrap());
+        // Another load ordered the decisions differently, so its cursor restarts the poll from the beginning.
+        let accepts_cursor = cursor_load == self.load.to_string() || defect == Some(Defect::CursorOfOtherLoad);
+        let start = if accepts_cursor { position.parse().unwrap() } else { 0 };
+        let keys: Vec<_> = self.decided_keys.iter().skip(start).take(PAGE_SIZE).collect();
+        let decision_of = |key: &&Bytes| {
             let (client, txn) = text(&key[1..]).split_once('/').unwrap();
             let outcome = if text(&self.records[*key]) == "true" { Outcome::Committed } else { Outcome::Aborted };
             Decision::new(client.parse().unwrap(), txn_id(txn.parse().unwrap()), outcome, None)
         };
-        let cursor = format!("{}.{}", self.loads, heard + next.len());
-        DecisionsAnswer::new(next.iter().map(decision).collect(), cursor)
+        let next_cursor = format!("{}.{}", self.load, start + keys.len());
+        DecisionsAnswer::new(keys.iter().map(decision_of).collect(), next_cursor)
     }
 }
 
 fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap()
+}
+
+fn parse_number(bytes: &[u8]) -> u64 {
+    text(bytes).parse().unwrap()
 }

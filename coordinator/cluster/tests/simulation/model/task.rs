@@ -1,4 +1,6 @@
-//! Machines of all kinds, driven in the same way.
+//! A *task* is a running machine of `ratified-cluster`: one operation, such as a claim or an append, that a node
+//! performs as a series of etcd transactions. This file erases the machines' types, so that a node can keep all of its
+//! tasks in one map.
 
 use std::time::Duration;
 
@@ -11,7 +13,10 @@ use ratified_cluster::{
     ownership::ClaimResult,
 };
 
-/// What a machine is there for.
+/// How long a machine retries one transaction before it fails.
+const MACHINE_TIMEOUT: Duration = Duration::from_millis(600);
+
+/// The operation that a task performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TaskKind {
     ReadView,
@@ -23,22 +28,27 @@ pub(crate) enum TaskKind {
     Release,
 }
 
-/// What a machine comes to.
+/// The result of a task that succeeded.
 pub(crate) enum TaskResult {
     View(Box<View>),
     Claimed(ClaimResult),
     Loaded(Box<Loaded>),
     Appended(Appended),
     Compacted(FinishedCompaction),
+    /// The result of a confirmation or a release, which return no value.
     Nothing,
 }
 
+/// A [`Driver`] of any machine.
 pub(crate) trait AnyDriver {
-    fn next_txn(&mut self, now: Duration, known: Revision) -> Txn;
+    /// Returns the transaction to send. `known_revision` is the highest revision that the node has seen.
+    fn next_txn(&mut self, now: Duration, known_revision: Revision) -> Txn;
+
+    /// Handles etcd's response. Returns `None` if the machine has another transaction to send, or must retry.
     fn handle_response(
         &mut self,
         now: Duration,
-        heard: Result<TxnResponse, EtcdError>,
+        result: Result<TxnResponse, EtcdError>,
     ) -> Result<Option<TaskResult>, MachineError>;
 }
 
@@ -46,20 +56,28 @@ impl<M: Machine> AnyDriver for Driver<M>
 where
     M::Done: Into<TaskResult>,
 {
-    fn next_txn(&mut self, now: Duration, known: Revision) -> Txn {
-        self.command(now, known)
+    fn next_txn(&mut self, now: Duration, known_revision: Revision) -> Txn {
+        self.command(now, known_revision)
     }
 
     fn handle_response(
         &mut self,
         now: Duration,
-        heard: Result<TxnResponse, EtcdError>,
+        result: Result<TxnResponse, EtcdError>,
     ) -> Result<Option<TaskResult>, MachineError> {
-        Ok(match self.handle_response(now, heard)? {
-            NextAction::Done(done) => Some(done.into()),
+        Ok(match self.handle_response(now, result)? {
+            NextAction::Done(output) => Some(output.into()),
             NextAction::Ask | NextAction::AskAnother(_) | NextAction::Login(_) => None,
         })
     }
+}
+
+/// Returns a driver that runs `machine` with [`MACHINE_TIMEOUT`].
+pub(crate) fn new_driver<M: Machine + 'static>(machine: M) -> Box<dyn AnyDriver>
+where
+    M::Done: Into<TaskResult>,
+{
+    Box::new(Driver::new(machine, MACHINE_TIMEOUT))
 }
 
 impl From<View> for TaskResult {
@@ -69,8 +87,8 @@ impl From<View> for TaskResult {
 }
 
 impl From<ClaimResult> for TaskResult {
-    fn from(claimed: ClaimResult) -> Self {
-        Self::Claimed(claimed)
+    fn from(result: ClaimResult) -> Self {
+        Self::Claimed(result)
     }
 }
 
@@ -87,8 +105,8 @@ impl From<Appended> for TaskResult {
 }
 
 impl From<FinishedCompaction> for TaskResult {
-    fn from(folded: FinishedCompaction) -> Self {
-        Self::Compacted(folded)
+    fn from(finished: FinishedCompaction) -> Self {
+        Self::Compacted(finished)
     }
 }
 
@@ -98,24 +116,35 @@ impl From<()> for TaskResult {
     }
 }
 
-/// A machine of a node, and what it waits for.
+/// A machine that a node is running.
 pub(crate) struct Task {
     pub(crate) kind: TaskKind,
-    /// For which tenure of which partition.
+    /// The partition and the id of the ownership term that the task belongs to. The task ends with that term. Polls and
+    /// releases belong to no term.
     pub(crate) term: Option<(Partition, u64)>,
-    pub(crate) machine: Box<dyn AnyDriver>,
-    /// The number of the request that is under way, and since when.
+    pub(crate) driver: Box<dyn AnyDriver>,
+    /// The id of the request that awaits a response, and when it was sent. `None` if the task is ready to send.
     pub(crate) in_flight: Option<(u64, Duration)>,
 }
 
 /// A request on its way to etcd.
 #[derive(Clone)]
 pub(crate) struct EtcdRequest {
+    /// The number of the node that sent it.
     pub(crate) node: u128,
-    pub(crate) task: u64,
+    pub(crate) task_id: u64,
+    /// Distinguishes the attempts of one task.
     pub(crate) request_id: u64,
     pub(crate) txn: Txn,
     pub(crate) kind: TaskKind,
-    /// The partition that it writes to, and at which revision that was claimed.
-    pub(crate) claimed: Option<(Partition, Revision)>,
+    /// For an append or a compaction: the partition, and the revision at which the node claimed it. Only the defect
+    /// `ComparesRevision` uses this.
+    pub(crate) claim_revision: Option<(Partition, Revision)>,
+}
+
+/// The result of an [`EtcdRequest`], with that request's ids.
+pub(crate) struct EtcdResponse {
+    pub(crate) task_id: u64,
+    pub(crate) request_id: u64,
+    pub(crate) result: Result<TxnResponse, EtcdError>,
 }
