@@ -1,4 +1,5 @@
-//! Calls over several partitions give what one engine would, whatever each partition answers and when.
+//! Property tests of routing. A request that spans partitions must return what one unpartitioned coordinator would,
+//! however the partitions page their responses and whenever they respond.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test harness: a failure here is a failed test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,47 +14,61 @@ use ratified_cluster::{
 };
 use ratified_protocol::{ClientItem, ClientName, Decision, DecisionsAnswer, Epoch, List, Outcome};
 
-/// How long something has been so, and which one it is.
+/// A list item that is sorted by its rank. The id distinguishes items of equal rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Aged(u16, usize);
+struct Item {
+    rank: u16,
+    id: usize,
+}
 
-impl Ranked for Aged {
+impl Ranked for Item {
     type Rank = u16;
 
     fn rank(&self) -> u16 {
-        self.0
+        self.rank
     }
 }
 
-fn name(number: u16) -> ClientName {
+fn client_name(number: u16) -> ClientName {
     format!("job{number:03}").parse().unwrap()
 }
 
-/// One page of a partition that looks at no more than so many names, as an engine does.
-fn page(clients: &BTreeSet<ClientName>, after: Option<&str>, size: usize, visits: usize) -> List<ClientItem> {
+/// Returns one partition's page of clients. Like the coordinator, it scans at most `scan_limit` names for one page.
+fn client_page(
+    clients: &BTreeSet<ClientName>,
+    after: Option<&str>,
+    size: usize,
+    scan_limit: usize,
+) -> List<ClientItem> {
     let mut names = clients.iter().filter(|name| after.is_none_or(|after| name.as_str() > after)).peekable();
-    let taken: Vec<_> = names.by_ref().take(size.min(visits)).cloned().collect();
-    let token = taken.last().filter(|_| names.peek().is_some()).map(ClientName::to_string);
-    // Some of those that were looked at are not asked for.
-    let items = taken.into_iter().filter(|name| !name.as_str().ends_with('7'));
+    let scanned: Vec<_> = names.by_ref().take(size.min(scan_limit)).cloned().collect();
+    let token = scanned.last().filter(|_| names.peek().is_some()).map(ClientName::to_string);
+    // Simulate a filter that rejects some names. A page can then be short or empty although more pages follow.
+    let items = scanned.into_iter().filter(|name| !name.as_str().ends_with('7'));
     List::new(items.map(|name| ClientItem::new(name, Epoch::FIRST)).collect(), token)
 }
 
 proptest! {
     #[test]
-    fn a_listing_over_partitions_has_each_item_once_and_in_order(
+    fn listing_by_name_returns_each_item_once_and_in_order(
         numbers in vec(0_u16..1000, 0..80),
         partitions in 1_u16..8,
         size in 1_usize..12,
-        visits in vec(1_usize..12, 8),
+        scan_limits in vec(1_usize..12, 8),
     ) {
         let partitions = Partitions::new(partitions).unwrap();
-        let all: BTreeSet<_> = numbers.into_iter().map(name).collect();
-        let of = |partition| all.iter().filter(|name| partitions.of(name) == partition).cloned().collect::<BTreeSet<_>>();
-        let (mut listed, mut token) = (Vec::new(), None::<String>);
-        for _ in 0..=all.len() + 1 {
-            let ask = |partition| page(&of(partition), token.as_deref(), size, visits[usize::from(partition.number())]);
-            let merged = merge_by_name(partitions.all().map(ask).collect(), size).unwrap();
+        let clients: BTreeSet<_> = numbers.into_iter().map(client_name).collect();
+        let clients_in = |partition| {
+            clients.iter().filter(|name| partitions.of(name) == partition).cloned().collect::<BTreeSet<_>>()
+        };
+        let mut listed = Vec::new();
+        let mut token: Option<String> = None;
+        for _ in 0..=clients.len() + 1 {
+            let page_of = |partition: Partition| {
+                let scan_limit = scan_limits[usize::from(partition.number())];
+                client_page(&clients_in(partition), token.as_deref(), size, scan_limit)
+            };
+            let merged = merge_by_name(partitions.all().map(page_of).collect(), size).unwrap();
             prop_assert!(merged.items.len() <= size);
             listed.extend(merged.items.into_iter().map(|item| item.client_name));
             token = merged.next_page_token;
@@ -61,136 +76,172 @@ proptest! {
                 break;
             }
         }
-        prop_assert_eq!(token, None, "it comes to an end");
-        let expected: Vec<_> = all.into_iter().filter(|name| !name.as_str().ends_with('7')).collect();
+        prop_assert_eq!(token, None, "the listing must end");
+        let expected: Vec<_> = clients.into_iter().filter(|name| !name.as_str().ends_with('7')).collect();
         prop_assert_eq!(listed, expected);
     }
 }
 
 proptest! {
-    /// Its places are known to the partitions only, and each looks no further than it likes.
+    /// Each partition has its own opaque page token, and may return fewer items than were requested.
     #[test]
-    fn a_list_in_another_order_than_names_has_each_item_once_and_the_first_first(
-        ages in vec((0_u16..20, 0_usize..5), 0..60),
+    fn listing_by_rank_returns_each_item_once_and_starts_with_the_lowest_rank(
+        // The rank and the partition of each item.
+        placements in vec((0_u16..20, 0_usize..5), 0..60),
         size in 1_usize..12,
-        visits in vec(1_usize..12, 5),
+        scan_limits in vec(1_usize..12, 5),
     ) {
         let partitions = Partitions::new(5).unwrap();
         let mut lists = vec![Vec::new(); 5];
-        for (number, (age, partition)) in ages.iter().enumerate() {
-            lists[*partition].push(Aged(*age, number));
+        for (id, (rank, partition)) in placements.iter().enumerate() {
+            lists[*partition].push(Item { rank: *rank, id });
         }
-        lists.iter_mut().for_each(|list| list.sort_unstable());
-        let page = |partition: Partition, place: Option<&str>, size: usize| {
-            let at = usize::from(partition.number());
-            let from: usize = place.map_or(0, |place| place.parse().unwrap());
-            let end = lists[at].len().min(from + size.min(visits[at]));
-            List::new(lists[at][from..end].to_vec(), (end < lists[at].len()).then(|| end.to_string()))
+        for list in &mut lists {
+            list.sort_unstable();
+        }
+        // A partition's page token is an index into its list.
+        let page_of = |partition: Partition, token: Option<&str>, size: usize| {
+            let index = usize::from(partition.number());
+            let list = &lists[index];
+            let start: usize = token.map_or(0, |token| token.parse().unwrap());
+            let end = list.len().min(start + size.min(scan_limits[index]));
+            List::new(list[start..end].to_vec(), (end < list.len()).then(|| end.to_string()))
         };
-        let (mut listed, mut token) = (Vec::new(), None::<String>);
-        for turn in 0..=ages.len() {
-            let mut places = PartitionPageTokens::parse(token.as_deref(), partitions).unwrap();
-            let from: BTreeMap<_, _> = places.iter().map(|(p, place)| (p, place.map(str::to_owned))).collect();
-            let ask = |p: Partition, size| (p, page(p, from[&p].as_deref(), size));
-            let PageAllocation { mut whole, again } = allocate_page(from.keys().map(|p| ask(*p, size)).collect(), size);
-            whole.extend(again.into_iter().map(|(p, size)| ask(p, size)));
+        let lowest_rank = placements.iter().map(|(rank, _)| *rank).min();
+        let mut listed = Vec::new();
+        let mut token: Option<String> = None;
+        for page_number in 0..=placements.len() {
+            let mut tokens = PartitionPageTokens::parse(token.as_deref(), partitions).unwrap();
+            let starts: BTreeMap<_, _> =
+                tokens.iter().map(|(partition, token)| (partition, token.map(str::to_owned))).collect();
+            let request =
+                |partition: Partition, size| (partition, page_of(partition, starts[&partition].as_deref(), size));
+            // Request a full page from each partition, then a shorter one from each whose page fits only in part.
+            let full_pages = starts.keys().map(|partition| request(*partition, size)).collect();
+            let PageAllocation { whole: mut pages, again: shares } = allocate_page(full_pages, size);
+            pages.extend(shares.into_iter().map(|(partition, share)| request(partition, share)));
             let mut items = BTreeMap::new();
-            for (partition, page) in whole {
-                places.advance(partition, page.next_page_token);
+            for (partition, page) in pages {
+                tokens.advance(partition, page.next_page_token);
                 items.insert(partition, page.items);
             }
             let items = merge_by_rank(items);
-            prop_assert!(items.len() <= size && items.is_sorted_by_key(|item| item.0));
-            prop_assert!(turn > 0 || items.first().map(|item| item.0) == ages.iter().map(|(age, _)| *age).min());
+            prop_assert!(items.len() <= size && items.is_sorted_by_key(|item| item.rank));
+            prop_assert!(page_number > 0 || items.first().map(|item| item.rank) == lowest_rank);
             listed.extend(items);
-            token = places.token();
+            token = tokens.token();
             if token.is_none() {
                 break;
             }
         }
-        prop_assert_eq!(token, None, "it comes to an end");
-        listed.sort_unstable_by_key(|item| item.1);
-        prop_assert_eq!(listed, ages.iter().enumerate().map(|(number, (age, _))| Aged(*age, number)).collect::<Vec<_>>());
+        prop_assert_eq!(token, None, "the listing must end");
+        listed.sort_unstable_by_key(|item| item.id);
+        let expected: Vec<_> = placements.iter().enumerate().map(|(id, (rank, _))| Item { rank: *rank, id }).collect();
+        prop_assert_eq!(listed, expected);
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Partitions that are silent, full or loaded anew make a participant hear some things twice, and nothing never.
+    /// A participant polls all partitions for commit and abort decisions. A partition may not respond, may have more
+    /// decisions than fit, or may get a new owner. The participant can then receive a decision twice, but misses none.
     #[test]
-    fn a_participant_hears_every_decision_of_each_partition_in_order(
+    fn participant_receives_every_decision_of_each_partition_in_order(
+        // For each poll and partition: the new decisions in hundreds, and a roll. The partition gets a new owner if the
+        // roll is 0, and does not respond if it is below 3.
         polls in vec(vec((0_u8..4, 0_u8..10), 3), 0..6),
     ) {
         let partitions = Partitions::new(3).unwrap();
-        // Of each partition how many decisions there are, and the number of its load.
-        let mut engines: BTreeMap<_, (u64, u64)> = partitions.all().map(|partition| (partition, (0, 1))).collect();
-        let mut heard: BTreeMap<_, u64> = BTreeMap::new();
-        let mut after = Cursors::default();
-        let quiet = vec![vec![(0, 9); 3]; 16];
-        for (turn, poll) in polls.into_iter().chain(quiet).enumerate() {
-            let mut answers = BTreeMap::new();
-            for (partition, (decided, luck)) in partitions.all().zip(poll) {
-                let (decisions, loads) = engines.get_mut(&partition).unwrap();
-                *decisions += u64::from(decided) * 100;
-                *loads += u64::from(luck == 0);
-                if luck >= 3 {
-                    answers.insert(partition, pull(partition, *decisions, *loads, after.of(partition)));
+        // Each partition's number of decisions, and its load number, which grows with each new owner.
+        let mut states: BTreeMap<_, (u64, u64)> = partitions.all().map(|partition| (partition, (0, 1))).collect();
+        // The highest decision number received from each partition.
+        let mut received: BTreeMap<_, u64> = BTreeMap::new();
+        let mut cursors = Cursors::default();
+        // Final polls without new decisions or faults let the participant catch up.
+        let quiet_polls = vec![vec![(0, 9); 3]; 16];
+        for (turn, poll) in polls.into_iter().chain(quiet_polls).enumerate() {
+            let mut responses = BTreeMap::new();
+            for (partition, (new_hundreds, roll)) in partitions.all().zip(poll) {
+                let (decision_count, load) = states.get_mut(&partition).unwrap();
+                *decision_count += u64::from(new_hundreds) * 100;
+                if roll == 0 {
+                    *load += 1;
+                }
+                if roll >= 3 {
+                    let response = poll_partition(partition, *decision_count, *load, cursors.of(partition));
+                    responses.insert(partition, response);
                 }
             }
-            if answers.is_empty() {
+            if responses.is_empty() {
                 continue;
             }
-            let answer = after.clone().merge_decisions(answers, turn);
-            for decision in &answer.decisions {
+            let merged = cursors.clone().merge_decisions(responses, turn);
+            for decision in &merged.decisions {
                 let (partition, number) = decision.client_name.as_str()[1..].split_once('.').unwrap();
-                let (partition, number): (u16, u64) = (partition.parse().unwrap(), number.parse().unwrap());
-                let last = heard.entry(partition).or_default();
-                prop_assert!(number <= *last + 1, "{partition} tells {number} after {last}");
+                let partition: u16 = partition.parse().unwrap();
+                let number: u64 = number.parse().unwrap();
+                let last = received.entry(partition).or_default();
+                prop_assert!(number <= *last + 1, "partition {partition} skipped from decision {last} to {number}");
                 *last = (*last).max(number);
             }
-            after = answer.cursor.parse().unwrap();
+            cursors = merged.cursor.parse().unwrap();
         }
-        for (partition, (decisions, _)) in engines {
-            prop_assert_eq!(heard.get(&partition.number()).copied().unwrap_or_default(), decisions);
+        for (partition, (decision_count, _)) in states {
+            prop_assert_eq!(received.get(&partition.number()).copied().unwrap_or_default(), decision_count);
         }
     }
 
-    /// A request is at two nodes beside the first one at most, and none that was forwarded goes further.
+    /// An attempt that cannot connect does not count. A request that another node forwarded is never forwarded again.
     #[test]
-    fn a_request_is_sent_to_two_nodes_at_most_that_have_taken_it(
-        seen in vec((0_u8..4, any::<bool>()), 1..40),
+    fn request_is_forwarded_to_at_most_two_reachable_nodes(
+        // For each poll of the cluster: the partition's location, and whether its owner is reachable.
+        polls in vec((0_u8..4, any::<bool>()), 1..40),
         was_forwarded in any::<bool>(),
     ) {
-        let mut way = RequestRouter::new(was_forwarded);
-        let mut sent = 0;
-        for (looks, (place, takes)) in seen.into_iter().enumerate() {
-            let owner = Owner { url: String::new(), loads: looks as u64 };
-            let place = [PartitionLocation::There(owner), PartitionLocation::Nowhere, PartitionLocation::Loading, PartitionLocation::Here][usize::from(place)].clone();
-            match way.next(&place, looks as u64, false) {
+        let mut router = RequestRouter::new(was_forwarded);
+        let mut delivered = 0;
+        for (poll_count, (location, is_reachable)) in polls.into_iter().enumerate() {
+            let location = match location {
+                0 => PartitionLocation::There(Owner { url: String::new(), loads: poll_count as u64 }),
+                1 => PartitionLocation::Nowhere,
+                2 => PartitionLocation::Loading,
+                _ => PartitionLocation::Here,
+            };
+            match router.next(&location, poll_count as u64, false) {
                 RoutingStep::Wait => {}
                 RoutingStep::Forward(_) => {
                     prop_assert!(!was_forwarded);
-                    sent += u32::from(takes);
-                    if way.on_forward_failure(if takes { ForwardFailure::NotOwner } else { ForwardFailure::Unreached }).is_some() {
+                    let failure = if is_reachable {
+                        delivered += 1;
+                        ForwardFailure::NotOwner
+                    } else {
+                        ForwardFailure::Unreached
+                    };
+                    if router.on_forward_failure(failure).is_some() {
                         break;
                     }
                 }
                 RoutingStep::Serve | RoutingStep::Refuse(_) => break,
             }
         }
-        prop_assert!(sent <= 2);
+        prop_assert!(delivered <= 2);
     }
 }
 
-/// What an engine answers that has so many decisions, none of them acknowledged.
-fn pull(partition: Partition, decisions: u64, loads: u64, after: Option<&str>) -> DecisionsAnswer {
-    let after = after.map(|cursor| cursor.split_once('.').unwrap());
-    let after = after.filter(|(load, _)| *load == loads.to_string()).map_or(0, |(_, number)| number.parse().unwrap());
-    let last = decisions.min(after + 400);
+/// Returns the response to a poll of a partition that has `decision_count` unacknowledged decisions.
+///
+/// Each decision is identified by its client name, `p<partition>.<number>`. A cursor is `<load>.<number>`, and the
+/// cursor of another load restarts from the first decision.
+fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: Option<&str>) -> DecisionsAnswer {
+    let after: u64 = match cursor.map(|cursor| cursor.split_once('.').unwrap()) {
+        Some((cursor_load, number)) if cursor_load == load.to_string() => number.parse().unwrap(),
+        _ => 0,
+    };
+    let last = decision_count.min(after + 400);
     let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
     let decision = |number: u64| {
         Decision::new(format!("p{partition}.{number}").parse().unwrap(), id.parse().unwrap(), Outcome::Committed, None)
     };
-    DecisionsAnswer::new((after + 1..=last).map(decision).collect(), format!("{loads}.{last}"))
+    DecisionsAnswer::new((after + 1..=last).map(decision).collect(), format!("{load}.{last}"))
 }

@@ -1,3 +1,5 @@
+//! Appends to a partition's log: retries, fencing, delayed duplicates, split batches and a restored etcd.
+
 use ratified_cluster::{
     Seq,
     etcd::{Op, Txn},
@@ -7,105 +9,113 @@ use ratified_cluster::{
 use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
 
 #[test]
-fn what_is_appended_is_read_back() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "mb=1"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["ma=2", "mb"]));
-    let (read, records) = load(&mut etcd, &hold).unwrap();
+fn load_returns_the_appended_changes() {
+    let (mut etcd, token, mut log) = owned_partition();
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=1", "mb=1"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["ma=2", "mb"]));
+    let (loaded_log, records) = load(&mut etcd, &token).unwrap();
     assert_eq!(records, ["ma=2"]);
-    assert_eq!((read.next(), log.next()), (Seq(3), Seq(3)));
+    assert_eq!((loaded_log.next(), log.next()), (Seq(3), Seq(3)));
 }
 
 #[test]
-fn an_append_whose_answer_was_lost_is_found_to_have_landed() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    let machine = log.append(hold.clone(), batch(1, &["ma=1"]), 4096).unwrap();
+fn retried_append_succeeds_without_writing_twice() {
+    let (mut etcd, token, mut log) = owned_partition();
+    let machine = log.append(token.clone(), batch(1, &["ma=1"]), 4096).unwrap();
+    // etcd applies the first attempt, but its response is lost.
     etcd.txn(&machine.command()).unwrap();
     let revision = etcd.revision();
     log.finish_append(etcd.run(machine.clone()).unwrap());
-    assert_eq!((log.next(), etcd.revision()), (Seq(2), revision), "it is not written twice");
-    // Even when the partition has another owner by now: what it has is told truly.
+    assert_eq!((log.next(), etcd.revision()), (Seq(2), revision), "the retry must not write again");
+    // The entry is durable, so the retry succeeds even after the partition has a new owner.
     take_over(&mut etcd, 2);
     assert!(etcd.run(machine).is_ok());
 }
 
 #[test]
-fn nothing_of_an_owner_that_was_overtaken_lands() {
-    let (mut etcd, old, log) = owned_partition();
-    let new = take_over(&mut etcd, 2);
-    let machine = log.append(old.clone(), batch(1, &["ma=old"]), 4096).unwrap();
-    let Err(MachineError::Lost { found, landed }) = etcd.run(machine.clone()) else { panic!("it must be lost") };
-    assert_eq!((found.as_deref(), landed), (Some(new.claim()), WriteApplied::No));
-    let (mut log, records) = load(&mut etcd, &new).unwrap();
+fn append_of_a_fenced_owner_is_rejected() {
+    let (mut etcd, old_token, log) = owned_partition();
+    let new_token = take_over(&mut etcd, 2);
+    let machine = log.append(old_token.clone(), batch(1, &["ma=old"]), 4096).unwrap();
+    let Err(MachineError::Lost { found, landed }) = etcd.run(machine.clone()) else {
+        panic!("the old owner must be fenced")
+    };
+    assert_eq!((found.as_deref(), landed), (Some(new_token.claim()), WriteApplied::No));
+    let (mut log, records) = load(&mut etcd, &new_token).unwrap();
     assert_eq!(records, Vec::<String>::new());
-    // When the new owner has written there, it is as certain; when it has folded and cut, nobody can tell.
-    append(&mut etcd, &new, &mut log, batch(1, &["ma=new"]));
+    // While the new owner's entry is at that position, the old owner can still see that its write was not applied.
+    append(&mut etcd, &new_token, &mut log, batch(1, &["ma=new"]));
     assert!(matches!(etcd.run(machine.clone()), Err(MachineError::Lost { landed: WriteApplied::No, .. })));
-    append(&mut etcd, &new, &mut log, batch(2, &["ma=newer"]));
-    append(&mut etcd, &new, &mut log, batch(3, &["ma=newest"]));
-    compact(&mut etcd, &new, &mut log);
+    // Once compaction has truncated the log, that evidence is gone.
+    append(&mut etcd, &new_token, &mut log, batch(2, &["ma=newer"]));
+    append(&mut etcd, &new_token, &mut log, batch(3, &["ma=newest"]));
+    compact(&mut etcd, &new_token, &mut log);
     assert!(matches!(etcd.run(machine), Err(MachineError::Lost { landed: WriteApplied::Unknown, .. })));
-    assert_eq!(load(&mut etcd, &new).unwrap().1, ["ma=newest"]);
+    assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["ma=newest"]);
 }
 
 #[test]
-fn a_late_duplicate_does_not_land_when_a_fold_has_cut_its_entry() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    let late = log.append(hold.clone(), batch(1, &["ma=old"]), 4096).unwrap().command();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=old"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["ma=2"]));
-    append(&mut etcd, &hold, &mut log, batch(3, &["ma=new"]));
-    compact(&mut etcd, &hold, &mut log);
-    assert_eq!(etcd.get(&keys().entry(partition(0), Seq(1))), None, "its place is free");
-    assert!(!etcd.txn(&late).unwrap().succeeded);
-    append(&mut etcd, &hold, &mut log, batch(4, &["mb=1"]));
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, ["ma=new", "mb=1"]);
+fn delayed_duplicate_is_rejected_after_compaction_has_deleted_its_entry() {
+    let (mut etcd, token, mut log) = owned_partition();
+    let duplicate = log.append(token.clone(), batch(1, &["ma=old"]), 4096).unwrap().command();
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=old"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["ma=2"]));
+    append(&mut etcd, &token, &mut log, batch(3, &["ma=new"]));
+    compact(&mut etcd, &token, &mut log);
+    assert_eq!(etcd.get(&keys().entry(partition(0), Seq(1))), None, "compaction must have freed the position");
+    assert!(!etcd.txn(&duplicate).unwrap().succeeded);
+    append(&mut etcd, &token, &mut log, batch(4, &["mb=1"]));
+    assert_eq!(load(&mut etcd, &token).unwrap().1, ["ma=new", "mb=1"]);
 }
 
 #[test]
-fn a_batch_counts_when_all_its_parts_are_there() {
-    let (mut etcd, old, log) = owned_partition();
+fn split_batch_is_loaded_only_if_all_its_parts_were_written() {
+    let (mut etcd, old_token, log) = owned_partition();
     let large = batch(1, &["ma=11111111", "mb=22222222", "mc=33333333"]);
-    let mut machine = log.append(old, large.clone(), 70).unwrap();
+    // At 70 bytes per entry, the batch has three parts. The owner crashes after it has written two.
+    let mut machine = log.append(old_token, large.clone(), 70).unwrap();
     for _ in 0..2 {
-        let answer = etcd.txn(&machine.command()).unwrap();
-        machine.answer(answer).unwrap();
+        let response = etcd.txn(&machine.command()).unwrap();
+        machine.answer(response).unwrap();
     }
-    // Its owner dies before the last part.
-    let new = take_over(&mut etcd, 2);
-    let (mut log, records) = load(&mut etcd, &new).unwrap();
+    let new_token = take_over(&mut etcd, 2);
+    let (mut log, records) = load(&mut etcd, &new_token).unwrap();
     assert_eq!((records, log.next()), (Vec::new(), Seq(3)));
-    append(&mut etcd, &new, &mut log, batch(1, &["md=1"]));
-    assert_eq!(load(&mut etcd, &new).unwrap().1, ["md=1"]);
-    let appended = etcd.run(log.append(new.clone(), batch(2, &["ma=1", "mb=22222222", "mc=33333333"]), 70).unwrap());
+    append(&mut etcd, &new_token, &mut log, batch(1, &["md=1"]));
+    assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["md=1"]);
+    // A split batch with all three parts is loaded.
+    let appended =
+        etcd.run(log.append(new_token.clone(), batch(2, &["ma=1", "mb=22222222", "mc=33333333"]), 70).unwrap());
     log.finish_append(appended.unwrap());
     assert_eq!(log.next(), Seq(7));
-    assert_eq!(load(&mut etcd, &new).unwrap().1, ["ma=1", "mb=22222222", "mc=33333333", "md=1"]);
+    assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["ma=1", "mb=22222222", "mc=33333333", "md=1"]);
 }
 
 #[test]
-fn an_owner_whose_last_entry_is_gone_has_met_a_restored_etcd() {
-    let (mut etcd, hold, mut log) = owned_partition();
+fn owner_detects_a_restored_etcd_when_it_appends_or_compacts() {
+    let (mut etcd, token, mut log) = owned_partition();
     let snapshot = etcd.clone();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=1"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["ma=2"]));
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=1"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["ma=2"]));
+    // The owner's previous entry is missing.
     let mut restored = snapshot.clone();
-    let machine = log.append(hold.clone(), batch(3, &["ma=3"]), 4096).unwrap();
+    let machine = log.append(token.clone(), batch(3, &["ma=3"]), 4096).unwrap();
     let lost = MachineError::Restored("the log has lost entries that its owner has written");
     assert_eq!(restored.run(machine.clone()), Err(lost));
-    let mut strange = snapshot;
+    // The owner's next position is taken, although its claim is unchanged.
+    let mut diverged = snapshot;
     let put = |seq| Op::put(keys().entry(partition(0), Seq(seq)), "strange".into());
-    strange.txn(&Txn { then: vec![put(2), put(3)], ..Txn::default() }).unwrap();
-    assert_eq!(strange.run(machine), Err(MachineError::Restored("the log has an entry that its owner did not write")));
-    // A fold finds it, too.
-    append(&mut etcd, &hold, &mut log, batch(3, &["ma=3"]));
-    let before = etcd.clone();
-    compact(&mut etcd, &hold, &mut log);
-    append(&mut etcd, &hold, &mut log, batch(4, &["ma=4"]));
-    let mut restored = before;
-    let folding = log.start_compaction(hold).unwrap();
+    diverged.txn(&Txn { then: vec![put(2), put(3)], ..Txn::default() }).unwrap();
+    assert_eq!(diverged.run(machine), Err(MachineError::Restored("the log has an entry that its owner did not write")));
+    // A compaction detects a restore to a point before the previous compaction.
+    append(&mut etcd, &token, &mut log, batch(3, &["ma=3"]));
+    let before_compaction = etcd.clone();
+    compact(&mut etcd, &token, &mut log);
+    append(&mut etcd, &token, &mut log, batch(4, &["ma=4"]));
+    let mut restored = before_compaction;
+    let compaction = log.start_compaction(token).unwrap();
     assert_eq!(
-        restored.run(folding),
+        restored.run(compaction),
         Err(MachineError::Restored("the log compaction counter differs from the owner's"))
     );
 }

@@ -1,3 +1,8 @@
+//! Claiming, confirming and releasing a partition, and the checks when a node starts.
+//!
+//! A partition's *claim* is the etcd value that names its owner. Its *load number*, the field `loads`, grows with each
+//! claim, like a leader epoch in Kafka.
+
 use ratified_cluster::{
     Seq,
     machine::{Machine, MachineError, WriteApplied},
@@ -11,34 +16,34 @@ use crate::support::{
 };
 
 #[test]
-fn the_first_claim_begins_the_log_and_the_next_one_leaves_it_alone() {
+fn only_the_first_claim_creates_the_log_and_the_compaction_state() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
-    let hold = claim(&mut etcd, 0, 1, 10);
+    let token = claim(&mut etcd, 0, 1, 10);
     assert!(etcd.get(&keys().entry(partition(0), Seq(0))).is_some());
     assert!(etcd.get(&keys().compaction_state(partition(0))).is_some());
     etcd.set(keys().compaction_state(partition(0)), Some("counted".into()));
-    etcd.run(ReleasePartition::new(hold, nonce(11))).unwrap();
+    etcd.run(ReleasePartition::new(token, nonce(11))).unwrap();
     claim(&mut etcd, 0, 1, 12);
     assert_eq!(etcd.get(&keys().compaction_state(partition(0))), Some(&"counted".into()));
 }
 
 #[test]
-fn loads_grow_with_each_claim_and_are_above_the_revision_it_was_decided_at() {
+fn load_number_exceeds_the_previous_one_and_is_at_least_the_revision_of_the_view() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let seen = read_view(&mut etcd).revision;
+    let view_revision = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
-    assert_eq!(first.claim().loads, seen.0);
+    assert_eq!(first.claim().loads, view_revision.0);
     etcd.run(ReleasePartition::new(first, nonce(11))).unwrap();
-    // As in an etcd that was restored: few revisions, and claims that have seen many.
-    let far = Claim { loads: 1000, tenure: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
-    etcd.set(keys().claim(partition(0)), Some(far.encode()));
+    // After a restore, the stored load number can be far above etcd's revision.
+    let high_claim = Claim { loads: 1000, tenure: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
+    etcd.set(keys().claim(partition(0)), Some(high_claim.encode()));
     assert_eq!(claim(&mut etcd, 0, 1, 13).claim().loads, 1001);
 }
 
 #[test]
-fn of_two_who_saw_the_same_one_gets_it() {
+fn only_one_of_two_claims_from_the_same_view_succeeds() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
@@ -48,22 +53,22 @@ fn of_two_who_saw_the_same_one_gets_it() {
 }
 
 #[test]
-fn who_holds_a_partition_and_is_a_member_again_keeps_it() {
+fn owner_that_rejoins_before_a_takeover_keeps_its_partition() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
-    let hold = claim(&mut etcd, 0, 1, 10);
+    let token = claim(&mut etcd, 0, 1, 10);
     expire_lease(&mut etcd, 1);
-    let without = read_view(&mut etcd);
+    let view_without_owner = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
-    assert_eq!(etcd.run(claim_machine(&without, 0, 2, 20)), Ok(ClaimResult::Missed));
-    assert_eq!(etcd.run(ConfirmOwnership::new(hold)), Ok(()));
+    assert_eq!(etcd.run(claim_machine(&view_without_owner, 0, 2, 20)), Ok(ClaimResult::Missed));
+    assert_eq!(etcd.run(ConfirmOwnership::new(token)), Ok(()));
     expire_lease(&mut etcd, 1);
-    assert!(matches!(etcd.run(claim_machine(&without, 0, 2, 21)), Ok(ClaimResult::Ours(..))));
+    assert!(matches!(etcd.run(claim_machine(&view_without_owner, 0, 2, 21)), Ok(ClaimResult::Ours(..))));
 }
 
 #[test]
-fn who_is_no_member_or_sees_another_cluster_gets_nothing() {
+fn claim_fails_if_the_node_is_not_a_member_or_the_metadata_has_changed() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let view = read_view(&mut etcd);
@@ -76,60 +81,62 @@ fn who_is_no_member_or_sees_another_cluster_gets_nothing() {
 }
 
 #[test]
-fn a_claim_whose_answer_was_lost_is_ours_when_it_is_asked_again() {
+fn retried_claim_succeeds_if_the_first_attempt_was_applied() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let view = read_view(&mut etcd);
     let machine = claim_machine(&view, 0, 1, 10);
+    // etcd applies the first attempt, but its response is lost.
     etcd.txn(&machine.command()).unwrap();
-    let Ok(ClaimResult::Ours(hold)) = etcd.run(machine) else { panic!("it is ours") };
-    assert_eq!(etcd.run(ConfirmOwnership::new(*hold)), Ok(()));
+    let Ok(ClaimResult::Ours(token)) = etcd.run(machine) else { panic!("the retry must recognize its own claim") };
+    assert_eq!(etcd.run(ConfirmOwnership::new(*token)), Ok(()));
 }
 
 #[test]
-fn an_owner_that_was_overtaken_has_no_proof_and_frees_nothing() {
+fn fenced_owner_can_neither_confirm_ownership_nor_release_the_new_claim() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
-    let old = claim(&mut etcd, 0, 1, 10);
+    let old_token = claim(&mut etcd, 0, 1, 10);
     expire_lease(&mut etcd, 1);
-    let new = claim(&mut etcd, 0, 2, 20);
-    let found = Some(Box::new(new.claim().clone()));
+    let new_token = claim(&mut etcd, 0, 2, 20);
+    let found = Some(Box::new(new_token.claim().clone()));
     assert_eq!(
-        etcd.run(ConfirmOwnership::new(old.clone())),
+        etcd.run(ConfirmOwnership::new(old_token.clone())),
         Err(MachineError::Lost { found, landed: WriteApplied::No })
     );
-    etcd.run(ReleasePartition::new(old, nonce(11))).unwrap();
-    assert_eq!(etcd.run(ConfirmOwnership::new(new)), Ok(()));
+    etcd.run(ReleasePartition::new(old_token, nonce(11))).unwrap();
+    assert_eq!(etcd.run(ConfirmOwnership::new(new_token)), Ok(()));
 }
 
 #[test]
-fn a_node_frees_what_it_holds_without_knowing() {
+fn node_without_a_token_releases_its_claim_from_the_view() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
-    let seen = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
-    etcd.run(ReleasePartition::from_view(keys(), partition(0), seen, nonce(11))).unwrap();
+    let current = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
+    etcd.run(ReleasePartition::from_view(keys(), partition(0), current, nonce(11))).unwrap();
     assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, ClaimState::Free);
 }
 
 #[test]
-fn a_cluster_is_made_once() {
+fn second_bootstrap_returns_the_existing_cluster() {
     let mut etcd = bootstrapped_etcd(16);
-    let mut other = read_view(&mut etcd).meta.record;
-    other.partitions = 8.try_into().unwrap();
-    let found = etcd.run(BootstrapCluster::new(keys(), other)).unwrap();
-    assert_eq!(found.record.partitions.count(), 16);
+    let mut other_meta = read_view(&mut etcd).meta.record;
+    other_meta.partitions = 8.try_into().unwrap();
+    let existing = etcd.run(BootstrapCluster::new(keys(), other_meta)).unwrap();
+    assert_eq!(existing.record.partitions.count(), 16);
 }
 
 #[test]
-fn an_etcd_that_passes_over_compares_is_refused() {
+fn probe_rejects_an_etcd_that_ignores_compares() {
     let mut etcd = bootstrapped_etcd(1);
     assert_eq!(etcd.run(ProbeCompares(keys())), Ok(()));
     let mut machine = ProbeCompares(keys());
-    let mut without = machine.command();
-    without.compares.clear();
-    without.then = std::mem::take(&mut without.otherwise);
-    let answer = etcd.txn(&without).unwrap();
-    assert!(matches!(machine.answer(answer), Err(MachineError::Refused(_))));
+    // Make the reads of the failure branch succeed, as they would if the compare were ignored.
+    let mut unconditional = machine.command();
+    unconditional.compares.clear();
+    unconditional.then = std::mem::take(&mut unconditional.otherwise);
+    let response = etcd.txn(&unconditional).unwrap();
+    assert!(matches!(machine.answer(response), Err(MachineError::Refused(_))));
 }

@@ -1,3 +1,7 @@
+//! Log compaction: it copies the latest value of each record from a partition's log to its *map*, then truncates the
+//! log. The map has one etcd key for each record, except that a client's `c<client>/...` records share one, its *cell*.
+//! The key `fold/<partition>` holds the compaction count.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -14,162 +18,175 @@ use ratified_etcd_model::Etcd;
 
 use crate::support::{append, batch, compact, keys, load, owned_partition, partition, take_over};
 
-fn entries(etcd: &Etcd) -> Vec<Seq> {
+/// Returns the positions of the entries in partition 0's log.
+fn log_positions(etcd: &Etcd) -> Vec<Seq> {
     let log = etcd.range(&keys().log(partition(0)));
     log.iter().map(|(key, _)| keys().parse_entry(partition(0), key).unwrap()).collect()
 }
 
-fn map(etcd: &Etcd) -> Vec<Bytes> {
+/// Returns the etcd keys of partition 0's map.
+fn map_keys(etcd: &Etcd) -> Vec<Bytes> {
     etcd.range(&keys().map(partition(0))).into_iter().map(|(key, _)| key).collect()
 }
 
 #[test]
-fn a_fold_brings_what_is_last_into_the_map_and_leaves_the_newest_batch_in_the_log() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "ca/1=x", "ca/2=x", "cb/1=x", "pa/1=x"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["ma=2", "ca/1", "ca/3=y"]));
-    compact(&mut etcd, &hold, &mut log);
-    assert_eq!(entries(&etcd), [Seq(2)]);
-    assert_eq!(map(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
+fn compaction_writes_the_latest_values_to_the_map_and_keeps_the_newest_batch() {
+    let (mut etcd, token, mut log) = owned_partition();
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=1", "ca/1=x", "ca/2=x", "cb/1=x", "pa/1=x"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["ma=2", "ca/1", "ca/3=y"]));
+    compact(&mut etcd, &token, &mut log);
+    assert_eq!(log_positions(&etcd), [Seq(2)]);
+    assert_eq!(map_keys(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
     let expected = ["ca/2=x", "ca/3=y", "cb/1=x", "ma=2", "pa/1=x"];
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, expected);
-    assert!(log.start_compaction(hold.clone()).is_none(), "all is folded");
-    append(&mut etcd, &hold, &mut log, batch(3, &["ca/2", "ca/3", "cb/1=z", "pa/1"]));
-    compact(&mut etcd, &hold, &mut log);
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, ["cb/1=z", "ma=2"]);
-    assert!(etcd.get(b"r/map/00/\0a").is_none(), "an empty cell is removed");
+    assert_eq!(load(&mut etcd, &token).unwrap().1, expected);
+    assert!(log.start_compaction(token.clone()).is_none(), "every batch is already compacted");
+    append(&mut etcd, &token, &mut log, batch(3, &["ca/2", "ca/3", "cb/1=z", "pa/1"]));
+    compact(&mut etcd, &token, &mut log);
+    assert_eq!(load(&mut etcd, &token).unwrap().1, ["cb/1=z", "ma=2"]);
+    assert!(etcd.get(b"r/map/00/\0a").is_none(), "an empty cell must be deleted");
 }
 
 #[test]
-fn what_began_and_ended_since_the_last_fold_is_not_removed_from_the_map() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    append(&mut etcd, &hold, &mut log, batch(1, &["pa/1=x", "pa/2=x", "pa/3=x"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["pa/1"]));
-    let changed = |op: &Op| match op {
+fn compaction_deletes_a_record_only_if_it_reached_the_map() {
+    let (mut etcd, token, mut log) = owned_partition();
+    append(&mut etcd, &token, &mut log, batch(1, &["pa/1=x", "pa/2=x", "pa/3=x"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["pa/1"]));
+    let put_key = |op: &Op| match op {
         Op::Put { key, .. } => key.clone(),
-        other => panic!("nothing is removed or read: {other:?}"),
+        other => panic!("the compaction must only put keys: {other:?}"),
     };
-    let Txn { then, .. } = log.start_compaction(hold.clone()).unwrap().command();
-    assert_eq!(then.iter().map(changed).collect::<Vec<_>>(), ["r/map/00/pa/2", "r/map/00/pa/3", "r/fold/00"]);
-    compact(&mut etcd, &hold, &mut log);
-    append(&mut etcd, &hold, &mut log, batch(3, &["pa/2"]));
-    compact(&mut etcd, &hold, &mut log);
-    assert_eq!(map(&etcd), ["r/map/00/pa/3"], "this one was there");
-    append(&mut etcd, &hold, &mut log, batch(4, &["pa/3"]));
-    let heir = take_over(&mut etcd, 2);
-    let mut log = load(&mut etcd, &heir).unwrap().0;
-    compact(&mut etcd, &heir, &mut log);
-    assert_eq!(map(&etcd), Vec::<Bytes>::new(), "an heir knows what is there");
+    let Txn { then, .. } = log.start_compaction(token.clone()).unwrap().command();
+    assert_eq!(then.iter().map(put_key).collect::<Vec<_>>(), ["r/map/00/pa/2", "r/map/00/pa/3", "r/fold/00"]);
+    compact(&mut etcd, &token, &mut log);
+    append(&mut etcd, &token, &mut log, batch(3, &["pa/2"]));
+    compact(&mut etcd, &token, &mut log);
+    assert_eq!(map_keys(&etcd), ["r/map/00/pa/3"], "`pa/2` was in the map, so it must be deleted");
+    append(&mut etcd, &token, &mut log, batch(4, &["pa/3"]));
+    let new_token = take_over(&mut etcd, 2);
+    let mut log = load(&mut etcd, &new_token).unwrap().0;
+    compact(&mut etcd, &new_token, &mut log);
+    assert_eq!(map_keys(&etcd), Vec::<Bytes>::new(), "a new owner must know which keys the map has");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Records are written and removed, folds end or die half-way, owners follow each other.
+    /// Each step writes or deletes a record (actions 0 to 5), runs a compaction (6 and 7), or interrupts a compaction
+    /// with a takeover (8).
     #[test]
-    fn whoever_reads_a_partition_reads_what_was_written_last(steps in vec((0..9_u8, 0..5_usize, 0..3_u8), 1..60)) {
-        let (mut etcd, mut hold, mut log) = owned_partition();
-        let (mut number, mut owner, mut expected) = (0, 1, BTreeMap::new());
-        for (what, key, value) in steps {
-            let folding = log.start_compaction(hold.clone()).filter(|_| what > 5);
-            match (what, folding) {
+    fn load_always_returns_the_latest_written_values(steps in vec((0..9_u8, 0..5_usize, 0..3_u8), 1..60)) {
+        let (mut etcd, mut token, mut log) = owned_partition();
+        let mut batch_number = 0;
+        let mut owner = 1;
+        let mut expected = BTreeMap::new();
+        for (action, key, value) in steps {
+            let compaction = log.start_compaction(token.clone()).filter(|_| action > 5);
+            match (action, compaction) {
                 (0..=5, _) => {
                     let key = ["ca/1", "ca/2", "ma", "pa/1", "pa/2"][key];
                     let text = if value == 0 { key.to_owned() } else { format!("{key}={value}") };
-                    number += 1;
-                    append(&mut etcd, &hold, &mut log, batch(number, &[&text]));
-                    if value == 0 { expected.remove(key) } else { expected.insert(key, text) };
+                    batch_number += 1;
+                    append(&mut etcd, &token, &mut log, batch(batch_number, &[&text]));
+                    if value == 0 {
+                        expected.remove(key);
+                    } else {
+                        expected.insert(key, text);
+                    }
                 }
-                (6..=7, Some(folding)) => log.finish_compaction(etcd.run(folding).unwrap()),
+                (6..=7, Some(compaction)) => log.finish_compaction(etcd.run(compaction).unwrap()),
                 (6..=7, None) => {}
-                (_, folding) => {
-                    if let Some(mut folding) = folding {
+                (_, compaction) => {
+                    if let Some(mut compaction) = compaction {
                         for _ in 0..=value {
-                            let answer = etcd.txn(&folding.command()).unwrap();
-                            if let Progress::Done(_) = folding.answer(answer).unwrap() {
+                            let response = etcd.txn(&compaction.command()).unwrap();
+                            if let Progress::Done(_) = compaction.answer(response).unwrap() {
                                 break;
                             }
                         }
                     }
                     owner += 1;
-                    hold = take_over(&mut etcd, owner);
-                    log = load(&mut etcd, &hold).unwrap().0;
+                    token = take_over(&mut etcd, owner);
+                    log = load(&mut etcd, &token).unwrap().0;
                 }
             }
-            let read = load(&mut etcd, &hold).unwrap().1;
-            prop_assert_eq!(read, expected.values().cloned().collect::<Vec<_>>());
+            let records = load(&mut etcd, &token).unwrap().1;
+            prop_assert_eq!(records, expected.values().cloned().collect::<Vec<_>>());
         }
     }
 }
 
 #[test]
-fn what_is_appended_while_a_fold_is_under_way_stays_in_the_log() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=1"]));
-    append(&mut etcd, &hold, &mut log, batch(2, &["mb=1"]));
-    let folding = log.start_compaction(hold.clone()).unwrap();
-    append(&mut etcd, &hold, &mut log, batch(3, &["ma=3", "mb"]));
-    log.finish_compaction(etcd.run(folding).unwrap());
-    assert_eq!((entries(&etcd), log.uncompacted_bytes()), (vec![Seq(2), Seq(3)], 5));
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, ["ma=3"]);
+fn batch_appended_during_a_compaction_stays_in_the_log() {
+    let (mut etcd, token, mut log) = owned_partition();
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=1"]));
+    append(&mut etcd, &token, &mut log, batch(2, &["mb=1"]));
+    let compaction = log.start_compaction(token.clone()).unwrap();
+    append(&mut etcd, &token, &mut log, batch(3, &["ma=3", "mb"]));
+    log.finish_compaction(etcd.run(compaction).unwrap());
+    assert_eq!((log_positions(&etcd), log.uncompacted_bytes()), (vec![Seq(2), Seq(3)], 5));
+    assert_eq!(load(&mut etcd, &token).unwrap().1, ["ma=3"]);
 }
 
-/// Whenever a fold dies, another owner reads the same; and no write of it lands late.
+/// After each step, a new owner takes over a copy of etcd. It must load the same records, and delayed duplicates of the
+/// old owner's writes must have no effect.
 #[test]
-fn a_fold_may_die_anywhere() {
-    let (mut etcd, hold, mut log) = owned_partition();
+fn compaction_can_be_interrupted_at_any_step() {
+    let (mut etcd, token, mut log) = owned_partition();
     for n in 1..=60 {
         let text = [format!("ca{n}/1={n}"), format!("ma={n}"), format!("pa{n}={n}")];
-        append(&mut etcd, &hold, &mut log, batch(n, &text.each_ref().map(String::as_str)));
+        append(&mut etcd, &token, &mut log, batch(n, &text.each_ref().map(String::as_str)));
     }
-    let expected = load(&mut etcd, &hold).unwrap().1;
-    let mut folding = log.start_compaction(hold.clone()).unwrap();
+    let expected = load(&mut etcd, &token).unwrap().1;
+    let mut compaction = log.start_compaction(token.clone()).unwrap();
     let mut sent = Vec::new();
     loop {
-        let mut died = etcd.clone();
-        let new = take_over(&mut died, 2);
-        let (mut its, records) = load(&mut died, &new).unwrap();
+        let mut copy = etcd.clone();
+        let new_token = take_over(&mut copy, 2);
+        let (mut new_log, records) = load(&mut copy, &new_token).unwrap();
         assert_eq!(records, expected);
-        append(&mut died, &new, &mut its, batch(61, &["ma=new", "ca1/1=new"]));
-        compact(&mut died, &new, &mut its);
-        let after = load(&mut died, &new).unwrap().1;
-        for late in &sent {
-            let _ = died.txn(late);
+        append(&mut copy, &new_token, &mut new_log, batch(61, &["ma=new", "ca1/1=new"]));
+        compact(&mut copy, &new_token, &mut new_log);
+        let after = load(&mut copy, &new_token).unwrap().1;
+        for delayed in &sent {
+            let _ = copy.txn(delayed);
         }
-        assert_eq!(load(&mut died, &new).unwrap().1, after);
-        let txn = folding.command();
-        let answer = etcd.txn(&txn).unwrap();
+        assert_eq!(load(&mut copy, &new_token).unwrap().1, after);
+        let txn = compaction.command();
+        let response = etcd.txn(&txn).unwrap();
         sent.push(txn);
-        if let Progress::Done(folded) = folding.answer(answer).unwrap() {
-            log.finish_compaction(folded);
+        if let Progress::Done(finished) = compaction.answer(response).unwrap() {
+            log.finish_compaction(finished);
             break;
         }
     }
-    assert_eq!(sent.len(), 5, "two reads of cells, two writes, the cut");
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, expected);
-    // Nor does a late one land on what the same owner has folded since.
-    append(&mut etcd, &hold, &mut log, batch(61, &["ma=new", "ca1/1=new"]));
-    compact(&mut etcd, &hold, &mut log);
-    let after = load(&mut etcd, &hold).unwrap().1;
-    for late in &sent {
-        assert!(late.compares.is_empty() || !etcd.txn(late).unwrap().succeeded);
+    assert_eq!(sent.len(), 5, "expected two reads of cells, two writes and the truncation");
+    assert_eq!(load(&mut etcd, &token).unwrap().1, expected);
+    // A delayed write is also rejected after a later compaction by the same owner. Only reads have no compares.
+    append(&mut etcd, &token, &mut log, batch(61, &["ma=new", "ca1/1=new"]));
+    compact(&mut etcd, &token, &mut log);
+    let after = load(&mut etcd, &token).unwrap().1;
+    for delayed in &sent {
+        assert!(delayed.compares.is_empty() || !etcd.txn(delayed).unwrap().succeeded);
     }
-    assert_eq!(load(&mut etcd, &hold).unwrap().1, after);
+    assert_eq!(load(&mut etcd, &token).unwrap().1, after);
 }
 
 #[test]
-fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=1", "ca/1=1"]));
-    let mut folding = log.start_compaction(hold).unwrap();
+fn retried_compaction_write_succeeds_if_the_first_attempt_was_applied() {
+    let (mut etcd, token, mut log) = owned_partition();
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=1", "ca/1=1"]));
+    let mut compaction = log.start_compaction(token).unwrap();
     let mut writes = 0;
     loop {
-        let txn = folding.command();
+        let txn = compaction.command();
+        // Send each transaction twice, and use only the second response. The two differ only for a write.
         let first = etcd.txn(&txn).unwrap();
         let second = etcd.txn(&txn).unwrap();
-        writes += u32::from(first != second);
-        if let Progress::Done(folded) = folding.answer(second).unwrap() {
-            log.finish_compaction(folded);
+        if first != second {
+            writes += 1;
+        }
+        if let Progress::Done(finished) = compaction.answer(second).unwrap() {
+            log.finish_compaction(finished);
             break;
         }
     }
@@ -177,19 +194,19 @@ fn a_write_of_a_fold_whose_answer_was_lost_is_found_to_have_landed() {
 }
 
 #[test]
-fn an_owner_that_was_overtaken_folds_nothing() {
-    let (mut etcd, old, mut log) = owned_partition();
-    append(&mut etcd, &old, &mut log, batch(1, &["ma=1"]));
-    let folding = log.start_compaction(old).unwrap();
+fn compaction_of_a_fenced_owner_changes_nothing() {
+    let (mut etcd, old_token, mut log) = owned_partition();
+    append(&mut etcd, &old_token, &mut log, batch(1, &["ma=1"]));
+    let compaction = log.start_compaction(old_token).unwrap();
     take_over(&mut etcd, 2);
     let before = etcd.clone();
-    assert!(matches!(etcd.run(folding), Err(MachineError::Lost { .. })));
+    assert!(matches!(etcd.run(compaction), Err(MachineError::Lost { .. })));
     assert_eq!(etcd, before);
 }
 
 #[test]
-fn what_a_fold_writes_at_once_is_bounded() {
-    let (mut etcd, hold, mut log) = owned_partition();
+fn compaction_writes_stay_within_the_transaction_limits() {
+    let (mut etcd, token, mut log) = owned_partition();
     let value = "x".repeat(3000);
     let mut changes = BTreeMap::new();
     for n in 0..400 {
@@ -198,41 +215,47 @@ fn what_a_fold_writes_at_once_is_bounded() {
     }
     let change = |(key, value): (String, String)| Change { key: key.into(), value: Some(value.into()) };
     let large = Batch { number: 1, changes: changes.into_iter().map(change).collect() };
-    let appended = etcd.run(log.append(hold.clone(), large, 1 << 20).unwrap()).unwrap();
+    let appended = etcd.run(log.append(token.clone(), large, 1 << 20).unwrap()).unwrap();
     log.finish_append(appended);
-    let mut folding = log.start_compaction(hold).unwrap();
-    let (mut most, mut writes) = ((0, 0), 0);
+    let mut compaction = log.start_compaction(token).unwrap();
+    let mut max_operations = 0;
+    let mut max_bytes = 0;
+    let mut writes = 0;
     loop {
-        let Txn { then, .. } = folding.command();
+        let Txn { then, .. } = compaction.command();
         if then.iter().any(|op| !matches!(op, Op::Range { .. })) {
-            most = (most.0.max(then.len()), most.1.max(then.iter().map(Op::bytes).sum()));
+            max_operations = then.len().max(max_operations);
+            max_bytes = then.iter().map(Op::bytes).sum::<usize>().max(max_bytes);
             writes += 1;
         }
-        let answer = etcd.txn(&folding.command()).unwrap();
-        if let Progress::Done(_) = folding.answer(answer).unwrap() {
+        let response = etcd.txn(&compaction.command()).unwrap();
+        if let Progress::Done(_) = compaction.answer(response).unwrap() {
             break;
         }
     }
-    assert_eq!(most.0, MAX_TXN_OPERATIONS);
-    assert!(most.1 <= MAX_COMPACTION_TXN_BYTES + 100, "{most:?}");
-    assert_eq!(writes, 10, "800 records, 99 at once, and the cut");
+    assert_eq!(max_operations, MAX_TXN_OPERATIONS);
+    assert!(max_bytes <= MAX_COMPACTION_TXN_BYTES + 100, "a write had {max_bytes} bytes");
+    assert_eq!(writes, 10, "expected 800 records in writes of 99, and the truncation");
 }
 
 #[test]
-fn a_log_is_folded_when_it_is_long_and_waited_for_when_it_is_four_times_that() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    let (bytes, entries) =
-        (CompactionThresholds { bytes: 10, entries: 1000 }, CompactionThresholds { bytes: 1000, entries: 3 });
-    let mut seen = Vec::new();
+fn compaction_starts_at_a_threshold_and_appends_wait_at_four_times_that() {
+    let (mut etcd, token, mut log) = owned_partition();
+    let by_bytes = CompactionThresholds { bytes: 10, entries: 1000 };
+    let by_entries = CompactionThresholds { bytes: 1000, entries: 3 };
+    // The four conditions after each append.
+    let mut conditions = Vec::new();
     for n in 1..=12 {
-        append(&mut etcd, &hold, &mut log, batch(n, &["m=123"]));
-        let (wants, waits) = (
-            [&bytes, &entries].map(|l| log.needs_compaction(l)),
-            [&bytes, &entries].map(|l| log.must_wait_for_compaction(l)),
-        );
-        seen.push([wants[0], waits[0], wants[1], waits[1]]);
+        append(&mut etcd, &token, &mut log, batch(n, &["m=123"]));
+        conditions.push([
+            log.needs_compaction(&by_bytes),
+            log.must_wait_for_compaction(&by_bytes),
+            log.needs_compaction(&by_entries),
+            log.must_wait_for_compaction(&by_entries),
+        ]);
     }
-    let first = [0, 1, 2, 3].map(|which| seen.iter().position(|is| is[which]).map(|at| at + 1));
-    // Of 4 bytes each; and the entry that the log began with counts.
-    assert_eq!(first, [Some(3), Some(10), Some(2), Some(11)]);
+    let appends_until_true =
+        [0, 1, 2, 3].map(|column| conditions.iter().position(|row| row[column]).map(|index| index + 1));
+    // Each batch has 4 bytes. The empty entry that starts a log counts as an entry.
+    assert_eq!(appends_until_true, [Some(3), Some(10), Some(2), Some(11)]);
 }

@@ -1,3 +1,7 @@
+//! Loading a partition: paging, reading at one revision, fencing, and the detection of corrupt data.
+//!
+//! A load reads the partition's *map*, which holds its compacted records, and then replays its log over them.
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,106 +20,116 @@ use crate::support::{
     take_over,
 };
 
-/// A partition whose map has so many records, and its log so many entries.
-fn filled(records: usize, entries: u64) -> (Etcd, FencingToken, Log) {
-    let (mut etcd, hold, mut log) = owned_partition();
+/// Creates a partition with `records` compacted records and `entries` batches. The first batch writes those records,
+/// and each later batch adds one.
+fn partition_with(records: usize, entries: u64) -> (Etcd, FencingToken, Log) {
+    let (mut etcd, token, mut log) = owned_partition();
     let records: Vec<_> = (0..records).map(|n| format!("m{n:04}={n}")).collect();
     let texts: Vec<_> = records.iter().map(String::as_str).collect();
-    append(&mut etcd, &hold, &mut log, batch(1, &texts));
-    compact(&mut etcd, &hold, &mut log);
+    append(&mut etcd, &token, &mut log, batch(1, &texts));
+    compact(&mut etcd, &token, &mut log);
     for n in 2..=entries {
-        append(&mut etcd, &hold, &mut log, batch(n, &[&format!("n{n:03}={n}")]));
+        append(&mut etcd, &token, &mut log, batch(n, &[&format!("n{n:03}={n}")]));
     }
-    (etcd, hold, log)
+    (etcd, token, log)
 }
 
-/// How many answers a load takes while etcd forgets its history after each, and how many records it reads.
-fn load_while_compacted(mut etcd: Etcd, hold: FencingToken) -> Option<(usize, usize)> {
-    let mut exchange = Driver::new(LoadPartition::new(hold, Partitions::ONE, LAYOUT), Duration::ZERO);
-    (1..=20).find_map(|asked| {
-        let txn = exchange.command(Duration::ZERO, etcd.revision());
-        let answer = etcd.txn(&txn);
+/// Loads a partition while etcd discards its old revisions after every response.
+///
+/// Returns the number of requests and the number of records, or `None` if the load does not finish in 20 requests.
+fn load_while_history_is_compacted(mut etcd: Etcd, token: FencingToken) -> Option<(usize, usize)> {
+    let mut driver = Driver::new(LoadPartition::new(token, Partitions::ONE, LAYOUT), Duration::ZERO);
+    for request_count in 1..=20 {
+        let txn = driver.command(Duration::ZERO, etcd.revision());
+        let result = etcd.txn(&txn);
         etcd.set("other".into(), Some("1".into()));
         etcd.compact(etcd.revision());
-        match exchange.handle_response(Duration::ZERO, answer).unwrap() {
-            NextAction::Done(loaded) => Some((asked, loaded.records.len())),
-            _ => None,
+        if let NextAction::Done(loaded) = driver.handle_response(Duration::ZERO, result).unwrap() {
+            return Some((request_count, loaded.records.len()));
         }
-    })
+    }
+    None
 }
 
 #[test]
-fn it_reads_in_pages_and_what_is_acknowledged_before_the_claim_is_there() {
-    let (mut etcd, _, _) = filled(1200, 300);
-    let new = take_over(&mut etcd, 2);
-    let loaded = load(&mut etcd, &new).unwrap().1;
+fn paged_load_returns_everything_acknowledged_before_the_claim() {
+    let (mut etcd, _, _) = partition_with(1200, 300);
+    let new_token = take_over(&mut etcd, 2);
+    let loaded = load(&mut etcd, &new_token).unwrap().1;
     assert_eq!((loaded.len(), loaded[0].as_str(), loaded[1498].as_str()), (1499, "m0000=0", "n300=300"));
 }
 
 #[test]
-fn what_is_written_while_it_reads_is_not_read_with_the_rest() {
-    let (mut etcd, hold, _) = filled(501, 1);
-    let mut loading = LoadPartition::new(hold, Partitions::ONE, LAYOUT);
-    let answer = etcd.txn(&loading.command()).unwrap();
-    assert_eq!(loading.answer(answer), Ok(Progress::Goes));
+fn load_ignores_writes_made_after_its_first_page() {
+    let (mut etcd, token, _) = partition_with(501, 1);
+    let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
+    let response = etcd.txn(&machine.command()).unwrap();
+    assert_eq!(machine.answer(response), Ok(Progress::Goes));
     etcd.set(keys().record(partition(0), b"mz"), Some("late".into()));
-    assert_eq!(etcd.run(loading).unwrap().records.len(), 501);
+    assert_eq!(etcd.run(machine).unwrap().records.len(), 501);
 }
 
 #[test]
-fn one_answer_is_enough_for_a_small_partition_however_often_history_is_forgotten() {
+fn small_partition_loads_in_one_request_even_if_old_revisions_are_always_compacted() {
     let load = |records, entries| {
-        let (etcd, hold, _) = filled(records, entries);
-        load_while_compacted(etcd, hold)
+        let (etcd, token, _) = partition_with(records, entries);
+        load_while_history_is_compacted(etcd, token)
     };
     assert_eq!([load(500, 1), load(1, 256)], [Some((1, 500)), Some((1, 256))]);
-    assert_eq!([load(501, 1), load(1, 257)], [None, None], "more needs the moment at which it began");
+    assert_eq!([load(501, 1), load(1, 257)], [None, None], "a second page needs the revision of the first");
 }
 
 #[test]
-fn a_load_whose_revision_is_compacted_begins_anew_if_the_partition_is_still_its_own() {
-    let (mut etcd, hold, _) = filled(501, 1);
-    let mut loading = LoadPartition::new(hold, Partitions::ONE, LAYOUT);
-    let answer = etcd.txn(&loading.command()).unwrap();
-    assert_eq!(loading.answer(answer), Ok(Progress::Goes));
+fn load_restarts_when_its_revision_is_compacted_unless_it_is_fenced() {
+    let (mut etcd, token, _) = partition_with(501, 1);
+    let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
+    let response = etcd.txn(&machine.command()).unwrap();
+    assert_eq!(machine.answer(response), Ok(Progress::Goes));
     etcd.set("other".into(), Some("1".into()));
     etcd.compact(etcd.revision());
-    let mut overtaken = etcd.clone();
-    assert_eq!(etcd.run(loading.clone()).unwrap().records.len(), 501);
-    take_over(&mut overtaken, 2);
-    assert!(matches!(overtaken.run(loading), Err(MachineError::Lost { .. })));
+    let mut fenced = etcd.clone();
+    assert_eq!(etcd.run(machine.clone()).unwrap().records.len(), 501);
+    take_over(&mut fenced, 2);
+    assert!(matches!(fenced.run(machine), Err(MachineError::Lost { .. })));
 }
 
-fn damaged(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
+/// Damages a copy of `etcd`, and returns the error that a new owner's load reports, without its common prefix.
+fn load_error_after(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
     let mut copy = etcd.clone();
     damage(&mut copy);
-    let hold = take_over(&mut copy, 2);
-    match load(&mut copy, &hold) {
-        Err(MachineError::Damaged(damage)) => damage.to_string().replace("damaged or unknown data at ", ""),
-        other => panic!("{other:?}"),
+    let token = take_over(&mut copy, 2);
+    match load(&mut copy, &token) {
+        Err(MachineError::Damaged(error)) => error.to_string().replace("damaged or unknown data at ", ""),
+        other => panic!("the load must report damage: {other:?}"),
     }
 }
 
 #[test]
-fn damage_is_refused_with_its_place() {
-    let (mut etcd, hold, mut log) = owned_partition();
+fn load_reports_damage_with_the_affected_key() {
+    let (mut etcd, token, mut log) = owned_partition();
     for n in 1..=3 {
-        append(&mut etcd, &hold, &mut log, batch(n, &["ma=1"]));
+        append(&mut etcd, &token, &mut log, batch(n, &["ma=1"]));
     }
-    let entry = |seq| keys().entry(partition(0), Seq(seq));
-    let place = |seq| format!("r/log/00/{seq:020}");
-    let put = |loads, number, index, seq| {
+    let entry_key = |seq| keys().entry(partition(0), Seq(seq));
+    let key_text = |seq| format!("r/log/00/{seq:020}");
+    // Encodes an empty entry that ends a batch.
+    let encoded = |loads, number, index, seq| {
         let part = Part { loads, batch: number, index, is_last: true };
         Some(Entry { part, changes: Vec::new() }.encode(partition(0), Seq(seq)))
     };
-    let loads = hold.claim().loads;
+    let loads = token.claim().loads;
+    // Each case is a key, its damaged value (`None` deletes it), and the expected error.
     let cases: Vec<(Bytes, Option<Bytes>, String)> = vec![
-        (entry(2), None, format!("{}: entry 2 of the log is missing", place(3))),
-        (entry(0), None, format!("{}: entry 0 of the log is missing", place(1))),
-        (entry(2), etcd.get(&entry(1)).cloned(), format!("{}: checksum mismatch", place(2))),
-        (entry(3), put(loads, 7, 0, 3), format!("{}: the batch number is out of sequence", place(3))),
-        (entry(3), put(loads - 1, 3, 0, 3), format!("{}: the entry was written by a fenced owner", place(3))),
-        (entry(3), put(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", place(3))),
+        (entry_key(2), None, format!("{}: entry 2 of the log is missing", key_text(3))),
+        (entry_key(0), None, format!("{}: entry 0 of the log is missing", key_text(1))),
+        (entry_key(2), etcd.get(&entry_key(1)).cloned(), format!("{}: checksum mismatch", key_text(2))),
+        (entry_key(3), encoded(loads, 7, 0, 3), format!("{}: the batch number is out of sequence", key_text(3))),
+        (
+            entry_key(3),
+            encoded(loads - 1, 3, 0, 3),
+            format!("{}: the entry was written by a fenced owner", key_text(3)),
+        ),
+        (entry_key(3), encoded(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", key_text(3))),
         (keys().compaction_state(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
         (
             keys().record(partition(0), b"\0a"),
@@ -123,32 +137,36 @@ fn damage_is_refused_with_its_place() {
             "r/map/00/\\x00a: unknown version 63 of this record; upgrade ratifyd".to_owned(),
         ),
     ];
-    for (key, value, problem) in cases {
-        assert_eq!(damaged(&mut etcd, |etcd| etcd.set(key, value)), problem);
+    for (key, value, expected_error) in cases {
+        assert_eq!(load_error_after(&mut etcd, |etcd| etcd.set(key, value)), expected_error);
     }
-    let log = etcd.range(&keys().log(partition(0)));
-    let problem = damaged(&mut etcd, |etcd| log.iter().for_each(|(key, _)| etcd.set(key.clone(), None)));
-    assert_eq!(problem, "r/log/00/: the log is missing");
+    let log_entries = etcd.range(&keys().log(partition(0)));
+    let error = load_error_after(&mut etcd, |etcd| {
+        for (key, _) in log_entries {
+            etcd.set(key, None);
+        }
+    });
+    assert_eq!(error, "r/log/00/: the log is missing");
 }
 
 #[test]
-fn a_client_of_another_partition_is_damage() {
+fn client_of_another_partition_is_reported_as_damage() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
-    let hold = claim(&mut etcd, 0, 1, 10);
-    let (mut log, _) = load(&mut etcd, &hold).unwrap();
-    let of = |name: &str| Partitions::new(2).unwrap().of(&name.parse().unwrap()).number();
-    let strange = ["a", "b", "c", "d"].into_iter().find(|name| of(name) == 1).unwrap();
-    append(&mut etcd, &hold, &mut log, batch(1, &[&format!("p{strange}=1")]));
-    let error = load(&mut etcd, &hold).unwrap_err().to_string();
-    assert!(error.ends_with(&format!("client {strange} belongs to partition 1")), "{error}");
+    let token = claim(&mut etcd, 0, 1, 10);
+    let (mut log, _) = load(&mut etcd, &token).unwrap();
+    let partition_of = |name: &str| Partitions::new(2).unwrap().of(&name.parse().unwrap()).number();
+    let foreign_client = ["a", "b", "c", "d"].into_iter().find(|name| partition_of(name) == 1).unwrap();
+    append(&mut etcd, &token, &mut log, batch(1, &[&format!("p{foreign_client}=1")]));
+    let error = load(&mut etcd, &token).unwrap_err().to_string();
+    assert!(error.ends_with(&format!("client {foreign_client} belongs to partition 1")), "{error}");
 }
 
 #[test]
-fn a_load_reads_nothing_without_its_claim() {
-    let (mut etcd, hold, _) = owned_partition();
-    let reads = LoadPartition::new(hold.clone(), Partitions::ONE, LAYOUT).command();
+fn load_reads_the_claim_and_fails_if_it_has_changed() {
+    let (mut etcd, token, _) = owned_partition();
+    let reads = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT).command();
     assert!(reads.compares.is_empty() && reads.then.contains(&Op::get(keys().claim(partition(0)))));
     take_over(&mut etcd, 2);
-    assert!(matches!(load(&mut etcd, &hold), Err(MachineError::Lost { .. })));
+    assert!(matches!(load(&mut etcd, &token), Err(MachineError::Lost { .. })));
 }

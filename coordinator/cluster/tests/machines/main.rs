@@ -1,4 +1,7 @@
-//! The machines against a model of etcd: each rule by what would happen without it.
+//! Tests each state machine of `ratified-cluster` against an in-memory model of etcd. A *machine* is one operation,
+//! such as a claim or an append, that produces etcd transactions and handles their responses.
+//!
+//! Most tests set up the race or the failure that one rule of the protocol exists for. `support.rs` has the helpers.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,3 +1,8 @@
+//! Migrating a *store*, which is all of a coordinator's data, into etcd or out of it.
+//!
+//! A migration claims every partition, reads or writes the records, and then updates the cluster's state. A claim's
+//! *load number* (`loads`) grows with each owner, like a leader epoch, and must keep growing across a migration.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -16,148 +21,172 @@ use crate::support::{
     read_view,
 };
 
-fn meta(etcd: &mut Etcd, state: ClusterState) -> Meta {
+/// Returns the cluster's current metadata with `state` in place of its state.
+fn meta_with_state(etcd: &mut Etcd, state: ClusterState) -> Meta {
     Meta { state, ..read_view(etcd).meta.record }
 }
 
-/// Somebody who moves the store takes all partitions.
-fn take_all(etcd: &mut Etcd, drawn: u128, loads: u64) -> Vec<FencingToken> {
+/// Claims every partition, as a migration does, with a load number of at least `loads`.
+fn claim_all(etcd: &mut Etcd, nonce_number: u128, loads: u64) -> Vec<FencingToken> {
     let view = read_view(etcd);
-    let mut take = |partition| {
-        let claim = Claim { loads, node: node(99), url: String::new(), tenure: ClaimState::Free, nonce: nonce(drawn) };
+    let mut claim_one = |partition| {
+        let claim =
+            Claim { loads, node: node(99), url: String::new(), tenure: ClaimState::Free, nonce: nonce(nonce_number) };
         match etcd.run(ClaimPartition::for_maintenance(keys(), &view, partition, claim)).unwrap() {
-            ClaimResult::Ours(hold) => *hold,
-            ClaimResult::Missed => panic!("somebody was there"),
+            ClaimResult::Ours(token) => *token,
+            ClaimResult::Missed => panic!("the migration failed to claim partition {partition}"),
         }
     };
-    view.meta.record.partitions.all().map(&mut take).collect()
+    view.meta.record.partitions.all().map(&mut claim_one).collect()
 }
 
-fn settle(etcd: &mut Etcd, to: ClusterState, holds: &[FencingToken]) -> bool {
-    let (seen, wanted) = (read_view(etcd).meta, meta(etcd, to));
-    etcd.run(FinishMigration::new(keys(), seen, wanted, holds.to_vec())).unwrap()
+/// Finishes a migration by setting the cluster's state. Returns `false` if a claim no longer matches `tokens`.
+fn finish(etcd: &mut Etcd, state: ClusterState, tokens: &[FencingToken]) -> bool {
+    let current = read_view(etcd).meta;
+    let wanted = meta_with_state(etcd, state);
+    etcd.run(FinishMigration::new(keys(), current, wanted, tokens.to_vec())).unwrap()
 }
 
-fn records(of: &[(&str, &str)]) -> BTreeMap<Bytes, Bytes> {
-    of.iter().map(|(key, value)| ((*key).to_owned().into(), (*value).to_owned().into())).collect()
+fn records(pairs: &[(&str, &str)]) -> BTreeMap<Bytes, Bytes> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned().into(), (*value).to_owned().into())).collect()
 }
 
-/// A cluster of one partition that was given up, with records of its old owner.
-fn left() -> Etcd {
+/// Returns a cluster with one partition whose store was exported. The old owner's records are still in etcd.
+fn exported_cluster() -> Etcd {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let hold = claim(&mut etcd, 0, 1, 10);
-    let mut log = load(&mut etcd, &hold).unwrap().0;
-    append(&mut etcd, &hold, &mut log, batch(1, &["ma=old", "pa/1=old"]));
-    let holds = take_all(&mut etcd, 50, 0);
-    assert!(settle(&mut etcd, ClusterState::Moved, &holds));
+    let token = claim(&mut etcd, 0, 1, 10);
+    let mut log = load(&mut etcd, &token).unwrap().0;
+    append(&mut etcd, &token, &mut log, batch(1, &["ma=old", "pa/1=old"]));
+    let tokens = claim_all(&mut etcd, 50, 0);
+    assert!(finish(&mut etcd, ClusterState::Moved, &tokens));
     etcd
 }
 
-fn empty(etcd: &mut Etcd, view: &View) -> bool {
+/// Deletes the claims and the data to prepare an import. Returns `false` if the cluster no longer matches `view`.
+fn reset(etcd: &mut Etcd, view: &View) -> bool {
     let wanted = Meta { state: ClusterState::Importing, ..view.meta.record };
     etcd.run(ResetCluster::new(keys(), view, wanted)).unwrap()
 }
 
 #[test]
-fn a_store_takes_the_place_of_a_cluster_that_was_left_and_goes_on_above_its_loads() {
-    let mut etcd = left();
+fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
+    let mut etcd = exported_cluster();
     let view = read_view(&mut etcd);
-    assert!(empty(&mut etcd, &view));
-    let holds = take_all(&mut etcd, 60, 700);
-    assert_eq!(holds[0].claim().loads, 700);
+    assert!(reset(&mut etcd, &view));
+    let tokens = claim_all(&mut etcd, 60, 700);
+    assert_eq!(tokens[0].claim().loads, 700);
     let expected = records(&[("ca/1", "x"), ("ca/2", "y"), ("ma", "new"), ("pa/2", "z")]);
-    let filling = import_records(holds[0].clone(), LAYOUT, &expected).unwrap();
-    assert_eq!(filling.remaining_keys(), 3, "what is in a cell is one value");
-    etcd.run(filling).unwrap();
-    assert_eq!(load(&mut etcd, &holds[0]).unwrap().1, ["ca/1=x", "ca/2=y", "ma=new", "pa/2=z"]);
-    assert!(settle(&mut etcd, ClusterState::Ready, &holds));
-    let next = claim(&mut etcd, 0, 1, 70);
-    assert_eq!(next.claim().loads, 701);
-    let (mut log, _) = load(&mut etcd, &next).unwrap();
-    append(&mut etcd, &next, &mut log, batch(1, &["ma=newer"]));
-    assert_eq!(load(&mut etcd, &next).unwrap().1, ["ca/1=x", "ca/2=y", "ma=newer", "pa/2=z"]);
+    let import = import_records(tokens[0].clone(), LAYOUT, &expected).unwrap();
+    assert_eq!(import.remaining_keys(), 3, "the records `ca/1` and `ca/2` share one etcd value");
+    etcd.run(import).unwrap();
+    assert_eq!(load(&mut etcd, &tokens[0]).unwrap().1, ["ca/1=x", "ca/2=y", "ma=new", "pa/2=z"]);
+    assert!(finish(&mut etcd, ClusterState::Ready, &tokens));
+    let new_token = claim(&mut etcd, 0, 1, 70);
+    assert_eq!(new_token.claim().loads, 701);
+    let (mut log, _) = load(&mut etcd, &new_token).unwrap();
+    append(&mut etcd, &new_token, &mut log, batch(1, &["ma=newer"]));
+    assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["ca/1=x", "ca/2=y", "ma=newer", "pa/2=z"]);
 }
 
 #[test]
-fn a_cluster_is_given_up_only_as_it_was_read() {
+fn export_finishes_only_if_all_its_claims_are_unchanged() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
-    let holds = take_all(&mut etcd, 50, 0);
+    let tokens = claim_all(&mut etcd, 50, 0);
     claim(&mut etcd, 1, 1, 10);
-    assert!(!settle(&mut etcd, ClusterState::Moved, &holds), "a coordinator was started");
-    let (first, second) = (take_all(&mut etcd, 51, 0), take_all(&mut etcd, 52, 0));
-    assert!(!settle(&mut etcd, ClusterState::Moved, &first), "it is moved elsewhere");
-    let ready = read_view(&mut etcd);
-    assert!(settle(&mut etcd, ClusterState::Moved, &second));
-    assert_eq!(etcd.run(claim_machine(&ready, 0, 1, 11)), Ok(ClaimResult::Missed), "nobody takes what was moved");
+    assert!(!finish(&mut etcd, ClusterState::Moved, &tokens), "a node has claimed a partition since");
+    let first = claim_all(&mut etcd, 51, 0);
+    let second = claim_all(&mut etcd, 52, 0);
+    assert!(!finish(&mut etcd, ClusterState::Moved, &first), "another migration has replaced the claims");
+    let view_before_export = read_view(&mut etcd);
+    assert!(finish(&mut etcd, ClusterState::Moved, &second));
+    assert_eq!(
+        etcd.run(claim_machine(&view_before_export, 0, 1, 11)),
+        Ok(ClaimResult::Missed),
+        "no node may claim a partition after the export"
+    );
     let view = read_view(&mut etcd);
     assert_eq!(tokens_for_nonce(&keys(), &view, nonce(52)), Some(second));
     assert_eq!(tokens_for_nonce(&keys(), &view, nonce(51)), None);
 }
 
-/// Whatever comes late of one who died harms nobody who moves the same store after him.
 #[test]
-fn nothing_of_a_move_that_died_lands_on_the_next_one() {
-    let mut etcd = left();
+fn delayed_writes_of_a_crashed_import_do_not_affect_the_next_import() {
+    let mut etcd = exported_cluster();
     let view = read_view(&mut etcd);
-    let wanted = meta(&mut etcd, ClusterState::Importing);
-    let mut dying = ResetCluster::new(keys(), &view, wanted);
-    let mut sent = vec![dying.command()];
-    dying.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
-    sent.push(dying.command());
-    dying.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
-    let old = take_all(&mut etcd, 60, 5);
-    sent.push(import_records(old[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
+    let wanted = meta_with_state(&mut etcd, ClusterState::Importing);
+    // Collect the transactions of an import that crashes before it writes any record.
+    let mut crashed_reset = ResetCluster::new(keys(), &view, wanted);
+    let mut sent = vec![crashed_reset.command()];
+    crashed_reset.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
+    sent.push(crashed_reset.command());
+    crashed_reset.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
+    let old_tokens = claim_all(&mut etcd, 60, 5);
+    sent.push(import_records(old_tokens[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
     sent.push(
-        FinishMigration::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), old).command(),
+        FinishMigration::new(
+            keys(),
+            read_view(&mut etcd).meta,
+            meta_with_state(&mut etcd, ClusterState::Ready),
+            old_tokens,
+        )
+        .command(),
     );
 
+    // A second import starts. Then all those transactions reach etcd.
     let view = read_view(&mut etcd);
-    assert!(empty(&mut etcd, &view));
-    let holds = take_all(&mut etcd, 61, 5);
-    etcd.run(import_records(holds[0].clone(), LAYOUT, &records(&[("ma", "alive")])).unwrap()).unwrap();
+    assert!(reset(&mut etcd, &view));
+    let tokens = claim_all(&mut etcd, 61, 5);
+    etcd.run(import_records(tokens[0].clone(), LAYOUT, &records(&[("ma", "alive")])).unwrap()).unwrap();
     let before = etcd.clone();
-    for late in sent {
-        assert!(!etcd.txn(&late).unwrap().succeeded, "{late:?}");
+    for delayed in sent {
+        assert!(!etcd.txn(&delayed).unwrap().succeeded, "{delayed:?}");
     }
     assert_eq!(etcd, before);
-    assert!(settle(&mut etcd, ClusterState::Ready, &holds));
+    assert!(finish(&mut etcd, ClusterState::Ready, &tokens));
 }
 
 #[test]
-fn an_answer_that_was_lost_is_found_to_have_come_to_something() {
-    let mut etcd = left();
+fn retried_reset_and_finish_succeed_if_the_first_attempt_was_applied() {
+    let mut etcd = exported_cluster();
     let view = read_view(&mut etcd);
-    let wanted = meta(&mut etcd, ClusterState::Importing);
-    let emptying = ResetCluster::new(keys(), &view, wanted);
-    etcd.txn(&emptying.command()).unwrap();
-    assert_eq!(etcd.run(emptying), Ok(true));
-    let holds = take_all(&mut etcd, 60, 5);
-    let settling = FinishMigration::new(keys(), read_view(&mut etcd).meta, meta(&mut etcd, ClusterState::Ready), holds);
-    etcd.txn(&settling.command()).unwrap();
-    assert_eq!(etcd.run(settling), Ok(true));
+    let wanted = meta_with_state(&mut etcd, ClusterState::Importing);
+    let reset_machine = ResetCluster::new(keys(), &view, wanted);
+    // etcd applies the first attempt of each machine, but its response is lost.
+    etcd.txn(&reset_machine.command()).unwrap();
+    assert_eq!(etcd.run(reset_machine), Ok(true));
+    let tokens = claim_all(&mut etcd, 60, 5);
+    let finish_machine = FinishMigration::new(
+        keys(),
+        read_view(&mut etcd).meta,
+        meta_with_state(&mut etcd, ClusterState::Ready),
+        tokens,
+    );
+    etcd.txn(&finish_machine.command()).unwrap();
+    assert_eq!(etcd.run(finish_machine), Ok(true));
 }
 
 #[test]
-fn a_place_is_vacant_if_the_same_store_was_moved_from_it_and_this_one_is_newer() {
-    let (mut etcd, own) = (left(), Uuid::from_u128(9));
+fn prefix_is_vacant_only_for_the_exported_store_and_not_for_an_older_copy() {
+    let mut etcd = exported_cluster();
+    let cluster_id = Uuid::from_u128(9);
     let view = read_view(&mut etcd);
     let loads = view.claims[&partition(0)].record.loads;
-    assert_eq!(check_vacant(&view, own, loads), Ok(()));
-    assert_eq!(check_vacant(&view, own, loads - 1), Err(Occupied::Newer));
-    assert_eq!(check_vacant(&view, Uuid::nil(), loads), Err(Occupied::Other(own)));
-    assert!(empty(&mut etcd, &view));
-    assert_eq!(check_vacant(&read_view(&mut etcd), own, 0), Ok(()), "an earlier attempt");
-    assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), own, loads), Err(Occupied::Served));
+    assert_eq!(check_vacant(&view, cluster_id, loads), Ok(()));
+    assert_eq!(check_vacant(&view, cluster_id, loads - 1), Err(Occupied::Newer));
+    assert_eq!(check_vacant(&view, Uuid::nil(), loads), Err(Occupied::Other(cluster_id)));
+    assert!(reset(&mut etcd, &view));
+    assert_eq!(check_vacant(&read_view(&mut etcd), cluster_id, 0), Ok(()), "an interrupted import may be repeated");
+    assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), cluster_id, loads), Err(Occupied::Served));
 }
 
 #[test]
-fn outcomes_that_no_value_has_room_for_are_told() {
+fn import_names_the_client_whose_outcomes_exceed_one_value() {
     let mut etcd = bootstrapped_etcd(1);
-    let hold = take_all(&mut etcd, 50, 0).remove(0);
+    let token = claim_all(&mut etcd, 50, 0).remove(0);
     let record = |n: usize| (Bytes::from(format!("ca/{n}")), Bytes::from(vec![0; 100_000]));
-    assert!(import_records(hold.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());
-    let refused = import_records(hold, LAYOUT, &(0..11).map(record).collect()).unwrap_err();
-    assert_eq!(refused.client, "a");
+    assert!(import_records(token.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());
+    let error = import_records(token, LAYOUT, &(0..11).map(record).collect()).unwrap_err();
+    assert_eq!(error.client, "a");
 }

@@ -1,4 +1,5 @@
-//! Loads and folds through a gateway that limits the size of responses.
+//! Loads and compactions behind an etcd gateway that limits the size of responses. When a response is too large, the
+//! machine must retry with fewer keys.
 
 use std::time::Duration;
 
@@ -13,48 +14,56 @@ use ratified_etcd_model::Etcd;
 
 use crate::support::{LAYOUT, batch, owned_partition};
 
-const LIMIT: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Runs a machine and counts the responses that exceeded the limit.
-fn run<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Result<(M::Done, usize), MachineError> {
-    let (mut exchange, mut rejected) = (Driver::new(machine, Duration::ZERO), 0);
+/// Runs a machine, and rejects each response above `limit` bytes. Returns its result and the number of rejections.
+fn run_with_limit<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Result<(M::Done, usize), MachineError> {
+    let mut driver = Driver::new(machine, Duration::ZERO);
+    let mut rejected = 0;
     loop {
-        let answer = etcd.txn(&exchange.command(Duration::ZERO, etcd.revision())).unwrap();
-        let pairs = (0..answer.results.len()).flat_map(|place| answer.key_values(place));
+        let response = etcd.txn(&driver.command(Duration::ZERO, etcd.revision())).unwrap();
+        let pairs = (0..response.results.len()).flat_map(|index| response.key_values(index));
         let bytes: usize = pairs.map(|(key, value)| key.len() + value.len()).sum();
-        let message = format!("grpc: received message larger than max ({bytes} vs. {limit})");
-        rejected += usize::from(bytes > limit);
-        let heard = if bytes > limit { Err(EtcdError::Error { code: 8, message }) } else { Ok(answer) };
-        if let NextAction::Done(done) = exchange.handle_response(Duration::ZERO, heard)? {
-            return Ok((done, rejected));
+        let result = if bytes > limit {
+            rejected += 1;
+            let message = format!("grpc: received message larger than max ({bytes} vs. {limit})");
+            Err(EtcdError::Error { code: 8, message })
+        } else {
+            Ok(response)
+        };
+        if let NextAction::Done(output) = driver.handle_response(Duration::ZERO, result)? {
+            return Ok((output, rejected));
         }
     }
 }
 
+/// A *cell* is the etcd value that holds all compacted `c<client>/...` records of one client.
 #[test]
 fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
-    let (mut etcd, hold, mut log) = owned_partition();
-    let (value, mut numbers) = ("x".repeat(400_000), 1..);
+    let (mut etcd, token, mut log) = owned_partition();
+    let value = "x".repeat(400_000);
+    let mut batch_numbers = 1..;
     for round in 1..=2 {
         for client in 0..12 {
             let changes = [format!("c{client}/{round}={value}"), format!("p{client}/{round}={value}")];
-            let batch = batch(numbers.next().unwrap(), &[&changes[0], &changes[1]]);
-            log.finish_append(etcd.run(log.append(hold.clone(), batch, MAX_ENTRY_BYTES).unwrap()).unwrap());
+            let batch = batch(batch_numbers.next().unwrap(), &[&changes[0], &changes[1]]);
+            log.finish_append(etcd.run(log.append(token.clone(), batch, MAX_ENTRY_BYTES).unwrap()).unwrap());
         }
-        let loading = LoadPartition::new(hold.clone(), Partitions::ONE, LAYOUT);
-        let (before, rejected) = run(&mut etcd, loading.clone(), LIMIT).unwrap();
+        let load = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT);
+        let (before, rejected) = run_with_limit(&mut etcd, load.clone(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(before.records.len(), 24 * round);
         assert!((1..=5).contains(&rejected), "{rejected}");
-        let (folded, rejected) = run(&mut etcd, log.start_compaction(hold.clone()).unwrap(), LIMIT).unwrap();
-        assert_eq!(rejected > 0, round == 2, "only the second fold has cells to read");
-        log.finish_compaction(folded);
-        assert!(run(&mut etcd, loading, LIMIT).unwrap().0.records == before.records);
+        let (finished, rejected) =
+            run_with_limit(&mut etcd, log.start_compaction(token.clone()).unwrap(), MAX_RESPONSE_BYTES).unwrap();
+        assert_eq!(rejected > 0, round == 2, "only the second compaction reads existing cells");
+        log.finish_compaction(finished);
+        assert!(run_with_limit(&mut etcd, load, MAX_RESPONSE_BYTES).unwrap().0.records == before.records);
     }
 }
 
 #[test]
-fn a_limit_that_no_page_fits_is_a_permanent_error() {
-    let (mut etcd, hold, _) = owned_partition();
-    let loaded = run(&mut etcd, LoadPartition::new(hold, Partitions::ONE, LAYOUT), 1);
-    assert!(matches!(loaded, Err(MachineError::Refused(problem)) if problem.contains("larger than max")));
+fn load_fails_permanently_if_even_the_smallest_page_is_too_large() {
+    let (mut etcd, token, _) = owned_partition();
+    let loaded = run_with_limit(&mut etcd, LoadPartition::new(token, Partitions::ONE, LAYOUT), 1);
+    assert!(matches!(loaded, Err(MachineError::Refused(message)) if message.contains("larger than max")));
 }

@@ -1,4 +1,6 @@
-//! A cluster in a model of etcd.
+//! Helpers that build a cluster in the model of etcd, and that run its machines to completion.
+//!
+//! Nodes and nonces are given as small numbers. A node's number is also the id of its lease.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +17,7 @@ use ratified_etcd_model::Etcd;
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
 
+/// Returns the etcd keys of the test cluster, whose prefix is `r`.
 pub(crate) fn keys() -> Keys {
     "r".parse().unwrap()
 }
@@ -32,11 +35,10 @@ pub(crate) fn partition(number: u16) -> Partition {
 }
 
 pub(crate) fn member(number: u128) -> Member {
-    let (url, version) = (format!("http://{number}"), "1".to_owned());
-    Member { url, version, is_leaving: false, refuses: BTreeSet::new() }
+    Member { url: format!("http://{number}"), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() }
 }
 
-/// An etcd with a cluster of so many partitions.
+/// Returns an etcd that holds a new cluster with this many partitions, and no members.
 pub(crate) fn bootstrapped_etcd(partitions: u16) -> Etcd {
     let mut etcd = Etcd::default();
     let partitions = Partitions::new(partitions).unwrap();
@@ -45,14 +47,14 @@ pub(crate) fn bootstrapped_etcd(partitions: u16) -> Etcd {
     etcd
 }
 
-/// A node comes, or says something else of itself.
+/// Registers a node as a member, or replaces its member record.
 pub(crate) fn join(etcd: &mut Etcd, number: u128, member: &Member) {
     let lease = LeaseId(number as i64);
     etcd.grant_lease(lease);
     etcd.run(RegisterMember::new(&keys(), node(number), member, lease)).unwrap();
 }
 
-/// The lease of a node runs out.
+/// Expires a node's lease, which ends its membership.
 pub(crate) fn expire_lease(etcd: &mut Etcd, number: u128) {
     etcd.expire_lease(LeaseId(number as i64));
 }
@@ -61,74 +63,83 @@ pub(crate) fn read_view(etcd: &mut Etcd) -> View {
     etcd.run(ReadView::new(keys())).unwrap()
 }
 
-pub(crate) fn claim_machine(view: &View, of: u16, by: u128, drawn: u128) -> ClaimPartition {
-    ClaimPartition::new(keys(), view, partition(of), node(by), format!("http://{by}"), nonce(drawn))
+/// Returns the machine with which a node claims a partition, based on `view`.
+pub(crate) fn claim_machine(
+    view: &View,
+    partition_number: u16,
+    node_number: u128,
+    nonce_number: u128,
+) -> ClaimPartition {
+    let url = format!("http://{node_number}");
+    ClaimPartition::new(keys(), view, partition(partition_number), node(node_number), url, nonce(nonce_number))
 }
 
-/// A node takes a partition that is free.
-pub(crate) fn claim(etcd: &mut Etcd, of: u16, by: u128, drawn: u128) -> FencingToken {
+/// Makes a node the owner of a free partition, and returns its fencing token.
+pub(crate) fn claim(etcd: &mut Etcd, partition_number: u16, node_number: u128, nonce_number: u128) -> FencingToken {
     let view = read_view(etcd);
-    match etcd.run(claim_machine(&view, of, by, drawn)).unwrap() {
-        ClaimResult::Ours(hold) => *hold,
-        ClaimResult::Missed => panic!("{by} did not get {of}"),
+    match etcd.run(claim_machine(&view, partition_number, node_number, nonce_number)).unwrap() {
+        ClaimResult::Ours(token) => *token,
+        ClaimResult::Missed => panic!("node {node_number} failed to claim partition {partition_number}"),
     }
 }
 
-/// Of the tests: `m...` is the partition's, `p<client>/...` the client's, `c<client>/...` in its cell.
+/// The record keys of these tests:
+///
+/// - `p<client>/...` belongs to a client, and has its own etcd key after compaction.
+/// - `c<client>/...` belongs to a client, and is compacted into its *cell*: one etcd value that holds many records.
+/// - Any other key, such as `m...`, belongs to no client.
 pub(crate) const LAYOUT: Layout = Layout(|key| {
-    let name = |key: &[u8]| key.iter().position(|b| *b == b'/').unwrap_or(key.len());
+    let name_len = |key: &[u8]| key.iter().position(|byte| *byte == b'/').unwrap_or(key.len());
     match key.split_first() {
-        Some((b'p', rest)) => Placement::Client(&rest[..name(rest)]),
-        Some((b'c', rest)) => Placement::Cell(&rest[..name(rest)]),
+        Some((b'p', rest)) => Placement::Client(&rest[..name_len(rest)]),
+        Some((b'c', rest)) => Placement::Cell(&rest[..name_len(rest)]),
         _ => Placement::Partition,
     }
 });
 
-/// A batch of changes, each `key=value` or `key` alone, which removes it.
+/// Builds a batch. The change `key=value` writes a record, and `key` alone deletes it.
 pub(crate) fn batch(number: u64, changes: &[&str]) -> Batch {
-    let change = |change: &&str| match change.split_once('=') {
+    let parse = |change: &&str| match change.split_once('=') {
         Some((key, value)) => Change { key: key.to_owned().into(), value: Some(value.to_owned().into()) },
         None => Change { key: (*change).to_owned().into(), value: None },
     };
-    Batch { number, changes: changes.iter().map(change).collect() }
+    Batch { number, changes: changes.iter().map(parse).collect() }
 }
 
-/// Reads a partition back as it is, and its records as `key=value`.
-pub(crate) fn load(etcd: &mut Etcd, hold: &FencingToken) -> Result<(Log, Vec<String>), MachineError> {
+/// Loads a partition. Returns its log, and its records as `key=value`.
+pub(crate) fn load(etcd: &mut Etcd, token: &FencingToken) -> Result<(Log, Vec<String>), MachineError> {
     let partitions = read_view(etcd).meta.record.partitions;
-    let loaded = etcd.run(LoadPartition::new(hold.clone(), partitions, LAYOUT))?;
+    let loaded = etcd.run(LoadPartition::new(token.clone(), partitions, LAYOUT))?;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let records = loaded.records.iter().map(|(key, value)| format!("{}={}", text(key), text(value)));
     Ok((loaded.log, records.collect()))
 }
 
-/// Appends a batch.
-pub(crate) fn append(etcd: &mut Etcd, hold: &FencingToken, log: &mut Log, batch: Batch) {
-    let appended = etcd.run(log.append(hold.clone(), batch, 4096).unwrap()).unwrap();
+pub(crate) fn append(etcd: &mut Etcd, token: &FencingToken, log: &mut Log, batch: Batch) {
+    let appended = etcd.run(log.append(token.clone(), batch, 4096).unwrap()).unwrap();
     log.finish_append(appended);
 }
 
-/// Folds what there is.
-pub(crate) fn compact(etcd: &mut Etcd, hold: &FencingToken, log: &mut Log) {
-    let folded = etcd.run(log.start_compaction(hold.clone()).unwrap()).unwrap();
-    log.finish_compaction(folded);
+pub(crate) fn compact(etcd: &mut Etcd, token: &FencingToken, log: &mut Log) {
+    let finished = etcd.run(log.start_compaction(token.clone()).unwrap()).unwrap();
+    log.finish_compaction(finished);
 }
 
-/// A partition with an owner, and its empty log.
+/// Creates a cluster with one partition, which node 1 owns. Returns etcd, the owner's token and its empty log.
 pub(crate) fn owned_partition() -> (Etcd, FencingToken, Log) {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
-    let hold = claim(&mut etcd, 0, 1, 10);
-    let (log, records) = load(&mut etcd, &hold).unwrap();
+    let token = claim(&mut etcd, 0, 1, 10);
+    let (log, records) = load(&mut etcd, &token).unwrap();
     assert_eq!(records, Vec::<String>::new());
-    (etcd, hold, log)
+    (etcd, token, log)
 }
 
-/// Another node takes the partition over.
-pub(crate) fn take_over(etcd: &mut Etcd, by: u128) -> FencingToken {
+/// Expires the leases of all members, then lets a new node claim partition 0. Returns the new owner's token.
+pub(crate) fn take_over(etcd: &mut Etcd, node_number: u128) -> FencingToken {
     for (node, _) in read_view(etcd).members {
         etcd.expire_lease(LeaseId(u128::from_be_bytes(*node.as_bytes()) as i64));
     }
-    join(etcd, by, &member(by));
-    claim(etcd, 0, by, by * 100)
+    join(etcd, node_number, &member(node_number));
+    claim(etcd, 0, node_number, node_number * 100)
 }
