@@ -1,4 +1,7 @@
-//! Setting up half messages.
+//! Configures and opens one instance of a service that sends half messages. All its instances form a group.
+//!
+//! `open` fences the previous process with the same instance name, resumes that process's messages, and starts the
+//! background tasks. A check is the coordinator's request for the outcome of an undecided message (`check_back.rs`).
 
 use std::{
     future::Future,
@@ -25,9 +28,10 @@ use crate::{
     ids::{IdSource, this_process},
 };
 
-/// What half messages keep to.
+/// The validated timeouts of an instance. The builder's methods describe them.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
+    /// Set by `max_unknown`.
     pub(super) prepared_timeout: TimeoutMs,
     pub(super) first_check_delay: TimeoutMs,
     pub(super) check_interval: TimeoutMs,
@@ -48,7 +52,7 @@ pub struct HalfReport {
 /// Configures a [`HalfMessages`] instance.
 pub struct HalfMessagesBuilder<S> {
     group: ParticipantName,
-    instance: String,
+    instance_name: String,
     sink: S,
     coordinator: CoordinatorApi,
     max_unknown: Duration,
@@ -65,7 +69,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     pub(super) fn new(group: ParticipantName, instance: &str, sink: S, coordinator: CoordinatorApi) -> Self {
         Self {
             group,
-            instance: instance.to_owned(),
+            instance_name: instance.to_owned(),
             sink,
             coordinator,
             max_unknown: Duration::from_secs(72 * 3600),
@@ -91,7 +95,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// should exceed the duration of a local transaction. Defaults: 6 and 30 seconds.
     #[must_use]
     pub fn checks(mut self, first: Duration, every: Duration) -> Self {
-        (self.first_check, self.next_check) = (first, every);
+        self.first_check = first;
+        self.next_check = every;
         self
     }
 
@@ -125,13 +130,13 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// [`Verdict::Unknown`]. An error, a panic or a [timeout](Self::check_timeout) also counts as unknown, and the
     /// check is repeated.
     #[must_use]
-    pub fn serve_checks<F, Fut, E>(mut self, ask: F) -> Self
+    pub fn serve_checks<F, Fut, E>(mut self, callback: F) -> Self
     where
         F: Fn(Check) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<Verdict, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        self.check_callback = Some(box_check_callback(ask));
+        self.check_callback = Some(box_check_callback(callback));
         self
     }
 
@@ -143,8 +148,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         self
     }
 
-    fn settings(&self) -> Result<Settings, HalfError> {
-        let week = |key, time: Duration| {
+    fn validate_settings(&self) -> Result<Settings, HalfError> {
+        let validate = |key, time: Duration| {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             TimeoutMs::try_from(millis).map_err(|_| HalfError::OutOfBounds { key, bounds: "1 ms..=7 days" })
         };
@@ -152,11 +157,11 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             return Err(HalfError::OutOfBounds { key: "writers", bounds: "at least 1" });
         }
         Ok(Settings {
-            prepared_timeout: week("max_unknown", self.max_unknown)?,
-            first_check_delay: week("first check", self.first_check)?,
-            check_interval: week("next check", self.next_check)?,
-            check_timeout: week("check_timeout", self.check_timeout)?.as_duration(),
-            takeover_timeout: week("takeover", self.takeover)?.as_duration(),
+            prepared_timeout: validate("max_unknown", self.max_unknown)?,
+            first_check_delay: validate("first check", self.first_check)?,
+            check_interval: validate("next check", self.next_check)?,
+            check_timeout: validate("check_timeout", self.check_timeout)?.as_duration(),
+            takeover_timeout: validate("takeover", self.takeover)?.as_duration(),
         })
     }
 
@@ -166,25 +171,31 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// # Errors
     /// See [`HalfError`]. Opening again is always safe.
     pub async fn open(self) -> Result<HalfMessages<S>, HalfError> {
-        crate::warnings::reported(self.recover()).await
+        crate::warnings::reported(self.open_instance()).await
     }
 
-    async fn recover(self) -> Result<HalfMessages<S>, HalfError> {
+    async fn open_instance(self) -> Result<HalfMessages<S>, HalfError> {
         if self.sink.capabilities().is_ordered {
             let why = "the sink needs ordered transactions, which half messages cannot guarantee; use Job or JobSink";
             return Err(HalfError::Sink { call: "sink.is_ordered", error: SinkError::unusable(why) });
         }
-        let settings = self.settings()?;
-        let (group, instance) = (self.group.to_string(), self.instance);
+        let settings = self.validate_settings()?;
+        let group = self.group.to_string();
+        let instance = self.instance_name;
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
+
+        // Opening the client raises its epoch, which fences the previous process at the coordinator. The same epoch
+        // then fences it in the sink.
         let coordinator = self.coordinator.with_own_store_tracker();
-        let mut opening = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
-        (opening.owner, opening.create) = (this_process().try_into().ok(), true);
-        let opened = coordinator.open(&client, &opening).await?;
-        let failed = |call| move |error| HalfError::Sink { call, error };
-        let committer = self.sink.committer().await.map_err(failed("sink.committer"))?;
-        committer.fence(&client, opened.epoch).await.map_err(failed("sink.fence"))?;
-        let shared = Arc::new(Instance {
+        let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
+        request.owner = this_process().try_into().ok();
+        request.create = true;
+        let opened = coordinator.open(&client, &request).await?;
+        let sink_error = |call| move |error| HalfError::Sink { call, error };
+        let committer = self.sink.committer().await.map_err(sink_error("sink.committer"))?;
+        committer.fence(&client, opened.epoch).await.map_err(sink_error("sink.fence"))?;
+
+        let instance = Arc::new(Instance {
             group: self.group,
             client,
             epoch: opened.epoch,
@@ -200,14 +211,17 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             observer: self.observer,
             failure: watch::Sender::new(None),
         });
-        let unfinished = shared.sort_by_decision_order(opened.unfinished).await?;
-        let report = shared.resume_unfinished(unfinished, self.check_callback.as_ref());
+        // The previous process's decisions are queued first, so that they are published before any new message.
+        let unfinished = instance.sort_by_decision_order(opened.unfinished).await?;
+        let report = instance.resume_unfinished(unfinished, self.check_callback.as_ref());
         let mut tasks = vec![
-            OwnedTask::spawn(shared.clone().poll_decisions()),
-            OwnedTask::spawn(shared.clone().run_apply_queue()),
-            OwnedTask::spawn(shared.clone().watch_for_stalled_instances()),
+            OwnedTask::spawn(instance.clone().poll_decisions()),
+            OwnedTask::spawn(instance.clone().run_apply_queue()),
+            OwnedTask::spawn(instance.clone().watch_for_stalled_instances()),
         ];
-        tasks.extend(self.check_callback.map(|witness| OwnedTask::spawn(shared.clone().poll_checks(witness))));
-        Ok(HalfMessages { instance: shared, report, _tasks: tasks })
+        if let Some(callback) = self.check_callback {
+            tasks.push(OwnedTask::spawn(instance.clone().poll_checks(callback)));
+        }
+        Ok(HalfMessages { instance, report, _tasks: tasks })
     }
 }

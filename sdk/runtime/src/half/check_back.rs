@@ -1,4 +1,8 @@
 //! Check-back: the coordinator requests the outcome of a local transaction whose sender has not reported it.
+//!
+//! 1. Each instance that has a check callback long-polls the coordinator for the due checks of its group (the service).
+//! 2. It runs the application's callback, which looks up the local transaction in the database.
+//! 3. It reports the result. Commit or abort decides the message, and after "unknown" the coordinator checks again.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -12,74 +16,88 @@ use crate::{
     error::{ApiError, Cause},
 };
 
-/// How long the coordinator may wait with its answer.
+/// How long the coordinator may hold a request for checks.
 const POLL_WAIT: Duration = Duration::from_secs(30);
 
-/// Knows what became of a local transaction.
+/// The application's function that returns the outcome of a message's local transaction.
 pub(super) type CheckCallback = Arc<dyn Fn(Check) -> BoxFuture<'static, Result<Verdict, Cause>> + Send + Sync>;
 
-/// The same for any function. One that panics before it has made its future does not know either.
-pub(super) fn box_check_callback<F, Fut, E>(ask: F) -> CheckCallback
+/// Erases the callback's type. The callback is called inside the returned future, so that `run_check` also catches a
+/// panic that occurs before the callback has returned its own future.
+pub(super) fn box_check_callback<F, Fut, E>(callback: F) -> CheckCallback
 where
     F: Fn(Check) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<Verdict, E>> + Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let ask = Arc::new(ask);
+    let callback = Arc::new(callback);
     Arc::new(move |check| {
-        let ask = ask.clone();
-        async move { ask(check).await.map_err(Cause::new) }.boxed()
+        let callback = callback.clone();
+        async move { callback(check).await.map_err(Cause::new) }.boxed()
     })
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Follows the group's checks until something is definitely wrong.
-    pub(super) async fn poll_checks(self: Arc<Self>, witness: CheckCallback) {
+    /// Polls for the group's checks and starts each. Any error other than a missing response stops the instance.
+    pub(super) async fn poll_checks(self: Arc<Self>, callback: CheckCallback) {
         loop {
             match self.coordinator.checks(&self.group, Some(POLL_WAIT), None).await {
-                // What has no room now is told again.
-                Ok(told) => told.checks.into_iter().for_each(|check| self.spawn_check(check, &witness)),
+                Ok(response) => {
+                    for check in response.checks {
+                        self.spawn_check(check, &callback);
+                    }
+                }
                 Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
                 Err(error) => return self.fail(error.into()),
             }
         }
     }
 
-    pub(super) fn spawn_check(self: &Arc<Self>, check: Check, witness: &CheckCallback) {
+    /// Runs a check in the background, unless the message is already being checked. If the pool is full, the check is
+    /// dropped, and the coordinator sends it again later.
+    pub(super) fn spawn_check(self: &Arc<Self>, check: Check, callback: &CheckCallback) {
         let id = HalfId::new(check.client_name.clone(), check.txn_id);
-        let (shared, witness) = (self.clone(), witness.clone());
-        self.check_pool.try_spawn(&id.clone(), async move { shared.run_check(&id, check, witness).await });
+        let instance = self.clone();
+        let callback = callback.clone();
+        self.check_pool.try_spawn(&id.clone(), async move { instance.run_check(&id, check, callback).await });
     }
 
-    async fn run_check(&self, id: &HalfId, check: Check, witness: CheckCallback) {
+    /// Runs the callback and reports its result. An error, a panic or a timeout is reported as unknown.
+    async fn run_check(&self, id: &HalfId, check: Check, callback: CheckCallback) {
         let number = check.number;
-        let asked = std::panic::AssertUnwindSafe(async move { witness(check).await }).catch_unwind();
+        let call = std::panic::AssertUnwindSafe(async move { callback(check).await }).catch_unwind();
         let timeout = self.settings.check_timeout;
-        let asked = match tokio::time::timeout(timeout, asked).await {
+        let result = match tokio::time::timeout(timeout, call).await {
             Ok(returned) => returned.unwrap_or_else(|_| Err(Cause::new("it panicked"))),
             Err(_) => Err(Cause::new(format!("it did not return within check_timeout ({timeout:?})"))),
         };
-        let answer = match asked {
-            Ok(answer) => answer,
+        let local_outcome = match result {
+            Ok(local_outcome) => local_outcome,
             Err(cause) => {
                 tracing::warn!(%id, %cause, "the check callback failed; the message will be checked again");
                 Verdict::Unknown
             }
         };
-        let by = crate::beginning::beginning(self.client.as_str(), 256).to_owned();
-        let request = CheckRequest { group: self.group.clone(), answer, number: Some(number), by: by.try_into().ok() };
+        let reporter = crate::beginning::beginning(self.client.as_str(), 256).to_owned();
+        let request = CheckRequest {
+            group: self.group.clone(),
+            answer: local_outcome,
+            number: Some(number),
+            by: reporter.try_into().ok(),
+        };
         let Err(error) = self.coordinator.check(&id.client, id.txn_id, &request).await else { return };
+        // If the coordinator has the opposite outcome, the database and the sink disagree, and an operator must fix it.
         match super::error::to_half_error(id, error) {
-            HalfError::Discarded { end_reason, .. } if answer == Verdict::Commit => {
+            HalfError::Discarded { end_reason, .. } if local_outcome == Verdict::Commit => {
                 metrics::contradicted();
                 let end_reason = end_reason.map(|reason| reason.to_string());
                 tracing::error!(%id, end_reason, "the local transaction committed, but its message was discarded; send it again");
             }
-            HalfError::Committed { .. } if answer == Verdict::Abort => {
+            HalfError::Committed { .. } if local_outcome == Verdict::Abort => {
                 metrics::contradicted();
                 tracing::error!(%id, "the local transaction rolled back, but its message was committed; compensate for it");
             }
-            // It was decided meanwhile, or is asked for again.
+            // Either the message was decided in the meantime, or the coordinator will check it again.
             error => tracing::debug!(%id, %error, "the coordinator did not accept the result of a check"),
         }
     }

@@ -1,4 +1,7 @@
 //! A prepared message, and the two calls with which its sender decides it: `commit` and `rollback`.
+//!
+//! Both record the decision at the coordinator, and then queue it for the task that applies it to the sink (`apply/`).
+//! If the sender calls neither, the coordinator requests the outcome from the service with a check (`check_back.rs`).
 
 use std::{fmt, sync::Arc};
 
@@ -16,6 +19,7 @@ use crate::{api::CoordinatorApi, commit::Point, connector::TwoPhaseSink, warning
 pub struct Half<S: TwoPhaseSink> {
     pub(super) instance: Arc<Instance<S>>,
     pub(super) id: HalfId,
+    /// The sink's encoded handle, which identifies the staged records.
     pub(super) payload: Payload,
 }
 
@@ -44,11 +48,13 @@ impl<S: TwoPhaseSink> Half<S> {
     /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
     pub async fn commit(&self) -> Result<(), HalfError> {
         self.instance.observer.pass(Point::LocallyCommitted);
-        let (client, txn_id) = (&self.id.client, self.id.txn_id);
+        let HalfId { client, txn_id } = &self.id;
+        // Only the commits that are queued by now must be published before this one (`apply/queue.rs`).
         let called_at = self.instance.apply_queue.borrow().end();
-        let decided = reported(self.instance.coordinator.commit(client, txn_id, &CommitRequest::default(), None)).await;
-        decided.map_err(|error| to_half_error(&self.id, error))?;
-        self.decided(Outcome::Committed, Some(called_at));
+        let response =
+            reported(self.instance.coordinator.commit(client, *txn_id, &CommitRequest::default(), None)).await;
+        response.map_err(|error| to_half_error(&self.id, error))?;
+        self.enqueue(Outcome::Committed, Some(called_at));
         Ok(())
     }
 
@@ -58,19 +64,26 @@ impl<S: TwoPhaseSink> Half<S> {
     /// [`HalfError::Committed`] if the message was already committed.
     pub async fn rollback(&self) -> Result<(), HalfError> {
         reported(self.abort(&self.instance.coordinator)).await?;
-        self.decided(Outcome::Aborted, None);
+        self.enqueue(Outcome::Aborted, None);
         Ok(())
     }
 
+    /// Records the abort at the coordinator. This does not remove the staged records from the sink.
     pub(super) async fn abort(&self, coordinator: &CoordinatorApi) -> Result<(), HalfError> {
         let request = EpochRequest { epoch: Some(self.instance.epoch) };
-        let decided = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
-        decided.map(drop).map_err(|error| to_half_error(&self.id, error))
+        let response = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
+        response.map(drop).map_err(|error| to_half_error(&self.id, error))
     }
 
-    fn decided(&self, outcome: Outcome, called_at: Option<QueuePosition>) {
+    /// Queues the decision for the sink. `called_at` is the queue's end when `commit` was called; an abort has none.
+    fn enqueue(&self, outcome: Outcome, called_at: Option<QueuePosition>) {
         self.instance.observer.pass(Point::Decided);
-        let (id, payload) = (self.id.clone(), Some(self.payload.clone()));
-        self.instance.enqueue_decision(DecidedMessage { id, outcome, epoch: self.instance.epoch, payload }, called_at);
+        let message = DecidedMessage {
+            id: self.id.clone(),
+            outcome,
+            epoch: self.instance.epoch,
+            payload: Some(self.payload.clone()),
+        };
+        self.instance.enqueue_decision(message, called_at);
     }
 }

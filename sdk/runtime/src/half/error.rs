@@ -1,4 +1,4 @@
-//! Why a half message could not be sent, decided or looked up.
+//! The errors of sending, deciding and looking up a half message, and their mapping from the coordinator's error codes.
 
 use std::fmt;
 
@@ -39,7 +39,7 @@ pub enum HalfError {
         problem: Box<Problem>,
     },
     /// The message was already discarded. If the local transaction committed, send it again or compensate.
-    #[error("the message {id} was discarded{}; if its local transaction committed, send it again", because(end_reason.as_ref()))]
+    #[error("the message {id} was discarded{}; if its local transaction committed, send it again", reason_suffix(end_reason.as_ref()))]
     Discarded {
         /// The message.
         id: HalfId,
@@ -80,11 +80,12 @@ pub enum HalfError {
     },
 }
 
-fn because(reason: Option<&MaybeKnown<EndReason>>) -> impl fmt::Display {
+/// Formats the reason in parentheses for an error message, or returns an empty string without one.
+fn reason_suffix(reason: Option<&MaybeKnown<EndReason>>) -> impl fmt::Display {
     reason.map_or_else(String::new, |reason| format!(" ({reason})"))
 }
 
-/// What a refusal by the coordinator means for a message.
+/// Converts the error of a coordinator request about the message `id`.
 pub(super) fn to_half_error(id: &HalfId, error: ApiError) -> HalfError {
     let ApiError::Refused(problem) = error else { return error.into() };
     match problem.code.known() {

@@ -1,4 +1,4 @@
-//! Which message.
+//! The id of a half message: the sender's client name and the id of the message's transaction.
 
 use std::{fmt, str::FromStr};
 
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub struct HalfId {
-    /// The instance that sent it.
+    /// The client name of the instance that sent the message.
     pub client: ClientName,
-    /// The id of its transaction.
+    /// The id of the message's transaction.
     pub txn_id: TxnId,
 }
 
 impl HalfId {
-    /// The message that this client sent under this id.
+    /// Creates the id of the message that `client` sent in the transaction `txn_id`.
     pub const fn new(client: ClientName, txn_id: TxnId) -> Self {
         Self { client, txn_id }
     }

@@ -34,30 +34,31 @@
 //!   messages.
 //! * The check callback must record an abort in the database before returning it, so that a running local transaction
 //!   cannot commit afterwards. `DecisionRow` in `ratified-postgres` does this.
-//! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that order.
+//! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that
+//!   order.
 //! * The credential needs `write` on `<group>~*`, and `enlist` and `apply` on the group.
 //!
-//! [`HalfMessagesBuilder`] has the timeouts. A check that finds a committed transaction for a discarded message logs an error
-//! and increments `ratified_sdk_half_contradicted_total`.
+//! [`HalfMessagesBuilder`] has the timeouts. A check that finds a committed transaction for a discarded message logs an
+//! error and increments `ratified_sdk_half_contradicted_total`.
 //!
-//! If the sink permanently rejects a committed message, the instance stops and [`HalfMessages::failed`] returns the error. The
-//! message is kept, so fix the sink and open the instance again.
+//! If the sink permanently rejects a committed message, the instance stops and [`HalfMessages::failed`] returns the
+//! error. The message is kept, so fix the sink and open the instance again.
 //!
 //! # Order
 //!
-//! * An instance publishes its messages in the order of their commits, unless those overlap. In Kafka, this holds within a
-//!   partition.
+//! * An instance publishes its messages in the order of their commits, unless those overlap. In Kafka, this holds
+//!   within a partition.
 //! * Overlapping commits, and those of different instances, have no order.
-//! * After a takeover, the sender's decided messages keep their order. Newer messages of other instances, including the
-//!   sender's replacement, can overtake them.
-//! * After a restart under the same name, decided messages precede new ones. The group's oldest 1,000 keep their commit order,
-//!   and the rest follow in the order in which they were sent.
+//! * If an instance stalls, another one takes over its decided messages and keeps their order. Newer messages of other
+//!   instances, including the sender's replacement, can be published before them.
+//! * After a restart under the same name, decided messages precede new ones. The group's oldest 1,000 keep their commit
+//!   order, and the rest follow in the order in which they were sent.
 //! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
 // The path of one message:
 //
 // 1. Prepare. `send` begins a transaction, stages the records in the sink, and prepares the transaction at the
-//    coordinator together with the sink's handle (`prepare.rs`, `writer_pool.rs`).
+//    coordinator together with the sink's handle, which identifies the staged records (`prepare.rs`, `writer_pool.rs`).
 // 2. Decide. The application runs its local transaction, and then commits or rolls back the message (`decide.rs`).
 // 3. Check back. If no decision arrives, the coordinator sends a check to the group. An instance runs the check
 //    callback and reports its result, which decides the message (`check_back.rs`).
@@ -107,7 +108,7 @@ use crate::{
     ids::IdSource,
 };
 
-/// How many decisions, takeovers or checks are worked on at a time.
+/// The limit on decisions that are applied concurrently. Takeovers and checks each have the same limit.
 const MAX_CONCURRENT_TASKS: usize = 16;
 
 /// The state of a message (PIP-31).
@@ -141,10 +142,13 @@ impl<S: TwoPhaseSink> Drop for HalfMessages<S> {
     }
 }
 
-/// What senders, their messages and the background share.
+/// The state that `HalfMessages`, its undecided messages and its background tasks share.
 struct Instance<S: TwoPhaseSink> {
+    /// The group is the only participant of each message's transaction, so any instance may acknowledge a decision.
     group: ParticipantName,
+    /// `<group>~<instance>`: the client that owns this instance's transactions at the coordinator.
     client: ClientName,
+    /// The client's epoch. A later process with the same name gets a higher one, which fences this process.
     epoch: Epoch,
     sink: S,
     committer: S::Committer,
@@ -153,9 +157,13 @@ struct Instance<S: TwoPhaseSink> {
     writers: WriterPool<S>,
     ids: Mutex<IdSource>,
     apply_queue: watch::Sender<ApplyQueue<DecidedMessage>>,
+    /// Runs one task for each stalled instance whose decisions this instance applies.
     takeover_pool: WorkerPool<ClientName>,
+    /// Runs one task for each message that is being checked.
     check_pool: WorkerPool<HalfId>,
+    /// The hook for crash tests.
     observer: Observer,
+    /// The error that stopped this instance, or `None` while it runs.
     failure: watch::Sender<Option<HalfError>>,
 }
 
@@ -180,16 +188,16 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// [`HalfError::NotKnown`]: it was never sent, or its outcome is no longer kept.
     pub async fn state_of(&self, id: &HalfId) -> Result<HalfState, HalfError> {
-        let told = self
+        let txn = self
             .instance
             .coordinator
             .get(&id.client, id.txn_id, None)
             .await
             .map_err(|error| to_half_error(id, error))?;
-        Ok(match told.state.outcome() {
+        Ok(match txn.state.outcome() {
             None => HalfState::Unknown,
             Some(Outcome::Committed) => HalfState::Committed,
-            Some(Outcome::Aborted) => HalfState::Rollback(told.end_reason),
+            Some(Outcome::Aborted) => HalfState::Rollback(txn.end_reason),
         })
     }
 
@@ -198,7 +206,7 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// The error that stopped this instance.
     pub async fn until_idle(&self) -> Result<(), HalfError> {
-        // The sender lives as long as `self`.
+        // The wait cannot fail, because `self` keeps the channel open.
         let _ = self.instance.apply_queue.subscribe().wait_for(ApplyQueue::is_idle).await;
         self.instance.takeover_pool.until_idle().await;
         self.instance.check_pool.until_idle().await;
@@ -207,30 +215,31 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
 
     /// Waits until this instance fails and returns the error. Fix the cause, then open the instance again.
     pub async fn failed(&self) -> HalfError {
-        let mut failed = self.instance.failure.subscribe();
+        let mut failure = self.instance.failure.subscribe();
         loop {
-            let error = failed.borrow_and_update().clone();
+            let error = failure.borrow_and_update().clone();
             if let Some(error) = error {
                 return error;
             }
-            // The sender lives as long as `self`.
-            let _ = failed.changed().await;
+            // The wait cannot fail, because `self` keeps the channel open.
+            let _ = failure.changed().await;
         }
     }
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
+    /// Returns the error that stopped this instance, if there is one.
     fn ensure_running(&self) -> Result<(), HalfError> {
         self.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
-    /// Stops sending; the first error stays.
+    /// Stops the instance, so that every later `send` fails. Only the first error is kept.
     fn fail(&self, error: HalfError) {
-        self.failure.send_modify(|failed| {
-            if failed.is_none() {
+        self.failure.send_modify(|failure| {
+            if failure.is_none() {
                 metrics::failed();
                 tracing::error!(client = %self.client, %error, "this half-message instance has stopped; fix the cause and reopen it");
-                *failed = Some(error);
+                *failure = Some(error);
             }
         });
     }

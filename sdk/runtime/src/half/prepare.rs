@@ -1,7 +1,8 @@
 //! Sends a half message: begins its transaction, stages its records in the sink, and prepares it at the coordinator.
 //!
-//! The prepare request stores the sink's handle, so that any instance of the group can apply the decision. It also
-//! schedules the check-back, which decides the message if its sender does not.
+//! The prepare request stores the sink's handle, which identifies the staged records, so that any instance of the
+//! service can apply the decision. It also schedules the check-back: if the sender does not decide the message, the
+//! coordinator requests the outcome from the service (`check_back.rs`).
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -16,8 +17,8 @@ use crate::{
     warnings::reported,
 };
 
-/// How long staging waits for a sink that fails for now, and how long a message that is given up is taken back for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long `send` retries temporary errors of the sink's `begin`, and how long the abort of a failed send is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<S: TwoPhaseSink> HalfMessages<S> {
     /// Stages a message durably without publishing it. Begin the local transaction after this returns.
@@ -33,24 +34,26 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
     /// # Errors
     /// As [`Self::send`].
     pub async fn send_labelled(&self, labels: Labels, records: Vec<S::Record>) -> Result<Half<S>, HalfError> {
-        let shared = &self.instance;
-        shared.ensure_running()?;
-        let id = HalfId::new(shared.client.clone(), shared.draw()?);
-        let unsent = Unsent(Some(Half { instance: shared.clone(), id: id.clone(), payload: Payload::default() }));
-        reported(shared.begin(&id, labels)).await?;
-        let payload = reported(shared.stage(&id, records)).await?;
-        reported(shared.prepare(&id, &payload)).await?;
-        unsent.sent();
-        Ok(Half { instance: shared.clone(), id, payload })
+        let instance = &self.instance;
+        instance.ensure_running()?;
+        let id = HalfId::new(instance.client.clone(), instance.next_txn_id()?);
+        let abort_on_drop =
+            AbortOnDrop(Some(Half { instance: instance.clone(), id: id.clone(), payload: Payload::default() }));
+        reported(instance.begin(&id, labels)).await?;
+        let payload = reported(instance.stage(&id, records)).await?;
+        reported(instance.prepare(&id, &payload)).await?;
+        abort_on_drop.disarm();
+        Ok(Half { instance: instance.clone(), id, payload })
     }
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    fn draw(&self) -> Result<TxnId, HalfError> {
-        let drawn = self.ids.lock().unwrap_or_else(PoisonError::into_inner).draw();
-        Ok(drawn.map_err(|error| ApiError::Setup(Cause::new(error)))?)
+    fn next_txn_id(&self) -> Result<TxnId, HalfError> {
+        let txn_id = self.ids.lock().unwrap_or_else(PoisonError::into_inner).draw();
+        Ok(txn_id.map_err(|error| ApiError::Setup(Cause::new(error)))?)
     }
 
+    /// Begins the transaction with the whole group as its participant, so that any instance can acknowledge it.
     async fn begin(&self, id: &HalfId, labels: Labels) -> Result<(), HalfError> {
         let request = BeginRequest {
             epoch: Some(self.epoch),
@@ -59,16 +62,18 @@ impl<S: TwoPhaseSink> Instance<S> {
             labels,
             ..BeginRequest::default()
         };
-        let begun = self.coordinator.begin(&id.client, id.txn_id, &request).await;
-        begun.map_err(|error| self.refused(id, error))?;
+        let response = self.coordinator.begin(&id.client, id.txn_id, &request).await;
+        response.map_err(|error| self.handle_request_error(id, error))?;
         self.observer.pass(Point::Begun);
         Ok(())
     }
 
+    /// Stages the records in the sink. Returns the sink's handle, encoded as the payload of the prepare request.
     async fn stage(&self, id: &HalfId, records: Vec<S::Record>) -> Result<Payload, HalfError> {
         let txn = TxnContext::new(id.client.clone(), id.txn_id, self.epoch);
-        let until = (self.coordinator.retry_delays(), Instant::now() + PATIENCE);
-        let handle = self.writers.stage(&self.sink, &txn, records, until).await?;
+        let retry_delays = self.coordinator.retry_delays();
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let handle = self.writers.stage(&self.sink, &txn, records, retry_delays, deadline).await?;
         self.observer.pass(Point::PreCommitted);
         let payload =
             encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
@@ -76,23 +81,24 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 
     async fn prepare(&self, id: &HalfId, payload: &Payload) -> Result<(), HalfError> {
-        let mut asked = CheckBack::new(self.group.clone());
-        (asked.after_ms, asked.every_ms) = (self.settings.first_check_delay, self.settings.check_interval);
+        let mut check_back = CheckBack::new(self.group.clone());
+        check_back.after_ms = self.settings.first_check_delay;
+        check_back.every_ms = self.settings.check_interval;
         let request = PrepareRequest {
             epoch: Some(self.epoch),
             checkpoint_id: None,
             payload: Some(payload.clone()),
             prepared_timeout_ms: Some(self.settings.prepared_timeout),
-            check_back: Some(asked),
+            check_back: Some(check_back),
         };
-        let prepared = self.coordinator.prepare(&id.client, id.txn_id, &request).await;
-        prepared.map_err(|error| self.refused(id, error))?;
+        let response = self.coordinator.prepare(&id.client, id.txn_id, &request).await;
+        response.map_err(|error| self.handle_request_error(id, error))?;
         self.observer.pass(Point::Prepared);
         Ok(())
     }
 
-    /// An instance that was overtaken sends nothing more.
-    fn refused(&self, id: &HalfId, error: ApiError) -> HalfError {
+    /// Converts the error of a request, and stops the instance if a newer process with its name has fenced it.
+    fn handle_request_error(&self, id: &HalfId, error: ApiError) -> HalfError {
         let error = to_half_error(id, error);
         if matches!(error, HalfError::Fenced { .. }) {
             self.fail(error.clone());
@@ -101,21 +107,22 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 }
 
-/// A message on its way. Whatever ends that, an error or a caller that has gone, takes it back.
-struct Unsent<S: TwoPhaseSink>(Option<Half<S>>);
+/// Aborts a message whose `send` fails or is cancelled. It holds `None` once the send has succeeded.
+struct AbortOnDrop<S: TwoPhaseSink>(Option<Half<S>>);
 
-impl<S: TwoPhaseSink> Unsent<S> {
-    fn sent(mut self) {
+impl<S: TwoPhaseSink> AbortOnDrop<S> {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl<S: TwoPhaseSink> Drop for Unsent<S> {
+impl<S: TwoPhaseSink> Drop for AbortOnDrop<S> {
     fn drop(&mut self) {
-        let (Some(half), Ok(runtime)) = (self.0.take(), Handle::try_current()) else { return };
+        let Some(half) = self.0.take() else { return };
+        let Ok(runtime) = Handle::try_current() else { return };
         runtime.spawn(async move {
-            // If it does not come through, the transaction runs into its timeout, or the group is asked.
-            let coordinator = half.instance.coordinator.with_deadline(Instant::now() + PATIENCE);
+            // The abort is best effort. If it fails, the transaction times out, or a check decides it.
+            let coordinator = half.instance.coordinator.with_deadline(Instant::now() + RETRY_TIMEOUT);
             if let Err(error) = half.abort(&coordinator).await {
                 tracing::debug!(id = %half.id, %error, "cannot abort a message whose send failed");
             }

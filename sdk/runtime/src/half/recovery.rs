@@ -1,4 +1,7 @@
-//! Resumes the unfinished messages of an instance's previous process: applies the decided ones and checks the others.
+//! Resumes the unfinished half messages of an instance's previous process, when the instance opens.
+//!
+//! Decided messages are queued for the sink. For undecided ones, the application's check callback looks up the outcome
+//! of the local transaction at once, without waiting for the coordinator to request it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,22 +11,24 @@ use super::{HalfError, HalfId, HalfReport, Instance, apply::DecidedMessage, chec
 use crate::connector::TwoPhaseSink;
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Sorts by the first page of the group's decisions. The rest follows in the order in which it was sent.
+    /// Sorts the transactions in the order of their decisions, as far as the first page of the group's decisions lists
+    /// them. The others follow by id, which is the order in which they were sent.
     pub(super) async fn sort_by_decision_order(&self, mut unfinished: Vec<Txn>) -> Result<Vec<Txn>, HalfError> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;
-            let own = page.decisions.iter().filter(|decision| decision.client_name == self.client);
-            let ranks: BTreeMap<_, _> = own.enumerate().map(|(rank, decision)| (decision.txn_id, rank)).collect();
+            let own_decisions = page.decisions.iter().filter(|decision| decision.client_name == self.client);
+            let ranks: BTreeMap<_, _> =
+                own_decisions.enumerate().map(|(rank, decision)| (decision.txn_id, rank)).collect();
             unfinished.sort_by_key(|txn| (ranks.get(&txn.txn_id).copied().unwrap_or(usize::MAX), txn.txn_id));
         }
         Ok(unfinished)
     }
 
-    /// Resumes the messages of an earlier process.
+    /// Queues the decided messages, starts a check for each prepared one, and returns the counts of both.
     pub(super) fn resume_unfinished(
         self: &Arc<Self>,
         unfinished: Vec<Txn>,
-        witness: Option<&CheckCallback>,
+        check_callback: Option<&CheckCallback>,
     ) -> HalfReport {
         let mut report = HalfReport::default();
         for txn in unfinished {
@@ -33,8 +38,8 @@ impl<S: TwoPhaseSink> Instance<S> {
                 self.enqueue_decision(DecidedMessage { id, outcome, epoch: self.epoch, payload: txn.payload }, None);
             } else if txn.state == TxnState::Prepared {
                 report.unknown += 1;
-                if let Some(witness) = witness {
-                    self.spawn_check(check_of(txn), witness);
+                if let Some(callback) = check_callback {
+                    self.spawn_check(next_check(txn), callback);
                 }
             }
         }
@@ -42,10 +47,10 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 }
 
-/// The check that the coordinator would tell.
-fn check_of(txn: Txn) -> Check {
-    let answered = txn.check_back.as_ref().map_or(0, |asked| asked.unknown_answers);
-    let mut check = Check::new(txn.client_name, txn.txn_id, answered + 1);
+/// Builds the check that the coordinator would send next for this transaction.
+fn next_check(txn: Txn) -> Check {
+    let earlier_checks = txn.check_back.as_ref().map_or(0, |check_back| check_back.unknown_answers);
+    let mut check = Check::new(txn.client_name, txn.txn_id, earlier_checks + 1);
     check.labels = txn.labels.unwrap_or_default();
     check
 }

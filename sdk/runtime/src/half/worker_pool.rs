@@ -1,4 +1,7 @@
-//! Work in the background: one task for each key, and no more at a time than is good for whom it is done to.
+//! A pool of background tasks with at most one task per key and a limit on concurrency.
+//!
+//! Half messages use one pool for check-backs, keyed by message, and one for takeovers, keyed by the stalled instance.
+//! The limit protects the database and the sink that these tasks call.
 
 use std::{
     collections::BTreeSet,
@@ -13,42 +16,53 @@ use tokio::{
 
 use crate::warnings::reported;
 
-/// Most messages that are worked on or wait for that; more are asked for again.
+/// The limit on tasks that are running or waiting to run. Further work is dropped, and a later poll finds it again.
 pub(super) const MAX_TASKS: usize = 1000;
 
-/// See the module.
 pub(super) struct WorkerPool<K> {
-    /// `None` once nothing more is to be begun.
+    /// `None` once the pool is stopped.
     tasks: Mutex<Option<JoinSet<()>>>,
     shared: Arc<Shared<K>>,
 }
 
+/// The state that the pool shares with its tasks.
 struct Shared<K> {
-    under_way: Mutex<BTreeSet<K>>,
-    count: watch::Sender<usize>,
-    places: Semaphore,
+    /// The keys of the tasks that are running or waiting for a permit.
+    active_keys: Mutex<BTreeSet<K>>,
+    /// The size of `active_keys`, for `until_idle`.
+    active_count: watch::Sender<usize>,
+    /// Limits the number of running tasks.
+    permits: Semaphore,
 }
 
 impl<K> Shared<K> {
-    fn change(&self, change: impl FnOnce(&mut BTreeSet<K>) -> bool) -> bool {
-        let mut under_way = lock(&self.under_way);
-        let is_done = change(&mut under_way);
-        // Under the lock, or an older count could overwrite a newer one.
-        self.count.send_replace(under_way.len());
-        is_done
+    /// Runs `update` on the active keys, publishes their new count, and returns the result of `update`.
+    fn update_keys<T>(&self, update: impl FnOnce(&mut BTreeSet<K>) -> T) -> T {
+        let mut keys = lock(&self.active_keys);
+        let result = update(&mut keys);
+        // The count is published under the lock. Otherwise an older count could overwrite a newer one.
+        self.active_count.send_replace(keys.len());
+        result
     }
 }
 
-/// Takes a message off the list, however its task ends.
-struct Entry<K: Ord> {
+/// Removes a task's key when the task finishes, panics or is cancelled.
+struct KeyGuard<K: Ord> {
     shared: Arc<Shared<K>>,
-    id: K,
+    key: K,
 }
 
-impl<K: Ord> Drop for Entry<K> {
+impl<K: Ord> Drop for KeyGuard<K> {
     fn drop(&mut self) {
-        self.shared.change(|under_way| under_way.remove(&self.id));
+        self.shared.update_keys(|keys| keys.remove(&self.key));
     }
+}
+
+/// The result of trying to add a key to the active ones.
+enum Admission {
+    Added,
+    AlreadyActive,
+    PoolFull,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -56,46 +70,58 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
-    /// Works on so many messages at a time.
-    pub(super) fn new(places: usize) -> Self {
-        let shared =
-            Shared { under_way: Mutex::default(), count: watch::Sender::new(0), places: Semaphore::new(places) };
+    pub(super) fn new(max_concurrent: usize) -> Self {
+        let shared = Shared {
+            active_keys: Mutex::default(),
+            active_count: watch::Sender::new(0),
+            permits: Semaphore::new(max_concurrent),
+        };
         Self { tasks: Mutex::new(Some(JoinSet::new())), shared: Arc::new(shared) }
     }
 
-    /// Begins the work on a message, unless it is under way. False: there is no room, or it has stopped.
-    pub(super) fn try_spawn(&self, id: &K, work: impl Future<Output = ()> + Send + 'static) -> bool {
+    /// Spawns `work`, unless `key` already has a task. Returns whether `key` has a task afterwards, so `false` means
+    /// that the pool is full or stopped.
+    pub(super) fn try_spawn(&self, key: &K, work: impl Future<Output = ()> + Send + 'static) -> bool {
         let mut tasks = lock(&self.tasks);
         let Some(tasks) = tasks.as_mut() else { return false };
+        // A `JoinSet` keeps finished tasks until they are joined.
         while tasks.try_join_next().is_some() {}
-        let (mut is_known, mut is_full) = (false, false);
-        self.shared.change(|under_way| {
-            is_known = under_way.contains(id);
-            is_full = under_way.len() >= MAX_TASKS;
-            !is_known && !is_full && under_way.insert(id.clone())
+        let admission = self.shared.update_keys(|keys| {
+            if keys.contains(key) {
+                Admission::AlreadyActive
+            } else if keys.len() >= MAX_TASKS {
+                Admission::PoolFull
+            } else {
+                keys.insert(key.clone());
+                Admission::Added
+            }
         });
-        if is_known || is_full {
-            return is_known;
+        match admission {
+            Admission::Added => {}
+            Admission::AlreadyActive => return true,
+            Admission::PoolFull => return false,
         }
-        let entry = Entry { shared: self.shared.clone(), id: id.clone() };
+        let guard = KeyGuard { shared: self.shared.clone(), key: key.clone() };
         let work = reported(work);
+        // The task captures all of `guard`, because it implements `Drop`, and so frees the key when it ends.
         tasks.spawn(async move {
-            // Never closed.
-            let place = entry.shared.places.acquire().await;
+            // Acquiring cannot fail, because the semaphore is never closed.
+            let permit = guard.shared.permits.acquire().await;
             work.await;
-            drop(place);
+            drop(permit);
         });
         true
     }
 
-    /// Waits until nothing is under way.
+    /// Waits until no task is running or waiting to run.
     pub(super) async fn until_idle(&self) {
-        // The sender lives as long as `self`: waiting cannot end otherwise.
-        let _ = self.shared.count.subscribe().wait_for(|count| *count == 0).await;
+        // The wait cannot fail, because `self` keeps the channel open.
+        let _ = self.shared.active_count.subscribe().wait_for(|count| *count == 0).await;
     }
 
-    /// Drops what is under way, and begins nothing more.
+    /// Cancels all tasks, and rejects new ones.
     pub(super) fn stop(&self) {
+        // Taking the set first releases the lock before the drop aborts the tasks.
         let tasks = lock(&self.tasks).take();
         drop(tasks);
     }
@@ -112,29 +138,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_is_worked_on_once_and_a_thousand_at_most_are_under_way() {
-        let crew = WorkerPool::new(2);
-        let (gate, runs) = (watch::Sender::new(false), Arc::new(AtomicUsize::new(0)));
+    async fn a_key_has_one_task_and_the_pool_limits_running_and_waiting_tasks() {
+        let pool = WorkerPool::new(2);
+        let gate = watch::Sender::new(false);
+        let runs = Arc::new(AtomicUsize::new(0));
+        // Each task counts its start, and then waits until the gate opens.
         let work = || {
-            let (mut gate, runs) = (gate.subscribe(), runs.clone());
+            let mut gate = gate.subscribe();
+            let runs = runs.clone();
             async move {
                 runs.fetch_add(1, Ordering::SeqCst);
                 let _ = gate.wait_for(|is_open| *is_open).await;
             }
         };
         for number in 0..MAX_TASKS {
-            assert!(crew.try_spawn(&id(number), work()));
+            assert!(pool.try_spawn(&id(number), work()));
         }
-        assert!(crew.try_spawn(&id(0), work()), "it is under way");
-        assert!(!crew.try_spawn(&id(MAX_TASKS), work()), "there is no room");
+        assert!(pool.try_spawn(&id(0), work()), "the key already has a task");
+        assert!(!pool.try_spawn(&id(MAX_TASKS), work()), "the pool is full");
         tokio::task::yield_now().await;
-        assert_eq!(runs.load(Ordering::SeqCst), 2, "so many at a time");
+        assert_eq!(runs.load(Ordering::SeqCst), 2, "only two tasks run at a time");
         gate.send_replace(true);
-        crew.until_idle().await;
+        pool.until_idle().await;
         assert_eq!(runs.load(Ordering::SeqCst), MAX_TASKS);
-        assert!(crew.try_spawn(&id(0), work()), "and again");
-        crew.stop();
-        crew.until_idle().await;
-        assert!(!crew.try_spawn(&id(1), work()));
+        assert!(pool.try_spawn(&id(0), work()), "a finished task frees its key");
+        pool.stop();
+        pool.until_idle().await;
+        assert!(!pool.try_spawn(&id(1), work()));
     }
 }

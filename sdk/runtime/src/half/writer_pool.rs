@@ -1,4 +1,4 @@
-//! The sink's writers: each message has one to itself while it is staged.
+//! A pool of sink writers. A writer stages one transaction at a time, so each `send` of a half message borrows one.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -12,49 +12,55 @@ use crate::{
     error::{Certainty, SinkError},
 };
 
-/// Writers that are not in use, and how many may be.
+/// Creates writers on demand and reuses them.
 pub(super) struct WriterPool<S: TwoPhaseSink> {
     idle: Mutex<Vec<S::Writer>>,
-    places: Semaphore,
+    /// Limits the number of writers in use.
+    permits: Semaphore,
 }
 
 impl<S: TwoPhaseSink> WriterPool<S> {
-    pub(super) fn new(places: usize) -> Self {
-        Self { idle: Mutex::default(), places: Semaphore::new(places) }
+    pub(super) fn new(max_writers: usize) -> Self {
+        Self { idle: Mutex::default(), permits: Semaphore::new(max_writers) }
     }
 
-    /// Stages records so that they survive a crash and are invisible. What fails is known not to have happened, or ends the
-    /// writer; a call that is dropped half-way ends it, too.
+    /// Stages records, so that they are durable but not visible, and returns the sink's handle for them.
+    ///
+    /// Only `begin` is retried, until `deadline`, and only if it certainly had no effect. The writer returns to the
+    /// pool only on success, because its state is unknown after an error or a cancellation.
     pub(super) async fn stage(
         &self,
         sink: &S,
         txn: &TxnContext,
         records: Vec<S::Record>,
-        (delays, end): (RetryDelays, Instant),
+        retry_delays: RetryDelays,
+        deadline: Instant,
     ) -> Result<S::Handle, HalfError> {
-        // Never closed.
-        let _place = self.places.acquire().await;
-        let mut retrier = Retrier::new("sink.begin", delays, RetryLimit::Until(end));
+        // Acquiring cannot fail, because the semaphore is never closed.
+        let _permit = self.permits.acquire().await;
+        let mut retrier = Retrier::new("sink.begin", retry_delays, RetryLimit::Until(deadline));
         let (mut writer, mut handle) = loop {
             match self.begin(sink, txn).await {
                 Ok(begun) => break begun,
-                // A connection that had died since the last message, for example.
+                // For example, the writer's connection has been closed since the last message.
                 Err(SinkError::Retry { after, certainty: Certainty::Determinate, cause }) => {
-                    let paused = retrier.back_off::<SinkError>(after, cause).await;
-                    paused.map_err(|ended| failed("sink.begin", ended.into_sink_error()))?;
+                    let backed_off = retrier.back_off::<SinkError>(after, cause).await;
+                    backed_off.map_err(|error| record_send_error("sink.begin", error.into_sink_error()))?;
                 }
-                Err(error) => return Err(failed("sink.begin", error)),
+                Err(error) => return Err(record_send_error("sink.begin", error)),
             }
         };
         retrier.log_recovery();
-        let (count, before) = (records.len() as u64, writer.staged_bytes());
-        writer.write(txn, &mut handle, records).await.map_err(|error| failed("sink.write", error))?;
-        writer.pre_commit(txn, &mut handle).await.map_err(|error| failed("sink.pre_commit", error))?;
-        metrics::written(count, writer.staged_bytes().saturating_sub(before));
+        let record_count = records.len() as u64;
+        let bytes_before = writer.staged_bytes();
+        writer.write(txn, &mut handle, records).await.map_err(|error| record_send_error("sink.write", error))?;
+        writer.pre_commit(txn, &mut handle).await.map_err(|error| record_send_error("sink.pre_commit", error))?;
+        metrics::written(record_count, writer.staged_bytes().saturating_sub(bytes_before));
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(writer);
         Ok(handle)
     }
 
+    /// Takes an idle writer or creates one, and begins the transaction in it.
     async fn begin(&self, sink: &S, txn: &TxnContext) -> Result<(S::Writer, S::Handle), SinkError> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut writer = match idle {
@@ -66,7 +72,8 @@ impl<S: TwoPhaseSink> WriterPool<S> {
     }
 }
 
-fn failed(call: &'static str, error: SinkError) -> HalfError {
+/// Counts a failed send in the metrics, and wraps the error of the sink method `call`.
+fn record_send_error(call: &'static str, error: SinkError) -> HalfError {
     metrics::send_error();
     HalfError::Sink { call, error }
 }

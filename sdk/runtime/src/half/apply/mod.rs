@@ -1,11 +1,12 @@
-//! Applies decisions to the sink and acknowledges them.
+//! Applies the decisions of half messages (commit or abort) to the sink, and acknowledges them to the coordinator.
 //!
 //! 1. A decision about one of this instance's messages enters the queue (`queue.rs`). It comes from `commit` or
 //!    `rollback`, from recovery, or from polling the coordinator.
 //! 2. When the queue's order allows it, a task commits or aborts the message in the sink, and retries temporary errors.
 //! 3. The task acknowledges the decision, so that the coordinator can finish the transaction.
 //!
-//! `takeover.rs` runs steps 2 and 3 for the messages of a stalled instance.
+//! An instance is one process of a service, and the group is all of its instances. `takeover.rs` runs steps 2 and 3 for
+//! the messages of a stalled instance.
 
 mod queue;
 mod takeover;
@@ -28,36 +29,40 @@ use crate::{
 /// How long the coordinator may hold a request for new decisions.
 const POLL_WAIT: Duration = Duration::from_secs(5);
 
-/// A decision that is to be applied.
+/// A message whose outcome is known and must be applied to the sink.
 pub(super) struct DecidedMessage {
     pub(super) id: HalfId,
     pub(super) outcome: Outcome,
     pub(super) epoch: Epoch,
-    /// What `prepare` gave; without it a commit has to be looked up.
+    /// The payload of the prepare request: the sink's encoded handle, which identifies the staged records. A commit
+    /// needs it, so it is fetched from the coordinator if it is `None`.
     pub(super) payload: Option<Payload>,
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Queues a decision of this instance.
-    pub(super) fn enqueue_decision(&self, decided: DecidedMessage, called_at: Option<QueuePosition>) {
-        self.apply_queue.send_modify(|queue| queue.push(decided.id.txn_id, decided.outcome, called_at, decided));
+    /// Queues one of this instance's own messages. See [`ApplyQueue::push`] for `called_at`.
+    pub(super) fn enqueue_decision(&self, message: DecidedMessage, called_at: Option<QueuePosition>) {
+        self.apply_queue.send_modify(|queue| queue.push(message.id.txn_id, message.outcome, called_at, message));
     }
 
-    /// Works through the queue. Stops at the first failure, so that no later message overtakes the failed one.
+    /// Applies the queued decisions. Stops at the first failure, so that no later message is published before the
+    /// failed one.
     pub(super) async fn run_apply_queue(self: Arc<Self>) {
-        let (mut changes, mut running) = (self.apply_queue.subscribe(), JoinSet::new());
+        let mut queue_changes = self.apply_queue.subscribe();
+        let mut running = JoinSet::new();
         let error = loop {
             self.apply_queue.send_if_modified(|queue| {
                 while running.len() < MAX_CONCURRENT_TASKS
-                    && let Some(decided) = queue.start_next()
+                    && let Some(message) = queue.start_next()
                 {
-                    running.spawn(reported(self.clone().finish(decided)));
+                    running.spawn(reported(self.clone().apply_and_acknowledge(message)));
                 }
+                // Do not notify the queue's subscribers, or this loop would wake itself.
                 false
             });
             tokio::select! {
-                _ = changes.changed() => {}
-                Some(ended) = running.join_next() => match ended {
+                _ = queue_changes.changed() => {}
+                Some(joined) = running.join_next() => match joined {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => break error,
                     // The runtime is shutting down.
@@ -70,23 +75,25 @@ impl<S: TwoPhaseSink> Instance<S> {
         self.apply_queue.send_modify(ApplyQueue::halt);
     }
 
-    async fn finish(self: Arc<Self>, decided: DecidedMessage) -> Result<(), HalfError> {
-        let txn_id = decided.id.txn_id;
-        let lacks_handle = decided.outcome == Outcome::Committed && decided.payload.is_none();
-        let decided = if lacks_handle { self.fetch_unapplied_decision(&decided.id).await? } else { Some(decided) };
-        if let Some(decided) = decided {
-            self.apply(&decided).await?;
+    /// Applies and acknowledges one queued decision, and records each step in the queue.
+    async fn apply_and_acknowledge(self: Arc<Self>, message: DecidedMessage) -> Result<(), HalfError> {
+        let txn_id = message.id.txn_id;
+        let lacks_handle = message.outcome == Outcome::Committed && message.payload.is_none();
+        let unapplied = if lacks_handle { self.fetch_unapplied_decision(&message.id).await? } else { Some(message) };
+        if let Some(message) = unapplied {
+            self.apply(&message).await?;
             self.apply_queue.send_modify(|queue| queue.mark_published(txn_id));
-            self.acknowledge(&decided).await?;
+            self.acknowledge(&message).await?;
         }
         self.apply_queue.send_modify(|queue| queue.mark_acknowledged(txn_id));
         Ok(())
     }
 
-    /// A decision as it is now; nothing if the group has applied it.
+    /// Fetches a message's decision from the coordinator. Returns `None` if there is nothing to apply: the group has
+    /// acknowledged the decision, the coordinator no longer has the transaction, or it is undecided.
     async fn fetch_unapplied_decision(&self, id: &HalfId) -> Result<Option<DecidedMessage>, HalfError> {
-        let told = match self.until_answered(|| self.coordinator.get(&id.client, id.txn_id, None)).await {
-            Ok(told) => told,
+        let txn = match self.retry_until_response(|| self.coordinator.get(&id.client, id.txn_id, None)).await {
+            Ok(txn) => txn,
             Err(error)
                 if matches!(error.code(), Some(Code::OutcomeExpired | Code::TxnNotFound | Code::ClientNotFound)) =>
             {
@@ -94,45 +101,53 @@ impl<S: TwoPhaseSink> Instance<S> {
             }
             Err(error) => return Err(error.into()),
         };
-        let is_awaited = told.participants.iter().flatten().any(|one| one.name == self.group && !one.acked);
-        let outcome = told.state.outcome().filter(|_| is_awaited);
-        let epoch = told.epoch.unwrap_or(Epoch::FIRST);
-        Ok(outcome.map(|outcome| DecidedMessage { id: id.clone(), outcome, epoch, payload: told.payload }))
+        let mut participants = txn.participants.iter().flatten();
+        let awaits_ack = participants.any(|participant| participant.name == self.group && !participant.acked);
+        if !awaits_ack {
+            return Ok(None);
+        }
+        let epoch = txn.epoch.unwrap_or(Epoch::FIRST);
+        Ok(txn.state.outcome().map(|outcome| DecidedMessage { id: id.clone(), outcome, epoch, payload: txn.payload }))
     }
 
-    /// Applies a decision, retrying until the sink succeeds or rejects it. Returns what a commit found.
-    async fn apply(&self, decided: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
-        let found = match self.apply_to_sink(decided).await {
-            Ok(found) => found,
-            Err(error) => match self.fetch_unapplied_decision(&decided.id).await? {
+    /// Applies a decision, as `apply_to_sink` does. If that fails for a decision that another instance has already
+    /// acknowledged, it returns `Committed::Already` instead of the error.
+    async fn apply(&self, message: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
+        let committed = match self.apply_to_sink(message).await {
+            Ok(committed) => committed,
+            Err(error) => match self.fetch_unapplied_decision(&message.id).await? {
                 Some(_) => return Err(error),
-                // Another instance has applied and acknowledged it, so the sink no longer needs to have the proof.
+                // A sink has to recognise a repeated commit only until that commit is acknowledged.
                 None => Some(Committed::Already),
             },
         };
         self.observer.pass(Point::Applied);
-        Ok(found)
+        Ok(committed)
     }
 
-    async fn apply_to_sink(&self, decided: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
-        let DecidedMessage { id, outcome, epoch, payload } = decided;
+    /// Commits or aborts in the sink, and retries until the sink succeeds or rejects the call. Returns whether a commit
+    /// was new or repeated, and `None` for an abort.
+    async fn apply_to_sink(&self, message: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
+        let DecidedMessage { id, outcome, epoch, payload } = message;
         let txn = TxnContext::new(id.client.clone(), id.txn_id, *epoch).with_commit_order(CommitOrder::Concurrent);
-        let handle = payload.as_ref().map(handle_of::<S>).transpose()?.flatten();
-        let (delays, committer) = (self.coordinator.retry_delays(), &self.committer);
+        let handle = payload.as_ref().map(decode_payload::<S>).transpose()?.flatten();
+        let delays = self.coordinator.retry_delays();
+        let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
                 let call = "sink.commit";
                 let applied =
                     until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.commit(&txn, handle)).await;
-                let found = applied.map_err(|error| HalfError::Sink { call, error })?;
-                metrics::committed(found);
-                Ok(Some(found))
+                let committed = applied.map_err(|error| HalfError::Sink { call, error })?;
+                metrics::committed(committed);
+                Ok(Some(committed))
             }
             (Outcome::Committed, None) => {
                 Err(HalfError::Handle { why: format!("the coordinator has no handle for committed message {id}") })
             }
             (Outcome::Aborted, handle) => {
-                let (call, handle) = ("sink.abort", handle.as_ref());
+                let call = "sink.abort";
+                let handle = handle.as_ref();
                 let applied =
                     until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.abort(&txn, handle)).await;
                 applied.map_err(|error| HalfError::Sink { call, error })?;
@@ -142,11 +157,14 @@ impl<S: TwoPhaseSink> Instance<S> {
         }
     }
 
-    async fn acknowledge(&self, DecidedMessage { id, outcome, .. }: &DecidedMessage) -> Result<(), HalfError> {
-        match self.until_answered(|| self.coordinator.ack(&id.client, id.txn_id, &self.group, *outcome)).await {
-            // Another instance was faster, and nothing is kept of it any more.
-            Err(error) if error.code() != Some(Code::OutcomeExpired) => return Err(error.into()),
-            _ => {}
+    /// Reports to the coordinator that the group has applied the decision.
+    async fn acknowledge(&self, message: &DecidedMessage) -> Result<(), HalfError> {
+        let DecidedMessage { id, outcome, .. } = message;
+        match self.retry_until_response(|| self.coordinator.ack(&id.client, id.txn_id, &self.group, *outcome)).await {
+            Ok(_) => {}
+            // Another instance acknowledged first, and the coordinator has since dropped the outcome.
+            Err(error) if error.code() == Some(Code::OutcomeExpired) => {}
+            Err(error) => return Err(error.into()),
         }
         self.observer.pass(Point::Acked);
         Ok(())
@@ -157,31 +175,33 @@ impl<S: TwoPhaseSink> Instance<S> {
         let mut cursor = None::<String>;
         loop {
             let poll = || self.coordinator.decisions(&self.group, Some(POLL_WAIT), cursor.as_deref());
-            let page = match self.until_answered(poll).await {
+            let page = match self.retry_until_response(poll).await {
                 Ok(_) if self.ensure_running().is_err() => return,
                 Ok(page) => page,
                 Err(error) => return self.fail(error.into()),
             };
-            page.decisions.into_iter().for_each(|decision| self.take(decision));
+            for decision in page.decisions {
+                self.enqueue_if_own(decision);
+            }
             cursor = Some(page.cursor);
         }
     }
 
-    fn take(&self, decision: Decision) {
+    fn enqueue_if_own(&self, decision: Decision) {
         let id = HalfId::new(decision.client_name, decision.txn_id);
         match decision.outcome.known() {
             None => tracing::error!(%id, outcome = %decision.outcome, "unknown outcome; upgrade this instance"),
             Some(outcome) if id.client == self.client => {
-                self.enqueue_decision(
-                    DecidedMessage { id, outcome, epoch: self.epoch, payload: decision.payload },
-                    None,
-                );
+                let message = DecidedMessage { id, outcome, epoch: self.epoch, payload: decision.payload };
+                self.enqueue_decision(message, None);
             }
+            // Another instance applies its own messages. `takeover.rs` steps in if it stalls.
             Some(_) => {}
         }
     }
 
-    async fn until_answered<T, F>(&self, request: impl Fn() -> F) -> Result<T, ApiError>
+    /// Repeats a request until the coordinator responds, with success or with an error.
+    async fn retry_until_response<T, F>(&self, request: impl Fn() -> F) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,
     {
@@ -198,7 +218,8 @@ impl<S: TwoPhaseSink> Instance<S> {
     }
 }
 
-fn handle_of<S: TwoPhaseSink>(payload: &Payload) -> Result<Option<S::Handle>, HalfError> {
+/// Decodes the sink's handle from a transaction's payload. Returns `None` if the payload has no handle.
+fn decode_payload<S: TwoPhaseSink>(payload: &Payload) -> Result<Option<S::Handle>, HalfError> {
     let unreadable = |error: crate::commit::RuntimeError| HalfError::Handle { why: error.to_string() };
     let envelope = Envelope::from_payload(payload).map_err(unreadable)?;
     envelope.handle.map(|encoded| decode_handle(&encoded)).transpose().map_err(unreadable)

@@ -1,76 +1,90 @@
-//! The order in which an instance applies its own decisions. No I/O.
+//! The order in which an instance applies the decisions of its own half messages to the sink. No I/O.
 //!
-//! A message waits for every commit that had returned when its own `commit` was called. Commits that overlapped have no
-//! order, so they are applied concurrently and the sink can batch them.
+//! A committed message waits for every commit that had returned when its own `commit` was called. Commits that
+//! overlapped have no order, so they are applied concurrently and the sink can batch them. Aborts do not wait.
 
 use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-/// How far applying may run ahead of the oldest unacknowledged decision. That decision can be replayed, so this bounds
-/// the number of commits that a sink must be able to prove.
+/// How far applying may run ahead of the oldest unacknowledged decision. That decision can be applied again after a
+/// crash, so this bounds the number of recent commits that a sink must recognise as repeated.
 const WINDOW: u64 = 32;
 
-/// A place in the queue.
+/// The sequence number of a decision in the queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QueuePosition(u64);
 
-/// Unacknowledged decisions. The coordinator's `max_unfinished_per_client` bounds their number.
+/// The unacknowledged decisions, each with a work item `T`. The coordinator's `max_unfinished_per_client` bounds their
+/// number.
 pub(crate) struct ApplyQueue<T> {
     entries: BTreeMap<QueuePosition, Entry<T>>,
-    places: BTreeMap<TxnId, QueuePosition>,
+    positions: BTreeMap<TxnId, QueuePosition>,
+    /// The position that the next decision gets.
     end: QueuePosition,
+    /// Set once a failure has stopped the task that applies decisions.
     is_halted: bool,
 }
 
 struct Entry<T> {
-    /// Every commit before this place must be published first.
-    after: QueuePosition,
+    /// This entry may start only when every commit before this position is published.
+    wait_until: QueuePosition,
     is_unpublished_commit: bool,
-    /// `None` once it has started.
+    /// `None` once `start_next` has returned it.
     work: Option<T>,
 }
 
 impl<T> ApplyQueue<T> {
     pub(crate) fn new() -> Self {
-        Self { entries: BTreeMap::new(), places: BTreeMap::new(), end: QueuePosition(0), is_halted: false }
+        Self { entries: BTreeMap::new(), positions: BTreeMap::new(), end: QueuePosition(0), is_halted: false }
     }
 
     pub(crate) fn end(&self) -> QueuePosition {
         self.end
     }
 
-    /// Adds a decision unless it is queued. `called_at` is the queue's end when the caller requested it, if known.
+    /// Adds a decision, unless it is already queued.
+    ///
+    /// `called_at` is the queue's end at the time when the application called `commit`. It is `None` for a decision
+    /// from a poll or from recovery, and such a commit waits for all commits that are queued before it.
     pub(super) fn push(&mut self, id: TxnId, outcome: Outcome, called_at: Option<QueuePosition>, work: T) {
         let is_commit = outcome == Outcome::Committed;
-        let after = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
+        let wait_until = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
         if let Some(entry) = self.entry(id) {
-            entry.after = entry.after.min(after);
+            // A poll can report a decision before `commit` returns. The entry keeps the weaker of the two constraints.
+            entry.wait_until = entry.wait_until.min(wait_until);
             return;
         }
-        self.entries.insert(self.end, Entry { after, is_unpublished_commit: is_commit, work: Some(work) });
-        self.places.insert(id, self.end);
+        self.entries.insert(self.end, Entry { wait_until, is_unpublished_commit: is_commit, work: Some(work) });
+        self.positions.insert(id, self.end);
         self.end.0 += 1;
     }
 
-    /// Takes a decision that may be applied now.
+    /// Returns the work item of the oldest decision that has not started and may be applied now.
     pub(super) fn start_next(&mut self) -> Option<T> {
-        let window = ..QueuePosition(self.entries.first_key_value()?.0.0 + WINDOW);
-        let unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
-        let published_to = unpublished.map_or(self.end, |(place, _)| *place);
-        let mut ready = self.entries.range_mut(window).filter(|(_, entry)| entry.after <= published_to);
-        ready.find_map(|(_, entry)| entry.work.take())
+        let (oldest, _) = self.entries.first_key_value()?;
+        let window = ..QueuePosition(oldest.0 + WINDOW);
+        let first_unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
+        let published_until = first_unpublished.map_or(self.end, |(position, _)| *position);
+        for (_, entry) in self.entries.range_mut(window) {
+            if entry.wait_until <= published_until && entry.work.is_some() {
+                return entry.work.take();
+            }
+        }
+        None
     }
 
+    /// Records that the sink has applied the decision, which releases the commits that wait for it.
     pub(super) fn mark_published(&mut self, id: TxnId) {
         if let Some(entry) = self.entry(id) {
             entry.is_unpublished_commit = false;
         }
     }
 
+    /// Removes the decision, which lets the window advance.
     pub(super) fn mark_acknowledged(&mut self, id: TxnId) {
-        if let Some(place) = self.places.remove(&id) {
-            self.entries.remove(&place);
+        if let Some(position) = self.positions.remove(&id) {
+            self.entries.remove(&position);
         }
     }
 
@@ -79,12 +93,13 @@ impl<T> ApplyQueue<T> {
         self.is_halted = true;
     }
 
+    /// Returns whether all decisions are acknowledged, or the queue is halted.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_halted || self.entries.is_empty()
     }
 
     fn entry(&mut self, id: TxnId) -> Option<&mut Entry<T>> {
-        self.entries.get_mut(self.places.get(&id)?)
+        self.entries.get_mut(self.positions.get(&id)?)
     }
 }
 
@@ -96,7 +111,7 @@ mod tests {
         format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap()
     }
 
-    fn started(queue: &mut ApplyQueue<u64>) -> Vec<u64> {
+    fn start_all(queue: &mut ApplyQueue<u64>) -> Vec<u64> {
         std::iter::from_fn(|| queue.start_next()).collect()
     }
 
@@ -106,33 +121,33 @@ mod tests {
         for (n, outcome) in [(7, Outcome::Committed), (8, Outcome::Aborted), (3, Outcome::Committed)] {
             queue.push(id(n), outcome, Some(queue.end()), n);
         }
-        assert_eq!(started(&mut queue), [7, 8]);
+        assert_eq!(start_all(&mut queue), [7, 8]);
         queue.mark_published(id(7));
-        assert_eq!(started(&mut queue), [3]);
+        assert_eq!(start_all(&mut queue), [3]);
     }
 
     #[test]
-    fn overlapping_commits_start_together_and_once_when_the_feed_reports_them_first() {
+    fn overlapping_commits_start_together_and_only_once_even_if_a_poll_reports_them_first() {
         let mut queue = ApplyQueue::new();
         let called_at = queue.end();
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
-        assert_eq!(started(&mut queue), [0]);
+        assert_eq!(start_all(&mut queue), [0]);
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, Some(called_at), n));
-        assert_eq!(started(&mut queue), [1, 2]);
+        assert_eq!(start_all(&mut queue), [1, 2]);
     }
 
     #[test]
     fn a_missing_acknowledgement_holds_back_everything_past_the_window() {
         let mut queue = ApplyQueue::new();
         (0..100).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
-        assert_eq!(started(&mut queue), [0]);
+        assert_eq!(start_all(&mut queue), [0]);
         queue.mark_published(id(0));
         for n in 1..WINDOW {
-            assert_eq!(started(&mut queue), [n]);
+            assert_eq!(start_all(&mut queue), [n]);
             queue.mark_acknowledged(id(n));
         }
         assert_eq!(queue.start_next(), None);
         queue.mark_acknowledged(id(0));
-        assert_eq!(started(&mut queue), [WINDOW]);
+        assert_eq!(start_all(&mut queue), [WINDOW]);
     }
 }

@@ -1,4 +1,8 @@
-//! Applies the decisions of instances that have stopped making progress.
+//! Applies the decided half messages of other instances of the service, if they have stopped making progress.
+//!
+//! 1. Every instance periodically lists the unacknowledged decisions of the whole service, and groups them by sender.
+//! 2. A sender is stalled if its oldest decision has stayed the same for the takeover timeout.
+//! 3. The instance then applies and acknowledges that sender's decisions, oldest first.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,17 +21,21 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Unacknowledged decisions by sender, oldest first.
 type Backlogs = BTreeMap<ClientName, Vec<TxnId>>;
 
-/// Each sender's oldest unacknowledged decision, and since when it has been the oldest.
 #[derive(Default)]
-struct Heads(BTreeMap<ClientName, (TxnId, Instant)>);
+struct StallDetector {
+    /// Each sender's oldest unacknowledged decision, and the time at which it was first seen as the oldest.
+    oldest: BTreeMap<ClientName, (TxnId, Instant)>,
+}
 
-impl Heads {
-    /// The backlogs whose head has not moved for `timeout`. A long backlog that moves belongs to a healthy sender.
+impl StallDetector {
+    /// Returns the backlogs whose oldest decision has not changed for `timeout`. A backlog that advances belongs to a
+    /// healthy sender, however long it is.
     fn stalled(&mut self, mut backlogs: Backlogs, now: Instant, timeout: Duration) -> Backlogs {
-        self.0.retain(|client, (head, _)| backlogs.get(client).and_then(|ids| ids.first()) == Some(head));
+        // Reset the timer of every sender that has made progress.
+        self.oldest.retain(|client, (oldest, _)| backlogs.get(client).and_then(|ids| ids.first()) == Some(oldest));
         backlogs.retain(|client, ids| {
-            let Some(head) = ids.first() else { return false };
-            let (_, since) = self.0.entry(client.clone()).or_insert((*head, now));
+            let Some(oldest) = ids.first() else { return false };
+            let (_, since) = self.oldest.entry(client.clone()).or_insert((*oldest, now));
             now.duration_since(*since) >= timeout
         });
         backlogs
@@ -35,17 +43,18 @@ impl Heads {
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Watches the other instances until this one fails.
+    /// Starts a takeover for each stalled instance. Runs until this instance fails.
     pub(in crate::half) async fn watch_for_stalled_instances(self: Arc<Self>) {
-        let (mut heads, timeout) = (Heads::default(), self.settings.takeover_timeout);
+        let mut detector = StallDetector::default();
+        let timeout = self.settings.takeover_timeout;
         while self.ensure_running().is_ok() {
-            match self.backlogs().await {
+            match self.fetch_backlogs().await {
                 Ok(backlogs) => {
-                    for (client, ids) in heads.stalled(backlogs, Instant::now(), timeout) {
-                        let shared = self.clone();
+                    for (client, ids) in detector.stalled(backlogs, Instant::now(), timeout) {
+                        let instance = self.clone();
                         self.takeover_pool.try_spawn(&client.clone(), async move {
-                            if let Err(error) = shared.take_over(&client, ids).await {
-                                shared.fail(error);
+                            if let Err(error) = instance.take_over(&client, ids).await {
+                                instance.fail(error);
                             }
                         });
                     }
@@ -57,7 +66,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         }
     }
 
-    async fn backlogs(&self) -> Result<Backlogs, ApiError> {
+    /// Returns the backlogs of the other instances, as far as the first page of decisions has them.
+    async fn fetch_backlogs(&self) -> Result<Backlogs, ApiError> {
         let mut backlogs = Backlogs::new();
         for decision in self.coordinator.decisions(&self.group, None, None).await?.decisions {
             if decision.client_name != self.client && decision.outcome.known().is_some() {
@@ -67,21 +77,26 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(backlogs)
     }
 
-    /// Applies a backlog in order. Stops when another instance is working on it: two would only fence each other.
+    /// Applies a backlog in order. Stops at a sign that another instance is applying it too, because the two would
+    /// only fence each other.
     async fn take_over(&self, client: &ClientName, ids: Vec<TxnId>) -> Result<(), HalfError> {
         tracing::info!(%client, decisions = ids.len(), "taking over the decided messages of a stalled instance");
         let mut has_published = false;
         for txn_id in ids {
-            let Some(decided) = self.fetch_unapplied_decision(&HalfId::new(client.clone(), txn_id)).await? else {
+            let Some(message) = self.fetch_unapplied_decision(&HalfId::new(client.clone(), txn_id)).await? else {
+                // Another instance has acknowledged this decision since it was listed.
                 break;
             };
-            let found = self.apply(&decided).await?;
-            self.acknowledge(&decided).await?;
-            // Until the first publication, these are commits that the sender applied and did not acknowledge.
-            if has_published && found == Some(Committed::Already) {
+            let committed = self.apply(&message).await?;
+            self.acknowledge(&message).await?;
+            // Repeated commits at the start of the backlog are those that the sender applied but did not acknowledge.
+            // A repeated commit after a new one means that another instance is ahead of this one.
+            if has_published && committed == Some(Committed::Already) {
                 break;
             }
-            has_published |= found == Some(Committed::Now);
+            if committed == Some(Committed::Now) {
+                has_published = true;
+            }
         }
         Ok(())
     }
@@ -98,13 +113,15 @@ mod tests {
 
     #[test]
     fn only_a_backlog_that_does_not_move_is_taken_over() {
-        let (mut heads, start) = (Heads::default(), Instant::now());
-        let mut is_stalled = |seconds, head: u32| {
-            let ids = (head..9).map(|n| format!("0190f2c4-7a61-7c3e-9d0a-{n:012x}").parse().unwrap());
+        let mut detector = StallDetector::default();
+        let start = Instant::now();
+        let mut is_stalled = |seconds, oldest: u32| {
+            let ids = (oldest..9).map(|n| format!("0190f2c4-7a61-7c3e-9d0a-{n:012x}").parse().unwrap());
             let backlogs = [("g~a".parse().unwrap(), ids.collect())].into();
-            !heads.stalled(backlogs, start + Duration::from_secs(seconds), Duration::from_secs(5)).is_empty()
+            !detector.stalled(backlogs, start + Duration::from_secs(seconds), Duration::from_secs(5)).is_empty()
         };
-        let seen = [(0, 1), (6, 2), (12, 3), (16, 3), (17, 3), (18, 4)].map(|(at, head)| is_stalled(at, head));
-        assert_eq!(seen, [false, false, false, false, true, false]);
+        // Each pair is the time of a poll in seconds, and the oldest unacknowledged decision at that time.
+        let stalled = [(0, 1), (6, 2), (12, 3), (16, 3), (17, 3), (18, 4)].map(|(at, oldest)| is_stalled(at, oldest));
+        assert_eq!(stalled, [false, false, false, false, true, false]);
     }
 }
