@@ -1,4 +1,7 @@
-//! Setting up a participant.
+//! Configures and opens a participant: a sink that takes part in the transactions of other clients.
+//!
+//! `open` recovers the transactions in the local pending store (`reconcile.rs`), and then starts the task that polls
+//! the coordinator for decisions (`apply/poll.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -95,11 +98,11 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         self
     }
 
-    /// Sets how long `open` waits for an unavailable resource; 10 seconds by default. Remaining decisions are reported
+    /// Sets how long `open` waits for an unavailable sink; 10 seconds by default. Remaining decisions are reported
     /// as pending and applied in the background, independently for each client.
     #[must_use]
-    pub fn open_timeout(mut self, patience: Duration) -> Self {
-        self.open_timeout = patience;
+    pub fn open_timeout(mut self, timeout: Duration) -> Self {
+        self.open_timeout = timeout;
         self
     }
 
@@ -123,24 +126,27 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// # Errors
     /// See [`ParticipantError`]. It is always safe to open again.
     pub async fn open(self) -> Result<Participant<S>, ParticipantError> {
-        crate::warnings::reported(self.recover()).await
+        crate::warnings::reported(self.open_participant()).await
     }
 
-    async fn recover(self) -> Result<Participant<S>, ParticipantError> {
-        let undecodable = |e: ratified_protocol::IdError| ParticipantError::Undecodable { why: e.to_string() };
-        let log = self.pending.open(&self.name.as_str().parse().map_err(undecodable)?).await?;
+    async fn open_participant(self) -> Result<Participant<S>, ParticipantError> {
+        // A pending store keeps one log per client name, so the participant's name is used as one.
+        let undecodable = |error: ratified_protocol::IdError| ParticipantError::Undecodable { why: error.to_string() };
+        let log_name = self.name.as_str().parse().map_err(undecodable)?;
+        let pending_log = self.pending.open(&log_name).await?;
         let coordinator = self.coordinator.with_own_store_tracker();
-        if let Some(store) = log.contents().store {
+        // Requests must fail if the coordinator's store was replaced or rolled back since the previous process ran.
+        if let Some(store) = pending_log.contents().store {
             coordinator.expect_store(&store)?;
         }
-        let failed = |error| ParticipantError::Sink { call: "sink.committer", error };
-        let committer = self.sink.committer().await.map_err(failed)?;
+        let sink_error = |error| ParticipantError::Sink { call: "sink.committer", error };
+        let committer = self.sink.committer().await.map_err(sink_error)?;
         let shared = Arc::new(Shared {
             name: self.name,
             sink: self.sink,
             committer,
             coordinator,
-            pending_log: log,
+            pending_log,
             on_forgotten: self.on_forgotten,
             observer: self.observer,
             fenced_epochs: tokio::sync::Mutex::new(BTreeMap::new()),

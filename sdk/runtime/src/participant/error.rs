@@ -1,4 +1,6 @@
-//! Why a participant could not take part, or could not go on.
+//! The errors of a participant, and their mapping from the coordinator's error codes.
+//!
+//! A participant is a sink that takes part in a transaction of another client, the transaction's owner.
 
 use ratified_protocol::{ClientName, Code, Escaped, MaybeKnown, Outcome, ParticipantName, Problem, TxnId};
 use thiserror::Error;
@@ -56,7 +58,7 @@ pub enum ParticipantError {
         txn_id: TxnId,
     },
     /// The transaction committed before this participant flushed, or the pending store was lost. The participant's
-    /// records are missing from its resource.
+    /// records are missing from its sink.
     #[error(
         "transaction {txn_id} of {client} is committed, but {participant} has no flushed data for it; write the \
          missing records manually and acknowledge the transaction, or retire the participant"
@@ -86,7 +88,7 @@ pub enum ParticipantError {
     /// A coordinator request failed.
     #[error(transparent)]
     Coordinator(#[from] ApiError),
-    /// The resource failed.
+    /// The sink failed.
     #[error("{call}: {}", Escaped(&error.to_string()))]
     Sink {
         /// The sink method that failed.
@@ -118,13 +120,14 @@ pub enum ParticipantError {
     Panicked,
 }
 
-/// What a refusal by the coordinator means for a transaction.
+/// Converts the error of a coordinator request about `txn`.
 pub(super) fn to_participant_error(
     participant: &ParticipantName,
     txn: &TxnContext,
     error: ApiError,
 ) -> ParticipantError {
-    let (client, txn_id) = (txn.client.clone(), txn.txn_id);
+    let client = txn.client.clone();
+    let txn_id = txn.txn_id;
     match error {
         ApiError::Refused(problem) => match problem.code.known() {
             Some(Code::Fenced | Code::EpochUnknown) => ParticipantError::Fenced { client, problem },

@@ -1,4 +1,8 @@
-//! Joins a transaction: records it on the participant's own disk, registers at the coordinator, and begins in the sink.
+//! Joins a transaction that another client, its owner, has begun.
+//!
+//! 1. Record the transaction in the local pending store, so that recovery finds it after a crash.
+//! 2. Register at the coordinator, which from then on waits for this participant's acknowledgement.
+//! 3. Fence the client's older epochs in the sink, and begin the transaction there.
 
 use std::sync::Arc;
 
@@ -12,8 +16,8 @@ use crate::{
     warnings::reported,
 };
 
-/// Most clients whose epochs are remembered.
-const MAX_EPOCHS: usize = 10_000;
+/// The limit on clients whose fenced epoch is cached.
+const MAX_FENCED_EPOCHS: usize = 10_000;
 
 impl<S: TwoPhaseSink> Participant<S> {
     /// Joins an open transaction, which then cannot finish until this participant applies its outcome.
@@ -27,78 +31,88 @@ impl<S: TwoPhaseSink> Participant<S> {
         let shared = &self.shared;
         shared.ensure_running()?;
         let txn = TxnContext::new(client.clone(), txn_id, epoch);
-        let live = Arc::new(JoinedTxn::joining(txn));
-        shared.insert_joined(&live)?;
-        let mut unfinished = Unfinished(Some(live.clone()));
-        match reported(shared.join(&live)).await {
-            Ok(()) => unfinished.0 = None,
-            Err(NotJoined::Surely(error)) => {
-                unfinished.0 = None;
+        let joined = Arc::new(JoinedTxn::joining(txn));
+        shared.insert_joined(&joined)?;
+        let mut abandon_on_drop = AbandonOnDrop(Some(joined.clone()));
+        match reported(shared.join(&joined)).await {
+            Ok(()) => abandon_on_drop.disarm(),
+            Err(JoinFailure::NotRegistered(error)) => {
+                abandon_on_drop.disarm();
                 shared.remove_joined(txn_id);
                 return Err(error);
             }
-            Err(NotJoined::Perhaps(error)) => return Err(error),
+            // The transaction stays tracked as abandoned, so that the background task acknowledges its outcome.
+            Err(JoinFailure::MaybeRegistered(error)) => return Err(error),
         }
         (shared.observer)(ParticipantPoint::Joined);
-        Ok(Branch::new(live, shared.clone()))
+        Ok(Branch::new(joined, shared.clone()))
     }
 }
 
-/// A call that joins, and may be dropped before it is done.
-struct Unfinished<S: TwoPhaseSink>(Option<Arc<JoinedTxn<S>>>);
+/// Marks a transaction as abandoned if its `join` is cancelled, or fails when it may already have registered.
+struct AbandonOnDrop<S: TwoPhaseSink>(Option<Arc<JoinedTxn<S>>>);
 
-impl<S: TwoPhaseSink> Drop for Unfinished<S> {
+impl<S: TwoPhaseSink> AbandonOnDrop<S> {
+    fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl<S: TwoPhaseSink> Drop for AbandonOnDrop<S> {
     fn drop(&mut self) {
-        if let Some(live) = &self.0 {
-            live.abandon();
+        if let Some(joined) = &self.0 {
+            joined.abandon();
         }
     }
 }
 
-/// Why a call that joins has failed.
-enum NotJoined {
-    /// Nothing waits for this participant.
-    Surely(ParticipantError),
-    /// The coordinator may wait for it.
-    Perhaps(ParticipantError),
+/// The error of a failed join, classified by whether the coordinator may have registered the participant.
+enum JoinFailure {
+    /// The coordinator does not wait for this participant.
+    NotRegistered(ParticipantError),
+    /// The coordinator may be waiting for this participant's acknowledgement.
+    MaybeRegistered(ParticipantError),
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Own disk first, then the coordinator, then the resource.
-    async fn join(&self, live: &JoinedTxn<S>) -> Result<(), NotJoined> {
-        self.note(live).await.map_err(NotJoined::Surely)?;
+    /// Runs the three steps at the top of this file.
+    async fn join(&self, joined: &JoinedTxn<S>) -> Result<(), JoinFailure> {
+        self.record_pending(joined).await.map_err(JoinFailure::NotRegistered)?;
         (self.observer)(ParticipantPoint::Noted);
-        let txn = &live.txn;
+        let txn = &joined.txn;
         if let Err(error) = self.coordinator.register(&txn.client, txn.txn_id, &self.name, txn.epoch).await {
-            let is_definite = error.code().is_some();
+            // Only an error code from the coordinator proves that the registration did not happen.
+            let is_rejected = error.code().is_some();
             let error = to_participant_error(&self.name, txn, error);
-            if !is_definite {
-                return Err(NotJoined::Perhaps(error));
+            if !is_rejected {
+                return Err(JoinFailure::MaybeRegistered(error));
             }
-            let removed = self.pending_log.remove(txn.txn_id).await;
-            return Err(NotJoined::Surely(removed.map_or_else(Into::into, |()| error)));
+            return match self.pending_log.remove(txn.txn_id).await {
+                Ok(()) => Err(JoinFailure::NotRegistered(error)),
+                Err(store_error) => Err(JoinFailure::NotRegistered(store_error.into())),
+            };
         }
-        self.fence(txn).await.map_err(NotJoined::Perhaps)?;
-        live.begin_in_sink(&self.sink).await.map_err(NotJoined::Perhaps)
+        self.fence(txn).await.map_err(JoinFailure::MaybeRegistered)?;
+        joined.begin_in_sink(&self.sink).await.map_err(JoinFailure::MaybeRegistered)
     }
 
-    /// On its own disk it is known before anybody else hears of it.
-    async fn note(&self, live: &JoinedTxn<S>) -> Result<(), ParticipantError> {
+    /// Records the transaction in the pending store, before the coordinator or the sink learns of this participant.
+    async fn record_pending(&self, joined: &JoinedTxn<S>) -> Result<(), ParticipantError> {
         self.record_store_identity().await?;
-        self.pending_log.begin(live.txn.txn_id).await?;
-        Ok(self.pending_log.attach(live.txn.txn_id, live.encode_entry(None)?).await?)
+        self.pending_log.begin(joined.txn.txn_id).await?;
+        Ok(self.pending_log.attach(joined.txn.txn_id, joined.encode_entry(None)?).await?)
     }
 
-    /// Ends what older owners of the client still hold open in the resource.
+    /// Ends the transactions that older epochs of the client still hold open in the sink. Runs once per epoch.
     async fn fence(&self, txn: &TxnContext) -> Result<(), ParticipantError> {
         let mut epochs = self.fenced_epochs.lock().await;
-        if epochs.get(&txn.client).is_some_and(|known| *known >= txn.epoch) {
+        if epochs.get(&txn.client).is_some_and(|fenced_epoch| *fenced_epoch >= txn.epoch) {
             return Ok(());
         }
         let fenced = self.committer.fence(&txn.client, txn.epoch).await;
         fenced.map_err(|error| ParticipantError::Sink { call: "sink.fence", error })?;
-        // Bounded by what the coordinator lets clients be; forgetting one costs a fence more.
-        if epochs.len() >= MAX_EPOCHS {
+        // The coordinator limits the number of clients, so this rarely evicts. An eviction only costs another fence.
+        if epochs.len() >= MAX_FENCED_EPOCHS {
             epochs.pop_first();
         }
         epochs.insert(txn.client.clone(), txn.epoch);

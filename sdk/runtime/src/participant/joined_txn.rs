@@ -1,4 +1,7 @@
 //! The in-memory state of a transaction, from the participant's join until it acknowledges the decision.
+//!
+//! The application stages records in it through a `Branch`, and the background task applies its decision.
+//! `pending_entry.rs` has the part that survives a crash.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,32 +11,35 @@ use tokio::sync::Mutex;
 use super::{ParticipantError, pending_entry::PendingEntry};
 use crate::connector::{SinkWriter, TwoPhaseSink, TxnContext};
 
-/// A transaction between joining and acknowledging.
 pub(super) struct JoinedTxn<S: TwoPhaseSink> {
     pub(super) txn: TxnContext,
-    /// Held while something is staged or applied: an abort must not meet a write.
+    /// Locked during every call of the writer. Applying a decision takes the lock first, so that an abort never runs
+    /// concurrently with a write.
     pub(super) state: Mutex<StagingState<S>>,
-    /// Whether the call that joins was given up half-way: nobody has the branch, and it ends as the coordinator says.
+    /// Whether `join` was cancelled or failed midway. No `Branch` exists then, and the background task finishes the
+    /// transaction according to its state at the coordinator.
     is_abandoned: AtomicBool,
 }
 
 pub(super) struct StagingState<S: TwoPhaseSink> {
+    /// `None` until the sink has begun the transaction, after the decision, and for a recovered transaction.
     pub(super) writer: Option<S::Writer>,
+    /// The sink's description of the staged records, which its `commit` needs.
     pub(super) handle: Option<S::Handle>,
     pub(super) phase: Phase,
 }
 
 #[derive(Debug, Clone)]
 pub(super) enum Phase {
-    /// The coordinator may not have heard yet.
+    /// `join` has not finished, so the participant may not be registered at the coordinator yet.
     Joining,
-    /// Data is being staged.
+    /// Records can be staged.
     Open,
-    /// What is staged survives a crash.
+    /// The staged records and their handle are durable.
     Flushed,
     /// The outcome is known.
     Decided,
-    /// Staging failed, and can never be completed.
+    /// Staging failed or was cancelled, so the transaction can only be aborted.
     Failed(ParticipantError),
 }
 
@@ -54,23 +60,24 @@ impl<S: TwoPhaseSink> JoinedTxn<S> {
         self.is_abandoned.load(Ordering::Acquire)
     }
 
-    /// What an earlier process left behind.
+    /// Recovers a transaction from the entry that an earlier process left in the pending store.
     pub(super) fn from_entry(txn_id: TxnId, entry: PendingEntry<S::Handle>) -> Self {
-        let stage = if entry.handle.is_some() { Phase::Flushed } else { Phase::Open };
+        let phase = if entry.handle.is_some() { Phase::Flushed } else { Phase::Open };
         let txn = TxnContext::new(entry.client, txn_id, entry.epoch);
-        Self::new(txn, StagingState { writer: None, handle: entry.handle, phase: stage })
+        Self::new(txn, StagingState { writer: None, handle: entry.handle, phase })
     }
 
-    /// The entry for the pending store.
+    /// Encodes the transaction's entry for the pending store. `handle` is `None` until the transaction is flushed.
     pub(super) fn encode_entry(&self, handle: Option<S::Handle>) -> Result<Vec<u8>, ParticipantError> {
         PendingEntry { client: self.txn.client.clone(), epoch: self.txn.epoch, handle }.encode()
     }
 
+    /// Creates a writer for this transaction, begins the transaction in it, and moves to [`Phase::Open`].
     pub(super) async fn begin_in_sink(&self, sink: &S) -> Result<(), ParticipantError> {
-        let failed = |error| ParticipantError::Sink { call: "sink.begin", error };
+        let sink_error = |error| ParticipantError::Sink { call: "sink.begin", error };
         let mut state = self.state.lock().await;
-        let mut writer = sink.writer().await.map_err(failed)?;
-        state.handle = Some(writer.begin(&self.txn).await.map_err(failed)?);
+        let mut writer = sink.writer().await.map_err(sink_error)?;
+        state.handle = Some(writer.begin(&self.txn).await.map_err(sink_error)?);
         state.writer = Some(writer);
         state.phase = Phase::Open;
         Ok(())

@@ -1,16 +1,17 @@
-//! Includes a resource in another process or on another host in a transaction.
+//! Lets a sink in another process, or on another host, take part in a transaction.
 //!
-//! The owner begins a transaction and sends its client name, id and epoch to each participant over any channel. Each
-//! participant [joins](Participant::join), stages records, [flushes](Branch::flush) and notifies the owner, which
-//! commits once all have flushed. Each participant then polls the coordinator for the decision, applies it and
-//! acknowledges. The coordinator retains the transaction until all have acknowledged.
+//! The *owner* is the client that begins a transaction. It sends its client name, the transaction id and its epoch to
+//! each participant over any channel. Each participant [joins](Participant::join), stages records,
+//! [flushes](Branch::flush) and notifies the owner, which commits once all have flushed. Each participant then polls
+//! the coordinator for the decision, applies it and acknowledges. The coordinator retains the transaction until all
+//! have acknowledged.
 //!
 //! ```text
 //! owner          begin ---------- ids ---------> ...        ... flushed by all -> commit
-//! participant                      join  write  flush -> "flushed"      pull -> apply -> acknowledge
+//! participant                      join  write  flush -> "flushed"      poll -> apply -> acknowledge
 //! ```
 //!
-//! The resource is any [`TwoPhaseSink`]. Give each participant a durable [`PendingStore`](crate::pending::PendingStore)
+//! The sink can be any [`TwoPhaseSink`]. Give each participant a durable [`PendingStore`](crate::pending::PendingStore)
 //! in its own directory for crash recovery. If the owner dies with the transaction open, its successor's `open` or the
 //! transaction timeout aborts it.
 //!
@@ -44,8 +45,8 @@
 //
 // 1. Join. The participant records the transaction in its pending store, registers at the coordinator, and begins in
 //    the sink (`join.rs`).
-// 2. Prepare. `Branch::write` stages records. `Branch::flush` makes them durable and stores the sink's handle
-//    (`prepare.rs`).
+// 2. Prepare. `Branch::write` stages records. `Branch::flush` makes them durable and stores the sink's handle, which
+//    identifies them (`prepare.rs`).
 // 3. Poll. A background task long-polls the coordinator for decisions (`apply/poll.rs`).
 // 4. Apply. It commits or aborts in the sink, acknowledges, and removes the pending entry (`apply/mod.rs`).
 // 5. Reconcile. At open, and when a poll returns no decision, it looks up each joined transaction at the coordinator
@@ -97,26 +98,32 @@ impl<S: TwoPhaseSink> fmt::Debug for Participant<S> {
     }
 }
 
+/// The hook for crash tests.
 type Observer = Arc<dyn Fn(ParticipantPoint) + Send + Sync>;
 
-/// What the caller's half and the background half of a participant share.
+/// The state that a `Participant`, its branches and its background task share.
 struct Shared<S: TwoPhaseSink> {
     name: ParticipantName,
     sink: S,
     committer: S::Committer,
     coordinator: CoordinatorApi,
+    /// The local record of the joined transactions, from which the next process recovers them.
     pending_log: Arc<dyn PendingLog>,
     on_forgotten: LostPolicy,
     observer: Observer,
-    /// The greatest epoch of each client for which the resource was fenced.
+    /// The highest epoch of each client with which the sink has been fenced.
     fenced_epochs: tokio::sync::Mutex<BTreeMap<ClientName, Epoch>>,
+    /// The transactions that are joined, or being joined, and not finished.
     joined: Mutex<BTreeMap<TxnId, Arc<JoinedTxn<S>>>>,
     progress: watch::Sender<Progress>,
 }
 
+/// The state that `until_idle` and `failed` wait on.
 #[derive(Debug, Clone, Default)]
 struct Progress {
+    /// The error that stopped the participant, or `None` while it runs.
     error: Option<ParticipantError>,
+    /// The number of transactions in `Shared::joined`.
     pending: usize,
 }
 
@@ -126,7 +133,7 @@ impl<S: TwoPhaseSink> Participant<S> {
         ParticipantBuilder::new(name, sink, coordinator)
     }
 
-    /// The result of recovery during `open`.
+    /// Returns the result of recovery during `open`.
     pub fn report(&self) -> &ParticipantReport {
         &self.report
     }
@@ -137,8 +144,8 @@ impl<S: TwoPhaseSink> Participant<S> {
     /// The sticky error, if the participant has stopped.
     pub async fn until_idle(&self) -> Result<(), ParticipantError> {
         let mut progress = self.shared.progress.subscribe();
-        // The sender lives as long as `self`: waiting cannot end otherwise.
-        let _ = progress.wait_for(|p| p.pending == 0 || p.error.is_some()).await;
+        // The wait cannot fail, because `self` keeps the channel open.
+        let _ = progress.wait_for(|progress| progress.pending == 0 || progress.error.is_some()).await;
         self.shared.ensure_running()
     }
 
@@ -150,18 +157,19 @@ impl<S: TwoPhaseSink> Participant<S> {
             if let Some(error) = error {
                 return error;
             }
-            // The sender lives as long as `self`.
+            // The wait cannot fail, because `self` keeps the channel open.
             let _ = progress.changed().await;
         }
     }
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
+    /// Returns the error that stopped the participant, if there is one.
     fn ensure_running(&self) -> Result<(), ParticipantError> {
         self.progress.borrow().error.clone().map_or(Ok(()), Err)
     }
 
-    /// Stops the participant; the first error stays.
+    /// Stops the participant. Only the first error is kept.
     fn fail(&self, error: ParticipantError) {
         self.progress.send_modify(|progress| {
             if progress.error.is_none() {
@@ -183,43 +191,46 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.lock_joined().values().cloned().collect()
     }
 
-    /// Oldest first per client.
+    /// Groups the joined transactions by the client that owns them, oldest first.
     fn joined_by_client(&self) -> BTreeMap<ClientName, Vec<Arc<JoinedTxn<S>>>> {
         let mut by_client = BTreeMap::<_, Vec<_>>::new();
-        for live in self.all_joined() {
-            by_client.entry(live.txn.client.clone()).or_default().push(live);
+        for joined in self.all_joined() {
+            by_client.entry(joined.txn.client.clone()).or_default().push(joined);
         }
         by_client
     }
 
-    fn insert_joined(&self, live: &Arc<JoinedTxn<S>>) -> Result<(), ParticipantError> {
-        let mut all = self.lock_joined();
-        if all.contains_key(&live.txn.txn_id) {
-            let (client, txn_id) = (live.txn.client.clone(), live.txn.txn_id);
-            return Err(ParticipantError::Twice { client, txn_id });
+    /// Starts tracking a transaction. Fails if it is already joined.
+    fn insert_joined(&self, joined: &Arc<JoinedTxn<S>>) -> Result<(), ParticipantError> {
+        let txn_id = joined.txn.txn_id;
+        let mut by_id = self.lock_joined();
+        if by_id.contains_key(&txn_id) {
+            return Err(ParticipantError::Twice { client: joined.txn.client.clone(), txn_id });
         }
-        all.insert(live.txn.txn_id, live.clone());
-        self.publish_pending_count(all);
+        by_id.insert(txn_id, joined.clone());
+        self.publish_pending_count(by_id);
         Ok(())
     }
 
     fn remove_joined(&self, txn_id: TxnId) {
-        let mut all = self.lock_joined();
-        all.remove(&txn_id);
-        self.publish_pending_count(all);
+        let mut by_id = self.lock_joined();
+        by_id.remove(&txn_id);
+        self.publish_pending_count(by_id);
     }
 
-    fn publish_pending_count(&self, all: MutexGuard<'_, BTreeMap<TxnId, Arc<JoinedTxn<S>>>>) {
-        let pending = all.len();
-        drop(all);
+    /// Releases the lock, and then publishes the number of joined transactions.
+    fn publish_pending_count(&self, by_id: MutexGuard<'_, BTreeMap<TxnId, Arc<JoinedTxn<S>>>>) {
+        let pending = by_id.len();
+        drop(by_id);
         self.progress.send_modify(|progress| progress.pending = pending);
     }
 
-    /// Remembers the store that has answered, so that the next process of this name knows it again.
+    /// Saves the identity of the coordinator's store in the pending store, if it has changed. The next process with
+    /// this name can then detect a coordinator whose store was replaced or restored from a backup.
     async fn record_store_identity(&self) -> Result<(), ParticipantError> {
         match self.coordinator.known_store() {
-            Some(met) if self.pending_log.contents().store.as_ref() != Some(&met) => {
-                Ok(self.pending_log.note_store(met).await?)
+            Some(store) if self.pending_log.contents().store.as_ref() != Some(&store) => {
+                Ok(self.pending_log.note_store(store).await?)
             }
             _ => Ok(()),
         }

@@ -1,4 +1,6 @@
-//! What a participant keeps on its own disk about a transaction.
+//! The entry that a participant keeps for each joined transaction in its local pending store, and its JSON format.
+//!
+//! After a crash, the next process recovers the transaction from this entry.
 
 use std::borrow::Cow;
 
@@ -9,17 +11,20 @@ use serde_json::value::RawValue;
 use super::error::ParticipantError;
 use crate::connector::{erased::AnyHandle, handle};
 
-/// The only version there is.
+/// The format version. Entries with any other version are rejected.
 const VERSION: u8 = 1;
 
-/// An entry of the pending store. With a handle, the transaction is flushed.
+/// A joined transaction. Its id is the entry's key in the pending store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PendingEntry<H> {
+    /// The client that owns the transaction.
     pub(super) client: ClientName,
     pub(super) epoch: Epoch,
+    /// The sink's description of the staged records. `None` until they are flushed.
     pub(super) handle: Option<H>,
 }
 
+/// The stored form of a [`PendingEntry`].
 #[derive(Serialize, Deserialize)]
 struct Wire<'a> {
     version: u8,
@@ -29,9 +34,12 @@ struct Wire<'a> {
 }
 
 impl<H: AnyHandle + DeserializeOwned> PendingEntry<H> {
+    /// Encodes the entry. Fails if the handle would not decode to an equal value.
     pub(super) fn encode(&self) -> Result<Vec<u8>, ParticipantError> {
-        let handle =
-            self.handle.as_ref().map(|handle| handle::encode(handle)).transpose().map_err(undecodable)?.map(Cow::Owned);
+        let handle = match &self.handle {
+            Some(handle) => Some(Cow::Owned(handle::encode(handle).map_err(undecodable)?)),
+            None => None,
+        };
         let wire = Wire { version: VERSION, client: self.client.clone(), epoch: self.epoch, handle };
         serde_json::to_vec(&wire).map_err(|error| undecodable(error.to_string()))
     }
@@ -56,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_is_this_text() {
+    fn the_stored_format_is_stable() {
         for (handle, text) in [
             (None, r#"{"version":1,"client":"c","epoch":7,"handle":null}"#),
             (Some((1, "x".to_owned())), r#"{"version":1,"client":"c","epoch":7,"handle":[1,"x"]}"#),
@@ -68,15 +76,15 @@ mod tests {
     }
 
     #[test]
-    fn a_handle_that_would_come_back_as_another_is_refused_before_it_is_kept() {
+    fn a_handle_that_does_not_round_trip_is_rejected_when_encoded() {
         let entry = |handle| PendingEntry { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle: Some(handle) };
         assert!(entry(Some(Some(1.0))).encode().is_ok());
-        let refused = entry(Some(Some(f64::NAN))).encode().unwrap_err().to_string();
-        assert!(refused.contains("deserializes to a different value"), "{refused}");
+        let error = entry(Some(Some(f64::NAN))).encode().unwrap_err().to_string();
+        assert!(error.contains("deserializes to a different value"), "{error}");
     }
 
     #[test]
-    fn what_is_of_another_version_or_kind_is_refused() {
+    fn an_unknown_version_or_malformed_entry_is_rejected() {
         for (text, why) in [
             (r#"{"version":2,"client":"c","epoch":7,"handle":null}"#, "version 2 is unknown"),
             (r#"{"version":1,"client":"c","epoch":7,"handle":"x"}"#, "invalid type"),

@@ -1,4 +1,7 @@
-//! Stages a participant's records for one transaction, and makes them durable before the owner commits.
+//! Stages a participant's records for one transaction, and makes them durable before the transaction's owner commits.
+//!
+//! `flush` is the participant's prepare in the two-phase commit. It saves the sink's handle, which identifies the
+//! staged records, in the local pending store, so that a later process can commit them.
 
 use std::{fmt, sync::Arc};
 
@@ -24,11 +27,11 @@ impl<S: TwoPhaseSink> fmt::Debug for Branch<S> {
 }
 
 impl<S: TwoPhaseSink> Branch<S> {
-    pub(super) fn new(live: Arc<JoinedTxn<S>>, shared: Arc<Shared<S>>) -> Self {
-        Self { joined: live, shared }
+    pub(super) fn new(joined: Arc<JoinedTxn<S>>, shared: Arc<Shared<S>>) -> Self {
+        Self { joined, shared }
     }
 
-    /// The transaction id.
+    /// Returns the transaction id.
     pub fn txn_id(&self) -> TxnId {
         self.joined.txn.txn_id
     }
@@ -38,13 +41,13 @@ impl<S: TwoPhaseSink> Branch<S> {
     /// # Errors
     /// See [`ParticipantError`]. An error fails the branch permanently: notify the owner so that it aborts.
     pub async fn write(&self, records: Vec<S::Record>) -> Result<(), ParticipantError> {
-        let mut state = self.enter().await?;
+        let mut state = self.start_call().await?;
         let StagingState { writer: Some(writer), handle: Some(handle), .. } = &mut *state else {
-            return Err(self.gone());
+            return Err(self.aborted_error());
         };
         let written = writer.write(&self.joined.txn, handle, records).await;
         let written = written.map_err(|error| ParticipantError::Sink { call: "sink.write", error });
-        state.keep(written, Phase::Open)
+        state.finish_call(written, Phase::Open)
     }
 
     /// Makes the staged records durable. Afterwards, notify the owner that this participant is ready to commit.
@@ -52,55 +55,60 @@ impl<S: TwoPhaseSink> Branch<S> {
     /// # Errors
     /// See [`ParticipantError`]. An error fails the branch permanently.
     pub async fn flush(&self) -> Result<(), ParticipantError> {
-        let mut state = self.enter().await?;
+        let mut state = self.start_call().await?;
         let StagingState { writer: Some(writer), handle: Some(handle), .. } = &mut *state else {
-            return Err(self.gone());
+            return Err(self.aborted_error());
         };
         let flushed = writer.pre_commit(&self.joined.txn, handle).await;
         let flushed = flushed.map_err(|error| ParticipantError::Sink { call: "sink.pre_commit", error });
-        let kept = match flushed {
-            Ok(()) => self.remember(handle.clone()).await,
+        let saved = match flushed {
+            Ok(()) => self.save_handle(handle.clone()).await,
             Err(error) => Err(error),
         };
-        state.keep(kept, Phase::Flushed)?;
+        state.finish_call(saved, Phase::Flushed)?;
         drop(state);
         (self.shared.observer)(ParticipantPoint::Flushed);
         Ok(())
     }
 
-    /// A handle is durable with the next `begin`; that of the same id changes nothing else.
-    async fn remember(&self, handle: S::Handle) -> Result<(), ParticipantError> {
+    /// Stores the handle durably in the pending store. `attach` becomes durable only with the next `begin`, so this
+    /// repeats `begin` for the same id, which has no other effect.
+    async fn save_handle(&self, handle: S::Handle) -> Result<(), ParticipantError> {
         let txn_id = self.joined.txn.txn_id;
         self.shared.pending_log.attach(txn_id, self.joined.encode_entry(Some(handle))?).await?;
         Ok(self.shared.pending_log.begin(txn_id).await?)
     }
 
-    /// A call that is given up half-way leaves a failed branch behind.
-    async fn enter(&self) -> Result<tokio::sync::MutexGuard<'_, StagingState<S>>, ParticipantError> {
+    /// Locks the state for a `write` or `flush`, and checks that the branch is open.
+    async fn start_call(&self) -> Result<tokio::sync::MutexGuard<'_, StagingState<S>>, ParticipantError> {
         self.shared.ensure_running()?;
         let mut state = self.joined.state.lock().await;
         match &state.phase {
             Phase::Open => {}
-            Phase::Flushed => return Err(self.sink_error("the branch is flushed; join a new transaction")),
+            Phase::Flushed => return Err(self.misuse_error("the branch is flushed; join a new transaction")),
             Phase::Failed(error) => return Err(error.clone()),
-            Phase::Joining | Phase::Decided => return Err(self.gone()),
+            Phase::Joining | Phase::Decided => return Err(self.aborted_error()),
         }
-        state.phase = Phase::Failed(self.sink_error("an earlier call was cancelled; abort the transaction"));
+        // `finish_call` overwrites this phase. It remains only if the caller drops the future before then.
+        state.phase = Phase::Failed(self.misuse_error("an earlier call was cancelled; abort the transaction"));
         Ok(state)
     }
 
-    fn sink_error(&self, why: &str) -> ParticipantError {
+    /// Returns the error for a call that the branch's phase does not allow.
+    fn misuse_error(&self, why: &str) -> ParticipantError {
         let error = crate::error::SinkError::rejected(format!("{}: {why}", self.joined.txn.txn_id));
         ParticipantError::Sink { call: "branch", error }
     }
 
-    fn gone(&self) -> ParticipantError {
+    /// Returns the error for a transaction that was decided while this branch was still staging.
+    fn aborted_error(&self) -> ParticipantError {
         ParticipantError::Aborted { client: self.joined.txn.client.clone(), txn_id: self.joined.txn.txn_id }
     }
 }
 
 impl<S: TwoPhaseSink> StagingState<S> {
-    fn keep(&mut self, result: Result<(), ParticipantError>, next: Phase) -> Result<(), ParticipantError> {
+    /// Moves to the phase `next` if the call succeeded, and to `Failed` otherwise. Returns `result`.
+    fn finish_call(&mut self, result: Result<(), ParticipantError>, next: Phase) -> Result<(), ParticipantError> {
         self.phase = match &result {
             Ok(()) => next,
             Err(error) => Phase::Failed(error.clone()),

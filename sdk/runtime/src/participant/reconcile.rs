@@ -1,4 +1,8 @@
-//! Compares what a participant remembers with what the coordinator knows: at open, and whenever nothing else is to do.
+//! Looks up each of a participant's joined transactions at the coordinator, and finishes those that it can.
+//!
+//! This runs at `open`, and whenever a poll returns no decision. It covers the transactions that no poll would report:
+//! those that the participant never registered for, those decided after an operator retired it, and those that the
+//! coordinator no longer knows.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,40 +22,54 @@ use crate::{
     error::SinkError,
 };
 
+/// A copy of a joined transaction's state, taken before the request to the coordinator.
+struct LocalState {
+    phase: Phase,
+    /// `false` for a transaction that an earlier process joined, or whose join was abandoned.
+    has_writer: bool,
+}
+
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Takes over what an earlier process of this name remembered, and ends what was decided meanwhile, client by client.
-    /// What the resource does not do for now is left to the background once `patience` is over.
-    pub(super) async fn recover(&self, patience: Duration) -> Result<ParticipantReport, ParticipantError> {
+    /// Loads the transactions of the previous process from the pending store, and applies those that are decided.
+    ///
+    /// Clients are recovered concurrently. Temporary errors of the sink are retried for `timeout`, and the remaining
+    /// decisions are then left to the background task.
+    pub(super) async fn recover(&self, timeout: Duration) -> Result<ParticipantReport, ParticipantError> {
         let mut report = ParticipantReport::default();
         for (txn_id, entry) in self.pending_log.contents().entries {
-            // Noted, and nothing else: nobody was told of it, and nothing was staged.
+            // Only the id was stored before the crash, so the transaction was never flushed. If the participant did
+            // register, a poll reports the decision.
             let Some(entry) = entry else {
                 self.pending_log.remove(txn_id).await?;
                 continue;
             };
-            self.insert_joined(&Arc::new(JoinedTxn::from_entry(txn_id, PendingEntry::decode(&entry)?)))?;
+            let joined = JoinedTxn::from_entry(txn_id, PendingEntry::decode(&entry)?);
+            self.insert_joined(&Arc::new(joined))?;
         }
-        let limit = RetryLimit::Until(Instant::now() + patience);
+        let limit = RetryLimit::Until(Instant::now() + timeout);
         let by_client = self.joined_by_client().into_values();
-        let reconciled = join_all(by_client.map(|live| self.reconcile_all(live, limit))).await;
-        for one in reconciled {
-            report.merge(one?);
+        let client_reports = join_all(by_client.map(|txns| self.reconcile_all(txns, limit))).await;
+        for client_report in client_reports {
+            report.merge(client_report?);
         }
-        report.pending = self.all_joined().iter().map(|live| (live.txn.client.clone(), live.txn.txn_id)).collect();
+        report.pending =
+            self.all_joined().iter().map(|joined| (joined.txn.client.clone(), joined.txn.txn_id)).collect();
         Ok(report)
     }
 
-    /// Looks at transactions that are waited for. What is wrong with one does not keep the others from their end.
+    /// Reconciles the transactions of one client, oldest first. An error that concerns only one transaction is returned
+    /// at the end, so that it does not keep the others from finishing.
     pub(super) async fn reconcile_all(
         &self,
-        all: Vec<Arc<JoinedTxn<S>>>,
+        txns: Vec<Arc<JoinedTxn<S>>>,
         limit: RetryLimit,
     ) -> Result<ParticipantReport, ParticipantError> {
-        let (mut report, mut first_error) = (ParticipantReport::default(), None);
-        for live in all {
-            match self.reconcile(&live, &mut report, limit).await {
+        let mut report = ParticipantReport::default();
+        let mut first_error = None;
+        for joined in txns {
+            match self.reconcile(&joined, &mut report, limit).await {
                 Ok(()) => {}
-                // It may work later, and those behind it must not overtake it.
+                // The sink may succeed later, and the client's later transactions must not be applied before this one.
                 Err(ParticipantError::Sink { call, error: error @ SinkError::Retry { .. } }) => {
                     tracing::warn!(participant = %self.name, call, %error, "recovery continues in the background");
                     break;
@@ -67,84 +85,91 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     async fn reconcile(
         &self,
-        live: &JoinedTxn<S>,
+        joined: &JoinedTxn<S>,
         report: &mut ParticipantReport,
         limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
-        let (stage, is_restored) = {
-            let state = live.state.lock().await;
-            (state.phase.clone(), state.writer.is_none())
+        let mut local = {
+            let state = joined.state.lock().await;
+            LocalState { phase: state.phase.clone(), has_writer: state.writer.is_some() }
         };
-        let stage = match stage {
-            // Nobody writes there any longer: it is as if an earlier process had joined.
-            Phase::Joining if live.is_abandoned() => Phase::Open,
-            Phase::Joining => return Ok(()),
-            stage => stage,
-        };
-        let txn = &live.txn;
-        match self.coordinator.get(&txn.client, txn.txn_id, None).await {
-            Ok(told) => self.follow(live, (&stage, is_restored), &told, report, limit).await,
+        if matches!(local.phase, Phase::Joining) {
+            // A join that is still running may register at any moment.
+            if !joined.is_abandoned() {
+                return Ok(());
+            }
+            // An abandoned join has no branch that could write, like a transaction that an earlier process joined.
+            local.phase = Phase::Open;
+        }
+        match self.coordinator.get(&joined.txn.client, joined.txn.txn_id, None).await {
+            Ok(txn) => self.reconcile_known(joined, &local, &txn, report, limit).await,
             Err(error) => match error.code() {
                 Some(code @ (Code::TxnNotFound | Code::ClientNotFound | Code::OutcomeExpired)) => {
-                    self.forgotten(live, &stage, code, report).await
+                    self.reconcile_forgotten(joined, &local.phase, code, report).await
                 }
                 _ => Err(error.into()),
             },
         }
     }
 
-    async fn follow(
+    /// Handles a transaction that the coordinator knows. `txn` is the coordinator's record of it.
+    async fn reconcile_known(
         &self,
-        live: &JoinedTxn<S>,
-        (stage, is_restored): (&Phase, bool),
-        told: &Txn,
+        joined: &JoinedTxn<S>,
+        local: &LocalState,
+        txn: &Txn,
         report: &mut ParticipantReport,
         limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
-        let (client, txn_id) = (&live.txn.client, live.txn.txn_id);
-        let is_listed = told.participants.iter().flatten().any(|p| p.name == self.name);
-        if told.state.outcome().is_some() {
-            // Record the source of the decision before acting on it, so that a restart detects a rolled-back store.
+        let client = &joined.txn.client;
+        let txn_id = joined.txn.txn_id;
+        let is_registered = txn.participants.iter().flatten().any(|participant| participant.name == self.name);
+        if let Some(outcome) = txn.state.outcome() {
+            // Record the source of the decision before applying it, so that a restart detects a rolled-back store.
             self.record_store_identity().await?;
-        }
-        match told.state.outcome() {
-            Some(outcome) if is_listed => {
+            if is_registered {
                 self.apply_and_acknowledge(client, txn_id, outcome, limit).await?;
                 report.applied += 1;
                 return Ok(());
             }
-            // Retired before the decision: nobody waits for an acknowledgement, but the outcome holds here as well.
-            Some(outcome) => {
-                tracing::warn!(participant = %self.name, %client, %txn_id, "decided without this participant");
-                self.apply(client, txn_id, outcome, limit).await?;
-                report.applied += 1;
-                return self.forget_finished(txn_id).await;
-            }
-            None => {}
+            // The participant was retired before the decision. The coordinator expects no acknowledgement, but the
+            // outcome still applies to the staged records.
+            tracing::warn!(participant = %self.name, %client, %txn_id, "decided without this participant");
+            self.apply(client, txn_id, outcome, limit).await?;
+            report.applied += 1;
+            return self.forget_finished(txn_id).await;
         }
-        match stage {
-            _ if is_listed => Ok(()),
-            // It died before the coordinator had heard of it: nothing is staged, and nothing waits for it.
-            Phase::Open if is_restored => {
+        if is_registered {
+            // A poll will report the decision.
+            return Ok(());
+        }
+        match local.phase {
+            // The join ended before it had registered. Nothing is staged, and the coordinator does not wait for it.
+            Phase::Open if !local.has_writer => {
                 report.never_joined.push((client.clone(), txn_id));
                 self.forget_finished(txn_id).await
             }
+            // The join did register, so an operator has since removed the participant from the transaction.
             _ => Err(ParticipantError::Retired { participant: self.name.clone() }),
         }
     }
 
-    /// The coordinator cannot tell the outcome. If nothing is staged any more it was applied before.
-    async fn forgotten(
+    /// Handles a transaction whose outcome the coordinator does not have.
+    ///
+    /// If the sink has no flushed data for it, the outcome was applied earlier or there is nothing to commit. Otherwise
+    /// the `on_forgotten` policy chooses between failing and leaving the data staged.
+    async fn reconcile_forgotten(
         &self,
-        live: &JoinedTxn<S>,
-        stage: &Phase,
+        joined: &JoinedTxn<S>,
+        phase: &Phase,
         code: Code,
         report: &mut ParticipantReport,
     ) -> Result<(), ParticipantError> {
-        let (client, txn_id) = (live.txn.client.clone(), live.txn.txn_id);
+        let client = joined.txn.client.clone();
+        let txn_id = joined.txn.txn_id;
         let staged = self.committer.list_staged(&client).await;
         let staged = staged.map_err(|error| ParticipantError::Sink { call: "sink.list_staged", error })?;
-        let is_staged = staged.contains(&txn_id) && matches!(stage, Phase::Flushed);
+        let is_staged = staged.contains(&txn_id) && matches!(phase, Phase::Flushed);
         if is_staged && self.on_forgotten == LostPolicy::Fail {
             return Err(ParticipantError::Forgotten { client, txn_id, code });
         }
@@ -153,7 +178,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.forget_finished(txn_id).await
     }
 
-    /// Forgets a transaction that is finished here.
+    /// Removes a finished transaction from the pending store and from memory.
     pub(super) async fn forget_finished(&self, txn_id: TxnId) -> Result<(), ParticipantError> {
         self.pending_log.remove(txn_id).await?;
         self.remove_joined(txn_id);

@@ -1,6 +1,7 @@
-//! Applies a decision to the sink, retrying temporary errors, and acknowledges it to the coordinator.
+//! Applies a transaction's decision (commit or abort) to a participant's sink, and acknowledges it to the coordinator.
 //!
 //! `poll.rs` fetches the decisions. Those of one client are applied in order, and clients do not wait for each other.
+//! The sink commits from a handle: its description of the staged records, which `Branch::flush` has saved.
 
 mod poll;
 
@@ -15,7 +16,7 @@ use crate::{
 };
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Applies the decisions of one client, oldest first, up to the first that cannot be applied.
+    /// Applies the decisions of one client, oldest first, and stops at the first failure.
     async fn apply_all(&self, decisions: Vec<Decision>) -> Result<(), ParticipantError> {
         for Decision { client_name, txn_id, outcome, .. } in decisions {
             let applied = match outcome.known() {
@@ -30,8 +31,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         Ok(())
     }
 
-    /// Applies a decision to the end, or until the limit. Any number of times: the resource says whether it was applied
-    /// before.
+    /// Applies a decision, acknowledges it, and forgets the transaction. Temporary errors of the sink are retried
+    /// until `limit`. Repeating the call is safe, because the sink recognises a decision that it has already applied.
     pub(super) async fn apply_and_acknowledge(
         &self,
         client: &ClientName,
@@ -45,7 +46,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.forget_finished(txn_id).await
     }
 
-    /// Makes the resource follow a decision; `None`: that was done and acknowledged before.
+    /// Commits or aborts the transaction in the sink, and returns its context for the acknowledgement. Returns `None`
+    /// if the decision was already applied and acknowledged.
     pub(super) async fn apply(
         &self,
         client: &ClientName,
@@ -53,26 +55,28 @@ impl<S: TwoPhaseSink> Shared<S> {
         outcome: Outcome,
         limit: RetryLimit,
     ) -> Result<Option<TxnContext>, ParticipantError> {
-        let Some(live) = self.find_joined(txn_id).filter(|live| live.txn.client == *client) else {
-            let Some(txn) = self.unknown(client, txn_id).await? else { return Ok(None) };
+        let Some(joined) = self.find_joined(txn_id).filter(|joined| joined.txn.client == *client) else {
+            // The pending store was lost, or never had the transaction. Without a handle, only an abort can succeed.
+            let Some(txn) = self.fetch_unacknowledged(client, txn_id).await? else { return Ok(None) };
             (self.observer)(ParticipantPoint::Decided);
             self.apply_to_sink(&txn, outcome, None, limit).await?;
             return Ok(Some(txn));
         };
         (self.observer)(ParticipantPoint::Decided);
-        let mut state = live.state.lock().await;
+        let mut state = joined.state.lock().await;
         if outcome == Outcome::Committed && !matches!(state.phase, Phase::Flushed | Phase::Decided) {
-            return Err(self.not_flushed(&live.txn));
+            return Err(self.not_flushed_error(&joined.txn));
         }
         state.phase = Phase::Decided;
-        // Whatever the writer holds open must not be in the way.
+        // Drop the writer, so that the resources that it holds, such as locks, cannot block the commit or abort.
         state.writer = None;
         let handle = state.handle.clone();
         drop(state);
-        self.apply_to_sink(&live.txn, outcome, handle, limit).await?;
-        Ok(Some(live.txn.clone()))
+        self.apply_to_sink(&joined.txn, outcome, handle, limit).await?;
+        Ok(Some(joined.txn.clone()))
     }
 
+    /// Calls the sink's `commit` or `abort`, and retries temporary errors until `limit`.
     async fn apply_to_sink(
         &self,
         txn: &TxnContext,
@@ -80,16 +84,19 @@ impl<S: TwoPhaseSink> Shared<S> {
         handle: Option<S::Handle>,
         limit: RetryLimit,
     ) -> Result<(), ParticipantError> {
-        let (delays, committer) = (self.coordinator.retry_delays(), &self.committer);
+        let delays = self.coordinator.retry_delays();
+        let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
                 let call = "sink.commit";
                 let applied = until_sink_settles(call, delays, limit, || committer.commit(txn, handle)).await;
-                metrics::committed(applied.map_err(|error| ParticipantError::Sink { call, error })?);
+                let committed = applied.map_err(|error| ParticipantError::Sink { call, error })?;
+                metrics::committed(committed);
             }
-            (Outcome::Committed, None) => return Err(self.not_flushed(txn)),
+            (Outcome::Committed, None) => return Err(self.not_flushed_error(txn)),
             (Outcome::Aborted, handle) => {
-                let (call, handle) = ("sink.abort", handle.as_ref());
+                let call = "sink.abort";
+                let handle = handle.as_ref();
                 let applied = until_sink_settles(call, delays, limit, || committer.abort(txn, handle)).await;
                 applied.map_err(|error| ParticipantError::Sink { call, error })?;
                 metrics::aborted();
@@ -102,29 +109,34 @@ impl<S: TwoPhaseSink> Shared<S> {
     async fn acknowledge(&self, txn: &TxnContext, outcome: Outcome) -> Result<(), ParticipantError> {
         match self.coordinator.ack(&txn.client, txn.txn_id, &self.name, outcome).await {
             Ok(_) => Ok(()),
-            // Evicted: it had been acknowledged before, or the participant was retired. Nothing waits any longer.
+            // Only finished transactions expire, so this participant has already acknowledged or was retired.
             Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(()),
             Err(error) => Err(to_participant_error(&self.name, txn, error)),
         }
     }
 
-    /// A transaction that this participant remembers nothing of: its pending store was lost, or never had it. `None`: it
-    /// was acknowledged while the coordinator was telling of it.
-    async fn unknown(&self, client: &ClientName, txn_id: TxnId) -> Result<Option<TxnContext>, ParticipantError> {
-        let told = match self.coordinator.get(client, txn_id, None).await {
-            Ok(told) => told,
+    /// Fetches the context of a transaction that this participant has no record of. Returns `None` if the coordinator
+    /// expects no acknowledgement, which happens when a poll's response crossed with the acknowledgement.
+    async fn fetch_unacknowledged(
+        &self,
+        client: &ClientName,
+        txn_id: TxnId,
+    ) -> Result<Option<TxnContext>, ParticipantError> {
+        let txn = match self.coordinator.get(client, txn_id, None).await {
+            Ok(txn) => txn,
             Err(error) if error.code() == Some(Code::OutcomeExpired) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        if !told.participants.iter().flatten().any(|one| one.name == self.name && !one.acked) {
+        let mut participants = txn.participants.iter().flatten();
+        let awaits_ack = participants.any(|participant| participant.name == self.name && !participant.acked);
+        if !awaits_ack {
             return Ok(None);
         }
-        let epoch = told.epoch.unwrap_or(ratified_protocol::Epoch::FIRST);
+        let epoch = txn.epoch.unwrap_or(ratified_protocol::Epoch::FIRST);
         Ok(Some(TxnContext::new(client.clone(), txn_id, epoch)))
     }
 
-    fn not_flushed(&self, txn: &TxnContext) -> ParticipantError {
-        let (participant, client, txn_id) = (self.name.clone(), txn.client.clone(), txn.txn_id);
-        ParticipantError::NotFlushed { participant, client, txn_id }
+    fn not_flushed_error(&self, txn: &TxnContext) -> ParticipantError {
+        ParticipantError::NotFlushed { participant: self.name.clone(), client: txn.client.clone(), txn_id: txn.txn_id }
     }
 }

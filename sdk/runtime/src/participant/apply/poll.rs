@@ -1,4 +1,8 @@
-//! Pulls decisions and has them applied, client by client: what holds one client up holds up no other.
+//! A participant's background task: long-polls the coordinator for decisions, and applies them to the sink.
+//!
+//! Each client (the owner of some transactions) has at most one batch of work in progress. Its decisions are therefore
+//! applied in order, and a client whose commit is slow delays no other. The batches are futures that this task drives
+//! while it waits for the next response.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,46 +22,50 @@ use crate::{
     participant::{ParticipantError, Shared},
 };
 
-type Run<'a> = Pin<Box<dyn Future<Output = (ClientName, Result<(), ParticipantError>)> + Send + 'a>>;
+/// Applies the decisions of one client, or reconciles its transactions. It returns that client and the result.
+type Batch<'a> = Pin<Box<dyn Future<Output = (ClientName, Result<(), ParticipantError>)> + Send + 'a>>;
 
-/// What is being applied: at most one run per client, so that its decisions are applied one after the other.
+/// The batches in progress, at most one per client.
 #[derive(Default)]
-struct Runs<'a> {
-    running: FuturesUnordered<Run<'a>>,
+struct Batches<'a> {
+    running: FuturesUnordered<Batch<'a>>,
+    /// The clients that have a batch in `running`.
     busy: BTreeSet<ClientName>,
-    /// Clients of which something was told while they were busy; it is asked for again when they are done.
-    behind: BTreeSet<ClientName>,
+    /// The busy clients for which a poll returned decisions. Those were skipped, and must be fetched again.
+    skipped: BTreeSet<ClientName>,
 }
 
-impl<'a> Runs<'a> {
-    fn start(&mut self, client: ClientName, run: impl Future<Output = Result<(), ParticipantError>> + Send + 'a) {
+impl<'a> Batches<'a> {
+    fn start(&mut self, client: ClientName, work: impl Future<Output = Result<(), ParticipantError>> + Send + 'a) {
         self.busy.insert(client.clone());
-        self.running.push(Box::pin(run.map(|ended| (client, ended))));
+        self.running.push(Box::pin(work.map(|result| (client, result))));
     }
 
-    /// Notes that a client's run has ended; whether something was told meanwhile.
-    fn end(&mut self, client: &ClientName) -> bool {
+    /// Records the end of a client's batch. Returns whether decisions of that client were skipped while it ran.
+    fn finish(&mut self, client: &ClientName) -> bool {
         self.busy.remove(client);
-        self.behind.remove(client)
+        self.skipped.remove(client)
     }
 }
 
 impl<S: TwoPhaseSink> Shared<S> {
-    /// Runs until something is definitely wrong, and returns what, once the clients that were being served have come to
-    /// an end. It is told before: an end may be long in coming.
-    async fn pull(&self, wait: Duration) -> ParticipantError {
-        let (mut runs, mut cursor) = (Runs::default(), None);
+    /// Polls until an error other than a missing response occurs. Returns that error once the running batches end.
+    async fn poll_until_error(&self, wait: Duration) -> ParticipantError {
+        let mut batches = Batches::default();
+        // Without a cursor, a poll returns the unacknowledged decisions from the start.
+        let mut cursor = None;
         loop {
-            match self.next(wait, &mut runs, &mut cursor).await {
+            match self.poll_once(wait, &mut batches, &mut cursor).await {
                 Ok(()) => {}
                 Err(ParticipantError::Coordinator(error @ ApiError::Unanswered { .. })) => {
                     tracing::warn!(participant = %self.name, %error, "coordinator request failed; retrying");
                     cursor = None;
                 }
                 Err(error) => {
+                    // Report the failure first, because the running batches may retry for a long time.
                     self.fail(error.clone());
-                    while let Some((client, ended)) = runs.running.next().await {
-                        if let Err(error) = ended {
+                    while let Some((client, result)) = batches.running.next().await {
+                        if let Err(error) = result {
                             tracing::error!(participant = %self.name, %client, %error, "failed to apply a decision");
                         }
                     }
@@ -67,67 +75,72 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    /// Until the coordinator has answered once, or a run has ended after which it must be asked anew.
-    async fn next<'a>(
+    /// Sends one poll, drives the running batches until the response arrives, and starts new batches from it.
+    ///
+    /// Returns early if a batch fails, or if a client with skipped decisions finishes its batch. In the second case it
+    /// clears the cursor, so that the next poll returns those decisions again.
+    async fn poll_once<'a>(
         &'a self,
         wait: Duration,
-        runs: &mut Runs<'a>,
+        batches: &mut Batches<'a>,
         cursor: &mut Option<String>,
     ) -> Result<(), ParticipantError> {
         let after = cursor.clone();
-        let asked = self.coordinator.decisions(&self.name, Some(wait), after.as_deref());
-        tokio::pin!(asked);
-        let answer = loop {
+        let request = self.coordinator.decisions(&self.name, Some(wait), after.as_deref());
+        tokio::pin!(request);
+        let response = loop {
             tokio::select! {
-                // In this order, so that a simulation is the same again.
+                // A fixed polling order keeps simulations deterministic.
                 biased;
-                Some((client, ended)) = runs.running.next() => {
-                    if runs.end(&client) {
+                Some((client, result)) = batches.running.next() => {
+                    let has_skipped_decisions = batches.finish(&client);
+                    if has_skipped_decisions {
                         *cursor = None;
-                        return ended;
+                        return result;
                     }
-                    ended?;
+                    result?;
                 }
-                answer = &mut asked => break answer?,
+                response = &mut request => break response?,
             }
         };
-        *cursor = Some(answer.cursor);
+        *cursor = Some(response.cursor);
         self.record_store_identity().await?;
-        if answer.decisions.is_empty() {
-            // Nothing is decided; what waits must still be waited for.
-            self.reconcile_idle(runs);
+        if response.decisions.is_empty() {
+            // Use the idle time to check that the coordinator still waits for this participant in each transaction.
+            self.start_reconciling(batches);
         } else {
-            self.apply_idle(answer.decisions, runs);
+            self.start_applying(response.decisions, batches);
         }
         Ok(())
     }
 
-    /// Has decisions applied, oldest first per client. Those of a client that is busy are asked for again.
-    fn apply_idle<'a>(&'a self, decisions: Vec<Decision>, runs: &mut Runs<'a>) {
+    /// Starts a batch for each client that has decisions, and skips the decisions of busy clients.
+    fn start_applying<'a>(&'a self, decisions: Vec<Decision>, batches: &mut Batches<'a>) {
         let mut by_client = BTreeMap::<ClientName, Vec<Decision>>::new();
         for decision in decisions {
             by_client.entry(decision.client_name.clone()).or_default().push(decision);
         }
         for (client, decisions) in by_client {
-            if runs.busy.contains(&client) {
-                runs.behind.insert(client);
+            if batches.busy.contains(&client) {
+                batches.skipped.insert(client);
             } else {
-                runs.start(client, self.apply_all(decisions));
+                batches.start(client, self.apply_all(decisions));
             }
         }
     }
 
-    fn reconcile_idle<'a>(&'a self, runs: &mut Runs<'a>) {
-        for (client, live) in self.joined_by_client() {
-            if !runs.busy.contains(&client) {
-                runs.start(client, async { self.reconcile_all(live, RetryLimit::Unlimited).await.map(drop) });
+    /// Starts a batch for each idle client that looks up its joined transactions at the coordinator (`reconcile.rs`).
+    fn start_reconciling<'a>(&'a self, batches: &mut Batches<'a>) {
+        for (client, txns) in self.joined_by_client() {
+            if !batches.busy.contains(&client) {
+                batches.start(client, async { self.reconcile_all(txns, RetryLimit::Unlimited).await.map(drop) });
             }
         }
     }
 }
 
-/// The background half.
+/// Runs the background task. Its error or panic stops the participant.
 pub(crate) async fn poll_decisions<S: TwoPhaseSink>(shared: Arc<Shared<S>>, wait: Duration) {
-    let pulled = std::panic::AssertUnwindSafe(shared.pull(wait)).catch_unwind().await;
-    shared.fail(pulled.unwrap_or(ParticipantError::Panicked));
+    let error_or_panic = std::panic::AssertUnwindSafe(shared.poll_until_error(wait)).catch_unwind().await;
+    shared.fail(error_or_panic.unwrap_or(ParticipantError::Panicked));
 }
