@@ -1,4 +1,7 @@
-//! Barriers and notifications: what is prepared, and which completed checkpoint covers it.
+//! Tracks a stream engine's checkpoint barriers, and the transactions that the sink has prepared at them.
+//!
+//! As in Flink's two-phase commit sink, a barrier prepares the open transaction. The notification that a checkpoint has
+//! completed *covers* the transactions of that checkpoint and all earlier ones, which must then be committed.
 
 use std::collections::BTreeMap;
 
@@ -9,71 +12,83 @@ use crate::commit::{
     policy::{Barrier, BarrierKind},
 };
 
-/// The barriers of one opened sink, and what was prepared at them; `T`: what it takes to commit it.
+/// The barrier state of one open sink. `T` is the caller's data for committing a prepared transaction.
 #[derive(Debug, Clone)]
 pub struct Barriers<T> {
+    /// The checkpoint of the last barrier, or the restored checkpoint before the first barrier.
     newest: Option<CheckpointId>,
+    /// Whether the last barrier ended the input.
     is_final: bool,
     max_prepared: usize,
+    /// The transactions that no completed checkpoint covers yet, each with the checkpoint it was prepared for.
     prepared: BTreeMap<TxnId, (CheckpointId, T)>,
 }
 
 impl<T> Barriers<T> {
-    /// Nothing was drawn since this checkpoint was restored.
+    /// Creates the state of a sink that has just restored `checkpoint`, or started without one.
     pub fn restored(checkpoint: Option<CheckpointId>, max_prepared: usize) -> Self {
         Self { newest: checkpoint, is_final: false, max_prepared, prepared: BTreeMap::new() }
     }
 
-    /// Whether a record may be written.
+    /// Checks that a record may be written.
     ///
     /// # Errors
-    /// [`RuntimeError::AfterFinal`] and [`RuntimeError::TooManyPrepared`].
+    /// [`RuntimeError::AfterFinal`] after the final barrier, and [`RuntimeError::TooManyPrepared`] while `max_prepared`
+    /// transactions are waiting for their checkpoints.
     pub fn may_write(&self) -> Result<(), RuntimeError> {
-        match self.prepared.len() {
-            _ if self.is_final => Err(RuntimeError::AfterFinal),
-            prepared if prepared >= self.max_prepared => Err(RuntimeError::TooManyPrepared { prepared }),
-            _ => Ok(()),
+        if self.is_final {
+            return Err(RuntimeError::AfterFinal);
         }
+        let prepared = self.prepared.len();
+        if prepared >= self.max_prepared {
+            return Err(RuntimeError::TooManyPrepared { prepared });
+        }
+        Ok(())
     }
 
-    /// Whether this barrier may be drawn.
+    /// Checks that `barrier` may be the next barrier.
     ///
     /// # Errors
-    /// [`RuntimeError::BarrierOutOfOrder`] and [`RuntimeError::AfterFinal`].
+    /// [`RuntimeError::BarrierOutOfOrder`] unless its checkpoint is newer than the last one, and
+    /// [`RuntimeError::AfterFinal`] after the final barrier.
     pub fn may_draw(&self, barrier: Barrier) -> Result<(), RuntimeError> {
-        match self.newest {
-            Some(last) if barrier.checkpoint <= last => {
-                Err(RuntimeError::BarrierOutOfOrder { last, given: barrier.checkpoint })
-            }
-            _ if self.is_final => Err(RuntimeError::AfterFinal),
-            _ => Ok(()),
+        if let Some(last) = self.newest
+            && barrier.checkpoint <= last
+        {
+            return Err(RuntimeError::BarrierOutOfOrder { last, given: barrier.checkpoint });
         }
+        if self.is_final {
+            return Err(RuntimeError::AfterFinal);
+        }
+        Ok(())
     }
 
-    /// Notes a transaction as prepared for a checkpoint.
-    pub fn prepared(&mut self, id: TxnId, checkpoint: CheckpointId, ending: T) {
-        self.prepared.insert(id, (checkpoint, ending));
+    /// Records that the transaction `id` is prepared for `checkpoint`.
+    pub fn prepared(&mut self, id: TxnId, checkpoint: CheckpointId, commit: T) {
+        self.prepared.insert(id, (checkpoint, commit));
     }
 
-    /// What no completed checkpoint covers yet, oldest first. With what is covered and not finished to its end, decided or
-    /// not, it is all that a snapshot has to name.
+    /// Returns the transactions that no completed checkpoint covers yet, oldest first. A snapshot must list these, and
+    /// also the covered transactions whose commits are unfinished, whether or not they are decided.
     pub fn uncovered(&self) -> impl Iterator<Item = &T> {
-        self.prepared.values().map(|(_, ending)| ending)
+        self.prepared.values().map(|(_, commit)| commit)
     }
 
-    /// Notes a barrier as drawn.
+    /// Records that the sink has processed `barrier`.
     pub fn drawn(&mut self, barrier: Barrier) {
         self.newest = Some(barrier.checkpoint);
         self.is_final = barrier.kind == BarrierKind::Final;
     }
 
-    /// What a completed checkpoint covers, oldest first: it is to be committed. Late and repeated notifications cover
-    /// nothing; one that was skipped is made up for by the next.
+    /// Removes and returns the transactions that `checkpoint` covers, oldest first. The caller must commit them.
+    ///
+    /// A late or repeated notification returns nothing. The next notification makes up for a lost one.
     pub fn completed(&mut self, checkpoint: CheckpointId) -> Vec<T> {
-        let (covered, later): (BTreeMap<_, _>, _) =
-            std::mem::take(&mut self.prepared).into_iter().partition(|(_, (own, _))| *own <= checkpoint);
+        let (covered, later): (BTreeMap<_, _>, _) = std::mem::take(&mut self.prepared)
+            .into_iter()
+            .partition(|(_, (prepared_for, _))| *prepared_for <= checkpoint);
         self.prepared = later;
-        covered.into_values().map(|(_, ending)| ending).collect()
+        covered.into_values().map(|(_, commit)| commit).collect()
     }
 }
 
@@ -95,17 +110,17 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_checkpoint_covers_those_before_it_oldest_first_and_once() {
+    fn a_completed_checkpoint_returns_its_own_and_earlier_transactions_once_oldest_first() {
         let mut barriers = three_prepared();
         assert_eq!(barriers.completed(CheckpointId::new(2)), [1, 2]);
-        assert!(barriers.uncovered().eq([&3]), "a snapshot names it still");
+        assert!(barriers.uncovered().eq([&3]), "a snapshot must still list transaction 3");
         assert_eq!(barriers.completed(CheckpointId::new(2)), [0; 0]);
-        assert_eq!(barriers.completed(CheckpointId::new(1)), [0; 0], "late");
+        assert_eq!(barriers.completed(CheckpointId::new(1)), [0; 0], "a late notification covers nothing");
         assert_eq!(barriers.completed(CheckpointId::new(9)), [3]);
     }
 
     #[test]
-    fn at_the_bound_nothing_is_written_until_a_checkpoint_completes() {
+    fn writes_fail_at_max_prepared_until_a_checkpoint_completes() {
         let mut barriers = three_prepared();
         assert!(matches!(barriers.may_write(), Err(RuntimeError::TooManyPrepared { prepared: 3 })));
         barriers.completed(CheckpointId::new(1));
@@ -113,10 +128,10 @@ mod tests {
     }
 
     #[test]
-    fn a_barrier_is_newer_than_the_one_before_and_nothing_follows_the_last() {
+    fn barriers_must_increase_and_nothing_may_follow_the_final_one() {
         let mut barriers = Barriers::<u8>::restored(Some(CheckpointId::new(4)), 3);
-        let refused = barriers.may_draw(Barrier::checkpoint(CheckpointId::new(4))).unwrap_err();
-        assert_eq!(refused.to_string(), "checkpoint 4 is not newer than 4");
+        let error = barriers.may_draw(Barrier::checkpoint(CheckpointId::new(4))).unwrap_err();
+        assert_eq!(error.to_string(), "checkpoint 4 is not newer than 4");
         barriers.drawn(Barrier::last(CheckpointId::new(5)));
         assert!(matches!(barriers.may_write(), Err(RuntimeError::AfterFinal)));
         assert!(matches!(barriers.may_draw(Barrier::checkpoint(CheckpointId::new(6))), Err(RuntimeError::AfterFinal)));

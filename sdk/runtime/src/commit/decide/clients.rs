@@ -1,4 +1,7 @@
-//! Which clients of a sink a worker opens, and what it takes from the answers.
+//! Chooses the clients that a stream engine's worker opens, and extracts the input of recovery from the responses.
+//!
+//! A sink has one client at the coordinator for each *slot* (worker index), named `<sink>.<slot>`. After a scale-down,
+//! worker i of P also takes over every slot that equals i modulo P, and finishes its transactions.
 
 use ratified_protocol::{CheckpointId, ClientItem, ClientName, IdError, OpenAnswer, Txn, TxnId, TxnState};
 
@@ -8,31 +11,35 @@ use crate::{
     connector::Slot,
 };
 
-/// The label that keeps an engine's run.
+/// The transaction label that identifies one submission of an engine's job across its restarts.
 pub const RUN_LABEL: &str = "run";
 
-/// A client whose epoch is to be raised.
+/// A client to open. Opening raises its epoch, which fences its previous owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ToRaise {
-    /// Its name.
+    /// The client's name.
     pub client: ClientName,
-    /// Its slot.
+    /// The worker index in that name.
     pub slot: Slot,
-    /// Whether it may be made.
+    /// Whether the coordinator may create the client if it does not exist.
     pub may_create: bool,
 }
 
-/// Of all that are listed the clients of this sink that are not forgotten.
+/// Returns a listed client with its slot. Returns `None` if it belongs to another sink, or if it is forgotten, which
+/// means that only its tombstone is left.
 pub fn of_sink(name: &SinkName, item: ClientItem) -> Option<(Slot, ClientItem)> {
     let slot = name.slot_of(&item.client_name)?;
     (!item.forgotten).then_some((slot, item))
 }
 
-/// The worker's own client first, then those of slots that no worker has any more. Only its own may be made, and only at a
-/// first start or beside another client of the sink: a coordinator that knows none of them has lost something.
+/// Returns the clients that `worker` opens: its own first, and then its share of those of removed workers. `known` has
+/// the sink's clients that the coordinator lists.
+///
+/// Only the worker's own client may be created, and only at a first start or if the sink has another client. Otherwise
+/// a coordinator that knows none of the sink's clients has lost its state.
 ///
 /// # Errors
-/// Never for a name that was parsed.
+/// Never fails for a parsed sink name, whose length limit allows for any slot.
 pub fn to_raise(
     name: &SinkName,
     worker: Worker,
@@ -42,22 +49,24 @@ pub fn to_raise(
     let own = name.client(worker.slot())?;
     let others = || known.iter().filter(|(_, item)| item.client_name != own);
     let may_create = is_first_start || others().next().is_some();
-    let left_over = others().filter(|(slot, _)| worker.owns(*slot));
-    let left_over = left_over.map(|(slot, item)| (item.client_name.clone(), *slot));
-    let mut raised = vec![ToRaise { client: own.clone(), slot: worker.slot(), may_create }];
-    raised.extend(left_over.map(|(client, slot)| ToRaise { client, slot, may_create: false }));
-    Ok(raised)
+    let mut to_open = vec![ToRaise { client: own.clone(), slot: worker.slot(), may_create }];
+    for (slot, item) in others() {
+        if worker.owns(*slot) {
+            to_open.push(ToRaise { client: item.client_name.clone(), slot: *slot, may_create: false });
+        }
+    }
+    Ok(to_open)
 }
 
 impl Share {
-    /// What a worker can know of snapshots.
+    /// Returns whether `worker` has all snapshots of a restored checkpoint, or only some.
     pub const fn of(worker: Worker) -> Self {
         if worker.is_alone() { Self::Whole } else { Self::Part }
     }
 }
 
 impl Labelled {
-    /// What is told of a PREPARED transaction; `None` if it is none of this sink's.
+    /// Extracts the client and run of a prepared transaction. Returns `None` if it belongs to another sink.
     pub fn of(name: &SinkName, txn: Txn) -> Option<Self> {
         name.slot_of(&txn.client_name)?;
         let run = txn.labels.as_ref().and_then(|labels| labels.as_map().get(RUN_LABEL).cloned());
@@ -66,7 +75,7 @@ impl Labelled {
 }
 
 impl Found {
-    /// What the list of clients tells.
+    /// Extracts the last commit from an entry in the coordinator's list of clients.
     pub fn of(item: &ClientItem) -> Self {
         Self {
             client: item.client_name.clone(),
@@ -76,12 +85,13 @@ impl Found {
     }
 }
 
-/// The greatest id that the coordinator has ever met of a client: new ones are drawn above it.
+/// Returns the greatest transaction id that the coordinator has seen for the opened client. New ids must be greater.
 pub fn newest_of(opened: &OpenAnswer) -> Option<TxnId> {
     opened.newest_txn_id.max(opened.evicted_through)
 }
 
-/// What is known of unfinished transactions; what this version does not know the state of is left alone.
+/// Returns the id, state and checkpoint of each transaction. A transaction in a state that this release does not know
+/// is omitted, so recovery leaves it alone.
 pub fn unfinished_of(txns: &[Txn]) -> Vec<(TxnId, TxnState, Option<CheckpointId>)> {
     txns.iter().filter_map(|txn| Some((txn.txn_id, txn.state.known()?, txn.checkpoint_id))).collect()
 }
@@ -96,22 +106,23 @@ mod tests {
         ClientItem::new(client.parse().unwrap(), Epoch::new(1))
     }
 
-    fn raised(known: &[&str], is_first_start: bool) -> Vec<(String, bool)> {
+    /// Returns the name and `may_create` of each client that worker 1 of 2 opens.
+    fn opened_clients(known: &[&str], is_first_start: bool) -> Vec<(String, bool)> {
         let name: SinkName = "job".parse().unwrap();
         let known: Vec<_> = known.iter().filter_map(|client| of_sink(&name, item(client))).collect();
-        let raised = to_raise(&name, Worker::new(1, 2).unwrap(), &known, is_first_start).unwrap();
-        raised.into_iter().map(|one| (one.client.to_string(), one.may_create)).collect()
+        let to_open = to_raise(&name, Worker::new(1, 2).unwrap(), &known, is_first_start).unwrap();
+        to_open.into_iter().map(|entry| (entry.client.to_string(), entry.may_create)).collect()
     }
 
     #[test]
-    fn a_worker_takes_over_what_is_its_slot_modulo_the_number_of_workers() {
+    fn a_worker_takes_over_the_slots_equal_to_its_index_modulo_the_parallelism() {
         let known = ["job.0", "job.1", "job.2", "job.3", "job.5", "other.7", "job.x"];
         let expected = [("job.1", true), ("job.3", false), ("job.5", false)];
-        assert_eq!(raised(&known, false), expected.map(|(client, may)| (client.to_owned(), may)));
+        assert_eq!(opened_clients(&known, false), expected.map(|(client, may_create)| (client.to_owned(), may_create)));
     }
 
     #[test]
-    fn a_client_is_made_only_at_a_first_start_or_beside_another_one_of_the_sink() {
+    fn a_client_is_created_only_at_a_first_start_or_if_the_sink_has_another_client() {
         for (known, is_first_start, may_create) in [
             (&[][..], false, false),
             (&["job.1"], false, false),
@@ -119,12 +130,12 @@ mod tests {
             (&["job.0"], false, true),
             (&[], true, true),
         ] {
-            assert_eq!(raised(known, is_first_start), [("job.1".to_owned(), may_create)], "{known:?}");
+            assert_eq!(opened_clients(known, is_first_start), [("job.1".to_owned(), may_create)], "{known:?}");
         }
     }
 
     #[test]
-    fn a_forgotten_client_is_none() {
+    fn a_forgotten_client_is_ignored() {
         let name = "job".parse().unwrap();
         assert!(of_sink(&name, item("job.0")).is_some());
         let mut forgotten = item("job.0");
@@ -133,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_drawn_above_all_that_the_coordinator_has_met_and_forgotten() {
+    fn the_newest_id_covers_both_begun_and_evicted_transactions() {
         let id = |last| TxnId::from_bytes([0, 0, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, last]).ok();
         let mut opened = OpenAnswer::new(Epoch::FIRST);
         assert_eq!(newest_of(&opened), None);

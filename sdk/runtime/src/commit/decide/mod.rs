@@ -1,28 +1,42 @@
-//! The runtime's decisions, without I/O: which clients are opened, what `open` does with what it finds, what is committed at
-//! which notification and in which order, what follows from an answer, where a job that checkpoints itself goes on. The
-//! runtime carries out what they say; a simulation may drive them with nothing real around them.
+//! The rules of the commit protocol, as pure functions and state machines without I/O.
+//!
+//! The rest of `commit/` sends the requests and calls the sink. The simulations run these same rules against models.
+//! There are two kinds of caller. An *engine*, such as Flink, takes the checkpoints and has several workers. A *job*
+//! takes its own checkpoints, and stores its source position in each commit.
+//!
+//! | File | Rule |
+//! |---|---|
+//! | `clients.rs` | Which clients a worker opens |
+//! | `open.rs` | Whether `open` may continue, and which unfinished transactions it commits or aborts |
+//! | `history.rs` | Whether a restored checkpoint belongs to the sink's committed history |
+//! | `leftovers.rs` | What happens to staged data and prepared transactions that recovery did not finish |
+//! | `barriers.rs` | Which prepared transactions an engine's completed checkpoint commits |
+//! | `commit_steps.rs` | The steps of one commit, and the order of several |
+//! | `direct.rs` | What follows when the destination's own commit was the decision |
+//! | `progress.rs` | Where a job resumes its source |
+//! | `responses.rs` | Which errors of the coordinator are expected, and which stop the caller |
 
-mod answers;
 mod barriers;
 mod clients;
+mod commit_steps;
 mod direct;
-mod ending;
 mod history;
-mod left;
+mod leftovers;
 mod open;
 mod progress;
+mod responses;
 
 pub(crate) use self::history::check_history;
 pub use self::{
-    answers::{KeptAlive, of_abort, of_ack, of_client, of_keep_alive, of_look_up, of_txn},
     barriers::Barriers,
     clients::{RUN_LABEL, ToRaise, newest_of, of_sink, to_raise, unfinished_of},
+    commit_steps::{Acked, Course, Endings},
     direct::{Settlement, settlement},
-    ending::{Acked, Course, Endings},
-    left::{Staged, Unclaimed, staged, unclaimed},
+    leftovers::{Staged, Unclaimed, staged, unclaimed},
     open::{
         Command, Findings, Found, Key, Labelled, MAX_LOOKS, OwnedClient, Rules, Share, check_restore, check_sink,
         given_up, plan,
     },
     progress::Progress,
+    responses::{KeptAlive, of_abort, of_ack, of_client, of_keep_alive, of_look_up, of_txn},
 };

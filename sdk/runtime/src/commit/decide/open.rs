@@ -1,8 +1,12 @@
-//! What `open` does with what it finds, once the epochs are raised: three questions in this order, then a plan.
+//! The recovery rules of `open`. They run once the process has raised its clients' epochs to fence earlier owners.
 //!
-//! 1. [`check_restore`]: may the job go on from the checkpoint it restores?
-//! 2. [`check_sink`]: does the sink hold what nobody who decides knows about?
-//! 3. [`plan`]: what is committed, aborted, and left alone.
+//! 1. [`check_restore`] rejects a restored checkpoint that is older than the sink's commits.
+//! 2. [`check_sink`] rejects a sink that has data which the coordinator does not account for.
+//! 3. [`plan`] lists the unfinished transactions to commit, to abort and to leave alone.
+//!
+//! As in Flink's two-phase commit sink, each worker of a stream engine stores its prepared transactions in its snapshot
+//! of a checkpoint. A transaction is *named* if a snapshot that this worker restored lists it. It is *unnamed* if it is
+//! prepared and not newer than the restored checkpoint, but none of those snapshots lists it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,235 +17,259 @@ use crate::commit::{
     policy::{Lost, LostPolicy, UnnamedPolicy},
 };
 
-/// How often `open` looks again because somebody committed what it was about to abort.
+/// The limit on recovery attempts in one `open`. Recovery starts again if a transaction that it was about to abort
+/// turns out to be committed.
 pub const MAX_LOOKS: u32 = 10;
 
-/// A transaction, ordered as commits are: by id, whoever's it is.
+/// Identifies a transaction. The id comes first, so that keys sort in commit order across all clients.
 pub type Key = (TxnId, ClientName);
 
-/// Whether other workers may hold snapshots of what this one finds.
+/// How many of the restored checkpoint's snapshots this worker has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// This worker holds all there are.
+    /// All of them, because it is the only worker.
     Whole,
-    /// There are others.
+    /// Only some. Another worker's snapshot may list a transaction that this worker finds.
     Part,
 }
 
-/// How the job wants to go on, and what it has decided about what may be in its way.
+/// The point from which the caller resumes, and its recovery settings.
 #[derive(Debug, Clone)]
 pub enum Rules {
-    /// An engine restores a checkpoint.
+    /// A stream engine restores a checkpoint.
     Engine {
-        /// Which; `None`: it starts from nothing.
+        /// The restored checkpoint, or `None` if the engine starts without one.
         restored: Option<CheckpointId>,
-        /// What the restored snapshots name.
+        /// The transactions that this worker's restored snapshots list.
         named: BTreeSet<Key>,
-        /// Whether there are other workers.
+        /// Whether other workers have snapshots too.
         share: Share,
-        /// What becomes of a transaction of the restored checkpoint that no snapshot names.
+        /// The policy for a prepared transaction of the restored checkpoint that no snapshot lists.
         unnamed: UnnamedPolicy,
-        /// The engine's run.
+        /// Identifies one submission of the engine's job across its restarts.
         run: Option<String>,
-        /// Whether an older checkpoint than the last committed may be restored.
+        /// Whether the restored checkpoint may be older than the last committed one.
         accept_rewind: bool,
     },
-    /// The job goes on behind its last commit; nothing else lists what is prepared.
+    /// A job that takes its own checkpoints resumes after its last commit. It has no snapshots, so its prepared
+    /// transactions are aborted.
     LastCommit,
 }
 
 impl Rules {
-    fn names(&self, key: &Key) -> bool {
+    fn is_named(&self, key: &Key) -> bool {
         matches!(self, Self::Engine { named, .. } if named.contains(key))
     }
 
-    fn named_of(&self, client: &ClientName) -> Option<TxnId> {
+    /// Returns the newest transaction of `client` that a restored snapshot lists.
+    fn newest_named(&self, client: &ClientName) -> Option<TxnId> {
         match self {
-            Self::Engine { named, .. } => named.iter().filter(|(_, c)| c == client).map(|(id, _)| *id).max(),
+            Self::Engine { named, .. } => named.iter().filter(|(_, owner)| owner == client).map(|(id, _)| *id).max(),
             Self::LastCommit => None,
         }
     }
 }
 
-/// A client of the sink, whoever owns it.
+/// The last commit of one of the sink's clients, which may belong to any worker.
 #[derive(Debug, Clone)]
 pub struct Found {
-    /// Its name.
+    /// The client's name.
     pub client: ClientName,
-    /// Its last commit.
+    /// The id of its last committed transaction.
     pub last_committed: Option<TxnId>,
-    /// The checkpoint of its last commit; the inner `None`: committed without one.
+    /// The checkpoint of that transaction. `None` if there is no commit, and `Some(None)` if it has no checkpoint.
     pub committed: Option<Option<CheckpointId>>,
 }
 
-/// A PREPARED transaction of any client of the sink.
+/// A prepared transaction of any client of the sink.
 #[derive(Debug, Clone)]
 pub struct Labelled {
-    /// Whose.
+    /// The client that began it.
     pub client: ClientName,
-    /// The run it was begun in, if it says so.
+    /// The submission of the engine's job that began it, from the transaction's `run` label.
     pub run: Option<String>,
 }
 
-/// A client that this worker has just taken over.
+/// A client whose epoch this worker has just raised, with its state at the coordinator and in the sink.
 #[derive(Debug, Clone)]
 pub struct OwnedClient {
-    /// Its name.
+    /// The client's name.
     pub client: ClientName,
-    /// What the coordinator holds unfinished, ascending.
+    /// The id, state and checkpoint of each unfinished transaction at the coordinator, oldest first.
     pub unfinished: Vec<(TxnId, TxnState, Option<CheckpointId>)>,
-    /// The newest id begun, as far as the coordinator knows: what the sink shows beyond it is of nobody that decides.
+    /// The newest id that the coordinator knows. It cannot have decided a transaction with a greater id.
     pub newest: Option<TxnId>,
-    /// What the sink shows; `None`: it cannot tell.
+    /// The transactions that the sink has published, or `None` if the sink cannot list them.
     pub visible: Option<Vec<TxnId>>,
-    /// What the sink holds staged.
+    /// The transactions that have staged data in the sink.
     pub staged: Vec<TxnId>,
 }
 
-/// All that `open` has found.
+/// The state that `open` has read from the coordinator and the sink.
 #[derive(Debug, Clone, Default)]
 pub struct Findings {
     /// Every client of the sink.
     pub clients: Vec<Found>,
-    /// Everything PREPARED in them; looked for only where nothing is restored.
+    /// The prepared transactions of those clients. They are read only if an engine starts without a checkpoint.
     pub prepared: Vec<Labelled>,
-    /// What this worker owns, its own client first.
+    /// The clients that this worker has taken over, its own first.
     pub owned: Vec<OwnedClient>,
 }
 
-/// What `open` does, in order.
+/// One step of the recovery plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Have it decided for commit, then as [`Self::Apply`].
+    /// Commit the transaction at the coordinator, and then continue as for [`Self::Apply`].
     Commit(Key),
-    /// It is decided: make it visible, acknowledge.
+    /// The transaction is already committed at the coordinator. Publish it in the sink, and acknowledge.
     Apply(Key),
-    /// It is decided for abort: remove what is staged, acknowledge.
+    /// The transaction is already aborted at the coordinator. Remove its staged data, and acknowledge.
     Remove(Key),
-    /// Have it decided for abort, then as [`Self::Remove`]. If it turns out to be committed, everything is looked at again.
+    /// Abort the transaction at the coordinator, and then continue as for [`Self::Remove`]. If it turns out to be
+    /// committed, recovery starts again.
     Abort(Key),
-    /// Not ours to end: whoever restored its snapshot commits it.
+    /// Leave the transaction prepared. The worker that restored its snapshot commits it.
     LeaveAlone(Key),
 }
 
-/// Refuses to restore a state that the sink is ahead of, before anything prepared is ended because of it.
+/// Rejects a restored checkpoint that is older than the sink's output, which the engine would write again. This must
+/// run before any prepared transaction is aborted for being newer than that checkpoint.
 ///
 /// # Errors
-/// [`RuntimeError::Rewound`], naming the first client that is further.
+/// [`RuntimeError::Rewound`] names the first client that is ahead of the checkpoint.
 pub fn check_restore(rules: &Rules, findings: &Findings) -> Result<(), RuntimeError> {
     let Rules::Engine { restored, run, accept_rewind: false, .. } = rules else { return Ok(()) };
-    let refuse = |client: &ClientName, committed| {
+    let reject = |client: &ClientName, committed| {
         Err(RuntimeError::Rewound { restored: *restored, client: client.clone(), committed })
     };
     for Found { client, committed, .. } in &findings.clients {
         match (restored, committed) {
             (Some(restored), Some(Some(committed))) if committed > restored => {
-                return refuse(client, Some(*committed));
+                return reject(client, Some(*committed));
             }
-            (None, Some(committed)) => return refuse(client, *committed),
+            // Without a checkpoint, the engine would repeat the output of any commit.
+            (None, Some(committed)) => return reject(client, *committed),
             _ => {}
         }
     }
-    // Before its first completed checkpoint a job starts from nothing again and meets what it has prepared itself.
-    let is_foreign = |one: &&Labelled| run.is_none() || one.run != *run;
-    match findings.prepared.iter().find(is_foreign) {
-        Some(foreign) if restored.is_none() => refuse(&foreign.client, None),
+    // A job that fails before its first completed checkpoint restarts without one, and finds its own prepared
+    // transactions. That is safe. Those of another run may belong to a completed checkpoint.
+    let is_of_another_run = |txn: &&Labelled| run.is_none() || txn.run != *run;
+    match findings.prepared.iter().find(is_of_another_run) {
+        Some(txn) if restored.is_none() => reject(&txn.client, None),
         _ => Ok(()),
     }
 }
 
-/// Refuses to go on where the sink holds what the coordinator, the restored state, or both have forgotten: it would be
-/// written twice. `is_first_start`: nothing can be staged either.
+/// Rejects a sink that has published a transaction which neither the coordinator nor a restored snapshot knows, or
+/// which recovery would abort. Resuming would write that output twice.
+///
+/// With `is_first_start`, a client that has no known transaction must not have staged data either.
 ///
 /// # Errors
-/// [`RuntimeError::SinkAhead`], naming what was found.
+/// [`RuntimeError::SinkAhead`] lists the transactions.
 pub fn check_sink(rules: &Rules, findings: &Findings, is_first_start: bool) -> Result<(), RuntimeError> {
-    for one in &findings.owned {
-        let known = one.newest.max(rules.named_of(&one.client));
-        let ends_aborted: BTreeSet<_> = one
+    for owned in &findings.owned {
+        let newest_known = owned.newest.max(rules.newest_named(&owned.client));
+        let will_be_aborted: BTreeSet<_> = owned
             .unfinished
             .iter()
             .filter(|(id, state, checkpoint)| match state {
-                TxnState::Prepared => fate(rules, &(*id, one.client.clone()), *checkpoint) == Fate::Abort,
+                TxnState::Prepared => {
+                    resolve_prepared(rules, &(*id, owned.client.clone()), *checkpoint) == Resolution::Abort
+                }
                 state => state.outcome() == Some(Outcome::Aborted),
             })
             .map(|(id, ..)| *id)
             .collect();
-        let is_ahead = |id: &TxnId| Some(*id) > known || ends_aborted.contains(id);
-        let visible: Vec<_> = one.visible.iter().flatten().copied().filter(is_ahead).collect();
-        let staged = if is_first_start && known.is_none() { one.staged.clone() } else { Vec::new() };
+        let is_unexpected = |id: &TxnId| Some(*id) > newest_known || will_be_aborted.contains(id);
+        let visible: Vec<_> = owned.visible.iter().flatten().copied().filter(is_unexpected).collect();
+        let staged = if is_first_start && newest_known.is_none() { owned.staged.clone() } else { Vec::new() };
         if !visible.is_empty() || !staged.is_empty() {
-            let (client, place, this) = (one.client.clone(), String::new(), String::new());
-            return Err(RuntimeError::SinkAhead { client, place, this, visible, staged });
+            // `place` and `this` describe the destination and this process, which are not known here.
+            let client = owned.client.clone();
+            return Err(RuntimeError::SinkAhead { client, place: String::new(), this: String::new(), visible, staged });
         }
     }
     Ok(())
 }
 
-/// What is done: commits ascending over all clients, then, client by client, what is decided for abort, and what is
-/// prepared newest first, so that nothing older has ended if an abort turns out to be too late.
+/// Returns the steps of recovery in the order in which they must run.
+///
+/// 1. The commits of all clients, oldest first.
+/// 2. For each client, the transactions that are already aborted, and then the prepared ones, newest first. If one of
+///    those turns out to be committed, no older transaction has been aborted yet.
 ///
 /// # Errors
-/// [`RuntimeError::Unnamed`], if the policy wants it and no other worker can have a snapshot.
+/// [`RuntimeError::Unnamed`] if the only worker finds unnamed transactions and the policy is to fail.
 pub fn plan(rules: &Rules, findings: &Findings) -> Result<Vec<Command>, RuntimeError> {
     let mut commits = BTreeMap::new();
-    let mut rest = Vec::new();
+    let mut after_commits = Vec::new();
     let mut unnamed = Vec::new();
-    for one in &findings.owned {
+    for owned in &findings.owned {
         let mut prepared = Vec::new();
-        for (id, state, checkpoint) in &one.unfinished {
-            let key = (*id, one.client.clone());
+        for (id, state, checkpoint) in &owned.unfinished {
+            let key = (*id, owned.client.clone());
             match state {
-                TxnState::Committing => drop(commits.insert(key.clone(), Command::Apply(key))),
-                TxnState::Aborting => rest.push(Command::Remove(key)),
-                TxnState::Prepared => match fate(rules, &key, *checkpoint) {
-                    Fate::Commit => drop(commits.insert(key.clone(), Command::Commit(key))),
-                    Fate::Abort => prepared.push(Command::Abort(key)),
-                    Fate::LeaveAlone => prepared.push(Command::LeaveAlone(key)),
-                    Fate::Fail => unnamed.push((one.client.clone(), *id)),
+                TxnState::Committing => {
+                    commits.insert(key.clone(), Command::Apply(key));
+                }
+                TxnState::Aborting => after_commits.push(Command::Remove(key)),
+                TxnState::Prepared => match resolve_prepared(rules, &key, *checkpoint) {
+                    Resolution::Commit => {
+                        commits.insert(key.clone(), Command::Commit(key));
+                    }
+                    Resolution::Abort => prepared.push(Command::Abort(key)),
+                    Resolution::LeaveAlone => prepared.push(Command::LeaveAlone(key)),
+                    Resolution::Fail => unnamed.push((owned.client.clone(), *id)),
                 },
                 _ => {}
             }
         }
-        rest.extend(prepared.into_iter().rev());
+        after_commits.extend(prepared.into_iter().rev());
     }
     if let Rules::Engine { restored, named, .. } = rules {
         if !unnamed.is_empty() {
             return Err(RuntimeError::Unnamed { restored: *restored, txns: unnamed });
         }
-        // Also those of other workers' clients, and those that are not unfinished any more: each is asked for.
+        // Every named transaction gets a commit request, even if it belongs to another worker's client or is already
+        // finished. The response confirms its outcome.
         commits.extend(named.iter().map(|key| (key.clone(), Command::Commit(key.clone()))));
     }
-    Ok(commits.into_values().chain(rest).collect())
+    Ok(commits.into_values().chain(after_commits).collect())
 }
 
+/// How recovery treats a prepared transaction.
 #[derive(PartialEq, Eq)]
-enum Fate {
+enum Resolution {
     Commit,
     Abort,
     LeaveAlone,
+    /// `open` fails, because the transaction is unnamed.
     Fail,
 }
 
-/// What is to become of a PREPARED transaction.
-fn fate(rules: &Rules, key: &Key, checkpoint: Option<CheckpointId>) -> Fate {
-    let Rules::Engine { restored: Some(restored), share, unnamed, .. } = rules else { return Fate::Abort };
-    if rules.names(key) {
-        return Fate::Commit;
+/// Chooses how recovery treats a transaction that was prepared for `checkpoint`.
+fn resolve_prepared(rules: &Rules, key: &Key, checkpoint: Option<CheckpointId>) -> Resolution {
+    // Without a restored checkpoint, the transaction's input is read again.
+    let Rules::Engine { restored: Some(restored), share, unnamed, .. } = rules else { return Resolution::Abort };
+    if rules.is_named(key) {
+        return Resolution::Commit;
     }
-    if checkpoint.is_some_and(|own| own > *restored) {
-        return Fate::Abort;
+    // The engine also replays all input after the restored checkpoint.
+    if checkpoint.is_some_and(|checkpoint| checkpoint > *restored) {
+        return Resolution::Abort;
     }
     match (unnamed, share) {
-        // Who has its snapshot may be opening right now.
-        (_, Share::Part) | (UnnamedPolicy::LeaveAlone, _) => Fate::LeaveAlone,
-        (UnnamedPolicy::Fail, Share::Whole) => Fate::Fail,
-        (UnnamedPolicy::Commit, Share::Whole) => Fate::Commit,
+        // With several workers, the one that has its snapshot may be opening at this moment.
+        (_, Share::Part) | (UnnamedPolicy::LeaveAlone, _) => Resolution::LeaveAlone,
+        (UnnamedPolicy::Fail, Share::Whole) => Resolution::Fail,
+        (UnnamedPolicy::Commit, Share::Whole) => Resolution::Commit,
     }
 }
 
-/// How a transaction that had to be committed was lost, if the job has decided to go on without it; `None`: the error is
-/// the job's end. `last_committed`: of its client.
+/// Decides whether recovery may skip the transaction `id`, whose commit failed with `error`. Returns the kind of loss
+/// if it may, and `None` if the error must stop the job. `last_committed` is the last commit of the same client.
 pub fn given_up(
     rules: &Rules,
     policies: &BTreeMap<Lost, LostPolicy>,
@@ -251,13 +279,14 @@ pub fn given_up(
 ) -> Option<Lost> {
     let lost = Lost::from_error(error)?;
     let policy = policies.get(&lost).copied().unwrap_or_default();
-    is_given_up(rules, policy, lost, id, last_committed).then_some(lost)
+    may_skip(rules, policy, lost, id, last_committed).then_some(lost)
 }
 
-fn is_given_up(rules: &Rules, policy: LostPolicy, lost: Lost, id: TxnId, last_committed: Option<TxnId>) -> bool {
-    let is_overtaken = last_committed.is_some_and(|last| id < last);
+fn may_skip(rules: &Rules, policy: LostPolicy, lost: Lost, id: TxnId, last_committed: Option<TxnId>) -> bool {
+    // An accepted rewind restores an old snapshot, whose outcomes may have expired since later commits were made.
+    let is_superseded = last_committed.is_some_and(|last| id < last);
     let accepts_rewind = matches!(rules, Rules::Engine { accept_rewind: true, .. });
-    policy == LostPolicy::Skip || (accepts_rewind && lost == Lost::Expired && is_overtaken)
+    policy == LostPolicy::Skip || (accepts_rewind && lost == Lost::Expired && is_superseded)
 }
 
 #[cfg(test)]

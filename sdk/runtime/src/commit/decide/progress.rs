@@ -1,4 +1,6 @@
-//! How far a job that checkpoints itself has come: its last commit says.
+//! Tracks the source position and checkpoint number of a job that takes its own checkpoints.
+//!
+//! Each commit stores both, so the job resumes from its last commit and needs no other record of its progress.
 
 use ratified_protocol::{CheckpointId, LastCommitted, Payload};
 
@@ -7,37 +9,38 @@ use crate::{
     connector::Slot,
 };
 
-/// The position of the last commit, and the number of the next one.
+/// The source position of the last commit, and the checkpoint number of the next one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
     position: Option<Vec<u8>>,
-    next: u64,
+    next_checkpoint: u64,
 }
 
 impl Progress {
-    /// Where `open` finds the job.
+    /// Reads the progress from the client's last commit. `last` is `None` at a first start.
     ///
     /// # Errors
-    /// [`RuntimeError::Undecodable`]: the last commit carries no position. The source cannot be resumed: never an empty
-    /// start.
+    /// [`RuntimeError::Undecodable`] if the last commit has no position. Starting from the beginning instead would
+    /// duplicate output.
     pub fn resumed(last: Option<&LastCommitted>) -> Result<Self, RuntimeError> {
         let position = last.map(position_of).transpose()?;
-        let checkpoint = last.and_then(|last| last.checkpoint_id);
-        Ok(Self { position, next: checkpoint.map_or(1, |last| last.as_u64().saturating_add(1)) })
+        let last_checkpoint = last.and_then(|last| last.checkpoint_id);
+        let next_checkpoint = last_checkpoint.map_or(1, |checkpoint| checkpoint.as_u64().saturating_add(1));
+        Ok(Self { position, next_checkpoint })
     }
 
-    /// Where the source must be read from; `None` at a first start.
+    /// Returns the position at which the source resumes, or `None` before the first commit.
     pub fn position(&self) -> Option<&[u8]> {
         self.position.as_deref()
     }
 
-    /// The number of the next commit.
+    /// Returns the checkpoint number of the next commit.
     pub const fn checkpoint(&self) -> CheckpointId {
-        CheckpointId::new(self.next)
+        CheckpointId::new(self.next_checkpoint)
     }
 
-    /// What the next commit carries, the sink's handle and how far the source was read. `None`: there is nothing to commit,
-    /// since neither was anything written nor has the source moved.
+    /// Builds the payload of the next commit from the source position and the sink's encoded handle, which identifies
+    /// the staged output. Returns `None` if there is nothing to commit: no output, and an unchanged position.
     ///
     /// # Errors
     /// [`RuntimeError::PayloadTooLarge`].
@@ -53,15 +56,16 @@ impl Progress {
         Envelope::new(slot, handle, Some(position.to_vec())).to_payload().map(Some)
     }
 
-    /// It is decided.
+    /// Records that the next commit is decided, with `position` as its source position.
     pub fn decided(&mut self, position: &[u8]) {
-        self.next = self.next.saturating_add(1);
+        self.next_checkpoint = self.next_checkpoint.saturating_add(1);
         self.position = Some(position.to_vec());
     }
 }
 
+/// Decodes the source position of a commit. A stream engine's commit has only an empty placeholder, and is rejected.
 fn position_of(last: &LastCommitted) -> Result<Vec<u8>, RuntimeError> {
-    let payload = last.payload.as_ref().map(Envelope::from_payload).transpose()?;
+    let envelope = last.payload.as_ref().map(Envelope::from_payload).transpose()?;
     let undecodable = || RuntimeError::Undecodable {
         what: "last commit",
         why: format!(
@@ -70,7 +74,10 @@ fn position_of(last: &LastCommitted) -> Result<Vec<u8>, RuntimeError> {
         ),
     };
     let is_engine = |envelope: &Envelope| Lineage::of(envelope).is_ok_and(|lineage| lineage.is_engine);
-    payload.filter(|envelope| !is_engine(envelope)).and_then(|envelope| envelope.position).ok_or_else(undecodable)
+    match envelope {
+        Some(envelope) if !is_engine(&envelope) => envelope.position.ok_or_else(undecodable),
+        _ => Err(undecodable()),
+    }
 }
 
 #[cfg(test)]
@@ -84,12 +91,13 @@ mod tests {
     fn last(payload: Option<Payload>) -> LastCommitted {
         let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
         let mut last = LastCommitted::new(txn_id, WallTime::from_unix_millis(0), EndReason::Client);
-        (last.checkpoint_id, last.payload) = (Some(CheckpointId::new(7)), payload);
+        last.checkpoint_id = Some(CheckpointId::new(7));
+        last.payload = payload;
         last
     }
 
     #[test]
-    fn a_job_goes_on_behind_its_last_commit() {
+    fn a_job_resumes_after_its_last_commit() {
         let mut progress = Progress::resumed(None).unwrap();
         assert_eq!((progress.position(), progress.checkpoint().as_u64()), (None, 1));
         let payload = progress.payload(SLOT, Some(b"h".to_vec()), b"at 3").unwrap();
@@ -105,16 +113,19 @@ mod tests {
         assert!(progress.payload(SLOT, None, b"at 3").unwrap().is_some());
         progress.decided(b"at 3");
         assert_eq!(progress.payload(SLOT, None, b"at 3").unwrap(), None);
-        assert!(progress.payload(SLOT, Some(Vec::new()), b"at 3").unwrap().is_some(), "something was written");
+        assert!(
+            progress.payload(SLOT, Some(Vec::new()), b"at 3").unwrap().is_some(),
+            "output is committed even at the same position"
+        );
         assert!(progress.payload(SLOT, None, b"at 4").unwrap().is_some());
     }
 
     #[test]
-    fn a_last_commit_without_position_is_no_empty_start() {
-        let foreign = Envelope::new(SLOT, Some(Vec::new()), None).to_payload().unwrap();
-        for payload in [None, Some(foreign)] {
-            let refused = Progress::resumed(Some(&last(payload))).unwrap_err();
-            assert!(refused.to_string().contains("carries no source position"), "{refused}");
+    fn a_last_commit_without_a_position_is_an_error() {
+        let without_position = Envelope::new(SLOT, Some(Vec::new()), None).to_payload().unwrap();
+        for payload in [None, Some(without_position)] {
+            let error = Progress::resumed(Some(&last(payload))).unwrap_err();
+            assert!(error.to_string().contains("carries no source position"), "{error}");
         }
     }
 }

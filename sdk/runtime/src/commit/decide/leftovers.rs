@@ -1,21 +1,27 @@
-//! What nobody has claimed: staged data, and what was prepared and no snapshot names.
+//! The rules for two kinds of leftover that the recovery plan of `open` does not finish.
+//!
+//! * Staged data that is still in the sink.
+//! * Prepared transactions that `open` left alone, because the snapshot of another worker of the stream engine might
+//!   list them.
 
 use ratified_protocol::{MaybeKnown, Outcome, TxnState};
 
 use crate::commit::policy::UnnamedPolicy;
 
-/// What becomes of data that the sink holds staged.
+/// The action for a transaction's staged data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Staged {
-    /// It was aborted: it is removed.
+    /// The transaction is aborted, so remove its data.
     Remove,
-    /// It is waiting for its decision, or for its sink.
+    /// The transaction is waiting for its decision, or for the sink to publish it.
     Keep,
-    /// Nothing accounts for it: it is left where it is, and told. The coordinator may be one that was put back.
+    /// The coordinator's state does not explain the data. Keep it and report it: the coordinator may have been restored
+    /// from a backup, and then the data may belong to a commit.
     Unaccounted,
 }
 
-/// What becomes of staged data; `state`: as the coordinator tells it, `None` if it does not know the transaction.
+/// Chooses the action for staged data. `state` is the transaction's state at the coordinator, or `None` if the
+/// coordinator does not know it.
 pub fn staged(state: Option<&MaybeKnown<TxnState>>) -> Staged {
     match state {
         Some(state) if state.outcome() == Some(Outcome::Aborted) => Staged::Remove,
@@ -24,20 +30,22 @@ pub fn staged(state: Option<&MaybeKnown<TxnState>>) -> Staged {
     }
 }
 
-/// What becomes of a transaction that `open` left alone, now that a checkpoint has completed: every worker has opened.
+/// The action for a transaction that `open` left alone. It is chosen when the first checkpoint completes. By then every
+/// worker has opened, so a transaction that is still prepared is in no worker's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unclaimed {
-    /// Whoever has restored it has ended it, or an operator has.
+    /// Do nothing: another worker or an operator has decided the transaction.
     Ended,
-    /// Nobody has: the runtime stops, and names it.
+    /// Stop with an error that names the transaction.
     Fail,
-    /// Nobody has: it is committed with the handle that the coordinator keeps.
+    /// Commit the transaction, using the sink's handle that is stored at the coordinator.
     Commit,
-    /// Nobody has, and that is wanted.
+    /// Leave the transaction prepared.
     LeaveAlone,
 }
 
-/// What becomes of a transaction that `open` left alone; `state`: as for [`staged`].
+/// Chooses the action for a transaction that `open` left alone. `state` is its current state at the coordinator, or
+/// `None` if the coordinator does not know it.
 pub fn unclaimed(policy: UnnamedPolicy, state: Option<&MaybeKnown<TxnState>>) -> Unclaimed {
     match (state, policy) {
         (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Fail) => Unclaimed::Fail,
@@ -53,7 +61,7 @@ mod tests {
     use TxnState::{Aborted, Aborting, Committed, Committing, Open, Prepared};
 
     #[test]
-    fn only_what_is_known_to_be_aborted_is_removed_from_the_sink() {
+    fn staged_data_is_removed_only_if_its_transaction_is_known_to_be_aborted() {
         for (state, expected) in [
             (Some(Aborting), Staged::Remove),
             (Some(Aborted), Staged::Remove),
@@ -68,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_prepared_once_every_worker_has_opened_follows_the_policy() {
+    fn the_policy_applies_only_to_a_transaction_that_is_still_prepared() {
         let prepared = |policy| unclaimed(policy, Some(&Prepared.into()));
         assert_eq!(prepared(UnnamedPolicy::Fail), Unclaimed::Fail);
         assert_eq!(prepared(UnnamedPolicy::Commit), Unclaimed::Commit);
         assert_eq!(prepared(UnnamedPolicy::LeaveAlone), Unclaimed::LeaveAlone);
         for state in [Some(Committing), Some(Committed), Some(Aborting), None] {
-            let told = state.map(MaybeKnown::from);
-            assert_eq!(unclaimed(UnnamedPolicy::Fail, told.as_ref()), Unclaimed::Ended, "{state:?}");
+            let reported = state.map(MaybeKnown::from);
+            assert_eq!(unclaimed(UnnamedPolicy::Fail, reported.as_ref()), Unclaimed::Ended, "{state:?}");
         }
     }
 }
