@@ -1,4 +1,10 @@
-//! Makes staged files visible, or removes them.
+//! Commits or aborts a transaction of the file sink. Any process may do either, repeatedly or concurrently.
+//!
+//! The handle lists the transaction's files (*parts*) with their lengths and checksums. A commit has three steps:
+//!
+//! 1. Verify that each file is intact, in the staging directory or already in the output directory.
+//! 2. Rename the staged files into the output directory.
+//! 3. Sync the output directories, and then the staging directory.
 
 use std::{
     collections::BTreeSet,
@@ -45,15 +51,18 @@ impl SinkCommitter for FileCommitter {
     }
 
     async fn abort(&self, txn: &TxnContext, _: Option<&FileHandle>) -> Result<(), SinkError> {
-        // The handle names at most what is found: a crash may have left files it does not know.
-        let (disk, client, txn_id) = (self.disk.clone(), txn.client.clone(), txn.txn_id);
+        // The files are found by listing, because a crash may have left some that the handle does not have.
+        let disk = self.disk.clone();
+        let client = txn.client.clone();
+        let txn_id = txn.txn_id;
         blocking(move || abort(&disk, &client, txn_id)).await
     }
 
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
-        let (disk, client) = (self.disk.clone(), client.clone());
+        let disk = self.disk.clone();
+        let client = client.clone();
         let list = move || {
-            let mut ids = BTreeSet::from_iter(disk.partitioned_ids(&client)?);
+            let mut ids = BTreeSet::from_iter(disk.partitioned_txn_ids(&client)?);
             ids.extend(disk.staged_parts(&client)?.into_iter().map(|part| part.txn_id));
             Ok(ids.into_iter().collect())
         };
@@ -62,9 +71,10 @@ impl SinkCommitter for FileCommitter {
 
     /// Clients are identified by the checksum in the file names, so two clients with equal checksums count as one.
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        let (disk, client) = (self.disk.clone(), client.clone());
+        let disk = self.disk.clone();
+        let client = client.clone();
         blocking(move || {
-            disk.visible_ids(&client).map(Some).map_err(|error| error.permanent_or(SinkError::determinate))
+            disk.published_ids(&client).map(Some).map_err(|error| error.permanent_or(SinkError::determinate))
         })
         .await
     }
@@ -80,6 +90,7 @@ impl FileCommitter {
     }
 }
 
+/// One attempt to commit a transaction. Its methods block.
 struct Commit {
     disk: Arc<Disk>,
     txn: TxnContext,
@@ -92,42 +103,54 @@ impl Commit {
         if let Some(summary) = self.handle.summary {
             self.handle.parts = self.find_parts(summary)?;
         }
-        // Everything is looked at before anything is moved: a transaction with a hole stays invisible as a whole.
-        let mut visible = Vec::with_capacity(self.handle.parts.len());
+        // Verify every file before the first rename, so that a transaction with a lost file stays entirely invisible.
+        let mut already_published = Vec::with_capacity(self.handle.parts.len());
         for part in &self.handle.parts {
-            visible.push(self.is_visible(part)?);
+            already_published.push(self.is_published(part)?);
         }
         let mut committed = Committed::Already;
-        for (index, (part, visible)) in self.handle.parts.iter().zip(visible).enumerate() {
-            if !visible && self.reveal(part, index)? {
+        for (index, (part, is_published)) in self.handle.parts.iter().zip(already_published).enumerate() {
+            if is_published {
+                continue;
+            }
+            let was_renamed = self.publish(part, index)?;
+            if was_renamed {
                 committed = Committed::Now;
             }
         }
         if !self.handle.parts.is_empty() {
             self.make_durable()?;
         }
-        self.handle.parts.iter().for_each(|part| self.disk.sealed().forget(&part.file));
+        for part in &self.handle.parts {
+            self.disk.synced_files().remove(&part.file);
+        }
         Ok(committed)
     }
 
-    /// Looks in the staging directory first, so that a file that another committer moves meanwhile is still found.
+    /// Rebuilds the list of files for a handle that has only a summary, and verifies the list against it.
+    ///
+    /// The staging directory is read first, so that a file that another committer renames meanwhile is still found.
     fn find_parts(&self, summary: Summary) -> Result<Vec<Part>, SinkError> {
-        let (root, txn_id, is_ours) = (self.disk.root(), self.txn.txn_id, |name: &PartName| name.belongs_to(&self.txn));
-        let mut names: BTreeSet<_> = self.disk.staged_parts(&self.txn.client)?.into_iter().filter(is_ours).collect();
+        let root = self.disk.root();
+        let txn_id = self.txn.txn_id;
+        let is_of_txn = |name: &PartName| name.belongs_to(&self.txn);
+        let mut names: BTreeSet<_> = self.disk.staged_parts(&self.txn.client)?.into_iter().filter(is_of_txn).collect();
         if names.len() < summary.files {
-            names.extend(read_parts(root, |name| PartName::parse(name).filter(is_ours)).map_err(at("list", root))?);
+            names.extend(read_parts(root, |name| PartName::parse(name).filter(is_of_txn)).map_err(at("list", root))?);
         }
-        let (found, files, root) = (names.len(), summary.files, root.display());
-        if found < files {
-            return Err(lost(&format!("a file of {txn_id} in {root} ({found} of {files} found)")));
+        let found = names.len();
+        let expected = summary.files;
+        let root = root.display();
+        if found < expected {
+            return Err(lost(&format!("a file of {txn_id} in {root} ({found} of {expected} found)")));
         }
-        let measure = |path: &Path| Ok::<_, io::Error>((fs::metadata(path)?.len(), checksum(path)?));
+        let length_and_checksum = |path: &Path| Ok::<_, io::Error>((fs::metadata(path)?.len(), checksum(path)?));
         let mut parts = Vec::with_capacity(found);
         for file in names {
-            let (target, staged) = self.paths(&file);
-            let (bytes, crc32) = match measure(&staged) {
+            let (published, staged) = self.paths(&file);
+            let (bytes, crc32) = match length_and_checksum(&staged) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    measure(&target).map_err(at("read", &target))?
+                    length_and_checksum(&published).map_err(at("read", &published))?
                 }
                 measured => measured.map_err(at("read", &staged))?,
             };
@@ -143,25 +166,27 @@ impl Commit {
         Ok(parts)
     }
 
-    /// Whether the file is in place, and if not, whether it can be put there.
-    fn is_visible(&self, part: &Part) -> Result<bool, SinkError> {
-        let (target, staged) = self.paths(&part.file);
+    /// Returns `true` if the file is published and `false` if it is staged. Fails if it is missing or altered.
+    fn is_published(&self, part: &Part) -> Result<bool, SinkError> {
+        let (published, staged) = self.paths(&part.file);
         if !part.file.belongs_to(&self.txn) {
             return Err(SinkError::rejected(format!("{} is not a file of {}", part.file, self.txn.txn_id)));
         }
-        if self.found(&target, part)? {
-            // Left by a file system that renames in two steps.
-            remove(&staged)?;
+        if self.exists_intact(&published, part)? {
+            // A file system that renames in two steps may have left the staged name behind.
+            remove_if_exists(&staged)?;
             return Ok(true);
         }
-        if self.disk.sealed().has(part, &staged) || self.found(&staged, part)? {
+        // The cache saves reading a file that this process has synced itself.
+        if self.disk.synced_files().is_unchanged(part, &staged) || self.exists_intact(&staged, part)? {
             return Ok(false);
         }
-        // Another committer may have moved it between the two looks.
-        if self.found(&target, part)? { Ok(true) } else { Err(lost(&part.file)) }
+        // Another committer may have renamed the file between the two checks.
+        if self.exists_intact(&published, part)? { Ok(true) } else { Err(lost(&part.file)) }
     }
 
-    fn found(&self, path: &Path, part: &Part) -> Result<bool, SinkError> {
+    /// Returns whether `path` exists. Fails if it does not have the part's length and checksum.
+    fn exists_intact(&self, path: &Path, part: &Part) -> Result<bool, SinkError> {
         match compare_file(path, part.bytes, part.crc32)? {
             Found::Missing => Ok(false),
             Found::Same => Ok(true),
@@ -169,68 +194,76 @@ impl Commit {
         }
     }
 
-    /// Renames one file; false if another committer did.
-    fn reveal(&self, part: &Part, index: usize) -> Result<bool, SinkError> {
-        let (target, staged) = self.paths(&part.file);
-        let failed = |error| {
+    /// Renames the handle's file number `index` into the output directory. Returns `false` if another committer did.
+    fn publish(&self, part: &Part, index: usize) -> Result<bool, SinkError> {
+        let (published, staged) = self.paths(&part.file);
+        let rename_error = |error| {
             let error = at("rename", &staged)(error);
-            // With files moved before it the commit has happened in part.
+            // Only a failure at the first file can prove that nothing was published. Later ones are indeterminate.
             if index == 0 { error.of_one_change() } else { error.into() }
         };
-        self.disk.step(FileStep::Rename { file: &part.file.to_string(), index }).map_err(failed)?;
-        // A rename replaces what is there. Only this transaction's committers make this name, and all from one staged
-        // file, which only one of them can move; a stranger's file is looked for up to the last moment.
-        if self.found(&target, part)? {
+        self.disk.before_step(FileStep::Rename { file: &part.file.to_string(), index }).map_err(rename_error)?;
+        // A rename replaces an existing file. That is safe among this transaction's committers, because only one of
+        // them can move the staged file. A foreign file must not be replaced, so check for one as late as possible.
+        if self.exists_intact(&published, part)? {
             return Ok(false);
         }
-        if let Some(dir) = target.parent().filter(|_| !part.file.partition.is_empty()) {
+        if !part.file.partition.is_empty()
+            && let Some(dir) = published.parent()
+        {
             fs::create_dir_all(dir).map_err(at("create", dir))?;
         }
-        match fs::rename(&staged, &target) {
+        match fs::rename(&staged, &published) {
             Ok(()) => Ok(true),
+            // Either another committer has just renamed the file, or it is lost.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if self.found(&target, part)? {
+                if self.exists_intact(&published, part)? {
                     Ok(false)
                 } else {
                     Err(lost(&part.file))
                 }
             }
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(rename_error(error)),
         }
     }
 
-    /// Also when all was in place: whoever put it there may have died before it synced.
+    /// Syncs the directories that the renames changed. This also runs if every file was already published, because the
+    /// process that renamed them may have crashed before it synced.
     fn make_durable(&self) -> Result<(), SinkError> {
         for dir in dirs_up_to(self.disk.root(), self.handle.parts.iter().map(|part| part.file.to_string())) {
             self.disk.sync_outcome(&dir)?;
         }
-        remove_partitions(&self.disk, &self.txn.client, self.txn.txn_id)?;
-        sync_if_there(&self.disk, &self.disk.staging_dir(&self.txn.client))
+        remove_staged_partitions(&self.disk, &self.txn.client, self.txn.txn_id)?;
+        sync_if_exists(&self.disk, &self.disk.staging_dir(&self.txn.client))
     }
 
+    /// Returns the published path and the staged path of a file, in that order.
     fn paths(&self, part: &PartName) -> (PathBuf, PathBuf) {
         let staged = self.disk.staging_dir(&self.txn.client).join(self.handle.staged_name(part));
-        (self.disk.visible_path(part), staged)
+        (self.disk.published_path(part), staged)
     }
 }
 
+/// Removes a transaction's staged files durably.
 fn abort(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
     disk.check_usable()?;
     let dir = disk.staging_dir(client);
     for part in disk.staged_parts(client)?.into_iter().filter(|part| part.txn_id == txn_id) {
-        let (name, path) = (part.to_string(), dir.join(part.staged()));
-        disk.step(FileStep::Remove { file: &name }).map_err(at("remove", &path))?;
-        remove(&path)?;
+        let name = part.to_string();
+        let path = dir.join(part.staged_path());
+        disk.before_step(FileStep::Remove { file: &name }).map_err(at("remove", &path))?;
+        remove_if_exists(&path)?;
         // Earlier releases staged files under their published names.
-        remove(&dir.join(name))?;
-        disk.sealed().forget(&part);
+        remove_if_exists(&dir.join(name))?;
+        disk.synced_files().remove(&part);
     }
-    remove_partitions(disk, client, txn_id)?;
-    // Also when nothing was found: whoever removed it may have died before it synced.
-    sync_if_there(disk, &dir)
+    remove_staged_partitions(disk, client, txn_id)?;
+    // Sync even if no file was found, because the process that removed them may have crashed before it synced.
+    sync_if_exists(disk, &dir)
 }
 
-fn remove_partitions(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
+/// Removes the directory in which a transaction stages its partitions, if there is one.
+fn remove_staged_partitions(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<(), SinkError> {
     let dir = disk.staging_dir(client).join(txn_dir(client, txn_id));
     match fs::remove_dir_all(&dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("remove", &dir)(error).into()),
@@ -238,14 +271,14 @@ fn remove_partitions(disk: &Disk, client: &ClientName, txn_id: TxnId) -> Result<
     }
 }
 
-fn remove(path: &Path) -> Result<(), SinkError> {
+fn remove_if_exists(path: &Path) -> Result<(), SinkError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("remove", path)(error).into()),
         _ => Ok(()),
     }
 }
 
-fn sync_if_there(disk: &Disk, dir: &Path) -> Result<(), SinkError> {
+fn sync_if_exists(disk: &Disk, dir: &Path) -> Result<(), SinkError> {
     match dir.try_exists() {
         Ok(false) => Ok(()),
         Ok(true) => disk.sync_outcome(dir),

@@ -1,4 +1,6 @@
-//! How a file sink is set up, and its bounds.
+//! The file sink's builder, its settings and their limits.
+//!
+//! A *target* is one named output of the sink. Its name is the start of the names of its files.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
@@ -6,7 +8,7 @@ use serde::Serialize;
 
 use super::{
     FileSink,
-    disk::{Disk, Watch},
+    disk::{Disk, StepHook},
     names::FileSinkError,
 };
 use crate::{
@@ -37,15 +39,15 @@ type PartitionBy<R> = Arc<dyn Fn(&R) -> Partition + Send + Sync>;
 type SizeOf<R> = Option<fn(&R) -> RecordSize>;
 type Encode<R> = Arc<dyn Fn(&R, &mut Vec<u8>) -> Result<(), Cause> + Send + Sync>;
 
-/// Where records go.
+/// How the target of a record is chosen.
 pub(super) enum Route<R> {
-    /// All of them to one target.
+    /// Every record goes to this target.
     One(TargetName),
-    /// Each to the target that this names.
+    /// This function returns each record's target.
     ByRecord(Arc<dyn Fn(&R) -> TargetName + Send + Sync>),
 }
 
-/// What the writers of one sink share.
+/// The validated settings, which all writers of a sink share. The builder's methods describe them.
 pub(super) struct Settings<R> {
     pub(super) encode: Encode<R>,
     pub(super) route: Route<R>,
@@ -59,6 +61,7 @@ pub(super) struct Settings<R> {
 }
 
 impl<R> Settings<R> {
+    /// Returns the encoded record without its line end, for a dead letter. Returns `None` if encoding fails.
     pub(super) fn content_of(&self, record: &R) -> Option<Vec<u8>> {
         let mut content = Vec::new();
         (self.encode)(record, &mut content).ok()?;
@@ -66,15 +69,17 @@ impl<R> Settings<R> {
         Some(content)
     }
 
+    /// Returns the record's partition, which is empty for a sink without partitions.
     pub(super) fn partition_of(&self, record: &R) -> Partition {
         self.partition.as_ref().map(|partition| partition(record)).unwrap_or_default()
     }
 
-    /// Appends a record and returns its encoded length.
+    /// Encodes a record onto the end of `out`, and returns its encoded length. Rejects a record that is too large.
     pub(super) fn append(&self, record: &R, out: &mut Vec<u8>) -> Result<usize, SinkError> {
-        let before = out.len();
+        let length_before = out.len();
         (self.encode)(record, out).map_err(|cause| SinkError::Rejected(cause).with_scope(ErrorScope::Record))?;
-        let (added, limit) = (out.len().saturating_sub(before), self.max_record_bytes);
+        let added = out.len().saturating_sub(length_before);
+        let limit = self.max_record_bytes;
         if added > limit {
             let why =
                 format!("a record of {added} bytes exceeds the limit of {limit}; raise the sink's max_record_bytes");
@@ -96,7 +101,7 @@ pub struct FileSinkBuilder<R> {
     buffer_bytes: usize,
     max_record_bytes: Option<usize>,
     max_targets: usize,
-    watch: Option<Watch>,
+    step_hook: Option<StepHook>,
 }
 
 impl<R> fmt::Debug for FileSinkBuilder<R> {
@@ -106,8 +111,8 @@ impl<R> fmt::Debug for FileSinkBuilder<R> {
 }
 
 impl<R: Serialize + 'static> FileSink<R> {
-    /// Writes one line of JSON per record to `part-*.jsonl` files under `root`, rolled at 256 MiB. Otherwise the same as
-    /// [`json_lines`](Self::json_lines).
+    /// Writes one line of JSON per record to `part-*.jsonl` files under `root`, rolled at 256 MiB. Otherwise the same
+    /// as [`json_lines`](Self::json_lines).
     pub fn json(root: impl Into<PathBuf>) -> FileSinkBuilder<R> {
         Self::json_lines(root, TargetName::part()).file_bytes(DEFAULT_FILE_BYTES)
     }
@@ -148,7 +153,7 @@ impl<R> FileSinkBuilder<R> {
             buffer_bytes: DEFAULT_BUFFER_BYTES,
             max_record_bytes: None,
             max_targets: DEFAULT_MAX_TARGETS,
-            watch: None,
+            step_hook: None,
         }
     }
 
@@ -188,7 +193,7 @@ impl<R> FileSinkBuilder<R> {
         self
     }
 
-    /// The extension of the files, without the dot: 1..=16 letters and digits.
+    /// Sets the extension of the files, without the dot: 1 to 16 letters and digits.
     #[must_use]
     pub fn extension(mut self, extension: &str) -> Self {
         extension.clone_into(&mut self.extension);
@@ -227,9 +232,9 @@ impl<R> FileSinkBuilder<R> {
     #[must_use]
     pub fn on_step(
         mut self,
-        watch: impl Fn(&super::FileStep<'_>) -> std::io::Result<()> + Send + Sync + 'static,
+        hook: impl Fn(&super::FileStep<'_>) -> std::io::Result<()> + Send + Sync + 'static,
     ) -> Self {
-        self.watch = Some(Arc::new(watch));
+        self.step_hook = Some(Arc::new(hook));
         self
     }
 
@@ -246,15 +251,15 @@ impl<R> FileSinkBuilder<R> {
             partition: self.partition,
             record_size: self.record_size,
             file_bytes: self.file_bytes.unwrap_or(u64::MAX),
-            buffer_bytes: bounded("buffer_bytes", self.buffer_bytes, MAX_BUFFER_BYTES)?,
-            max_record_bytes: bounded(
+            buffer_bytes: check_range("buffer_bytes", self.buffer_bytes, MAX_BUFFER_BYTES)?,
+            max_record_bytes: check_range(
                 "max_record_bytes",
                 self.max_record_bytes.unwrap_or(DEFAULT_MAX_RECORD_BYTES),
                 MAX_RECORD_BYTES,
             )?,
-            max_targets: bounded("max_targets", self.max_targets, MAX_TARGETS)?,
+            max_targets: check_range("max_targets", self.max_targets, MAX_TARGETS)?,
         };
-        Ok(FileSink { settings: Arc::new(settings), disk: Arc::new(Disk::new(self.root, self.watch)) })
+        Ok(FileSink { settings: Arc::new(settings), disk: Arc::new(Disk::new(self.root, self.step_hook)) })
     }
 }
 
@@ -263,15 +268,16 @@ impl<R: Send + 'static> IntoSink for FileSinkBuilder<R> {
 
     fn into_sink(mut self, context: &SinkContext) -> Result<FileSink<R>, Cause> {
         // A dead letter holds a record that may have been rejected for its size.
-        let is_large = context.is_dead_letters || context.has_large_records;
-        if is_large {
+        let expects_large_records = context.is_dead_letters || context.has_large_records;
+        if expects_large_records {
             self.max_record_bytes.get_or_insert(MAX_RECORD_BYTES);
         }
         self.build().map_err(Cause::new)
     }
 }
 
-fn bounded(key: &'static str, value: usize, max: usize) -> Result<usize, FileSinkError> {
+/// Returns `value` if it is between 1 and `max`. `key` names the setting in the error.
+fn check_range(key: &'static str, value: usize, max: usize) -> Result<usize, FileSinkError> {
     if (1..=max).contains(&value) { Ok(value) } else { Err(FileSinkError::OutOfBounds { key, max }) }
 }
 
@@ -285,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
+    fn settings_are_accepted_only_within_their_bounds() {
         type Set = fn(FileSinkBuilder<Vec<u8>>, usize) -> FileSinkBuilder<Vec<u8>>;
         let settings: [(&str, usize, Set); 3] = [
             ("buffer_bytes", MAX_BUFFER_BYTES, FileSinkBuilder::buffer_bytes),
@@ -293,23 +299,23 @@ mod tests {
             ("max_targets", MAX_TARGETS, FileSinkBuilder::max_targets),
         ];
         for (key, max, set) in settings {
-            for (value, taken) in [(0, false), (1, true), (max, true), (max + 1, false)] {
+            for (value, is_valid) in [(0, false), (1, true), (max, true), (max + 1, false)] {
                 let error = set(raw(), value).build().err();
-                assert_eq!(error, (!taken).then_some(FileSinkError::OutOfBounds { key, max }), "{key} {value}");
+                assert_eq!(error, (!is_valid).then_some(FileSinkError::OutOfBounds { key, max }), "{key} {value}");
             }
         }
     }
 
     #[test]
     fn only_an_unset_record_limit_is_raised_for_dead_letters() {
-        let letters = SinkContext::new("job".parse().unwrap(), true);
-        let limit = |builder: FileSinkBuilder<_>| builder.into_sink(&letters).unwrap().settings.max_record_bytes;
+        let dead_letters = SinkContext::new("job".parse().unwrap(), true);
+        let limit = |builder: FileSinkBuilder<_>| builder.into_sink(&dead_letters).unwrap().settings.max_record_bytes;
         assert_eq!(limit(raw()), 64 << 20);
         assert_eq!(limit(raw().max_record_bytes(1 << 20)), 1 << 20);
     }
 
     #[test]
-    fn an_extension_with_a_dot_is_refused() {
+    fn an_extension_with_a_dot_is_rejected() {
         assert_eq!(raw().extension("tar.gz").build().err(), Some(FileSinkError::Name(NameError::Extension)));
     }
 }

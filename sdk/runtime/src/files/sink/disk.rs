@@ -1,4 +1,7 @@
-//! The file operations of the sink. Everything here blocks.
+//! The file sink's directories: their layout, and how they are created, listed and synced. Every call here blocks.
+//!
+//! Published files are in the root. Each client (a writing job or worker) stages its files in `.staged/<client>/`. A
+//! *part* is one output file, and `names.rs` defines its name.
 
 use std::{
     collections::BTreeSet,
@@ -11,16 +14,16 @@ use ratified_protocol::{ClientName, TxnId};
 
 use super::{
     names::{PartName, parse_txn_dir, txn_dir},
-    sealed::Sealed,
+    synced_files::SyncedFiles,
 };
 use crate::{
     connector::author::{self, FailedSync, FileError, Newest, Partition, at},
     error::SinkError,
 };
 
-const STAGING: &str = ".staged";
-/// An empty file that is moved as a commit would move one, to find out before anything is staged whether it can.
-const PROBE: &str = ".probe";
+const STAGING_DIR: &str = ".staged";
+/// The name of the empty file with which `probe_rename` tests a rename.
+const PROBE_FILE: &str = ".probe";
 
 /// A disk operation that is about to happen; see `FileSinkBuilder::on_step`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,14 +58,16 @@ pub enum FileStep<'a> {
     },
 }
 
-pub(super) type Watch = Arc<dyn Fn(&FileStep<'_>) -> io::Result<()> + Send + Sync>;
+/// The fault injection hook. An error from it fails the operation.
+pub(super) type StepHook = Arc<dyn Fn(&FileStep<'_>) -> io::Result<()> + Send + Sync>;
 
 /// The directory of a sink, shared by its writers and committers.
 pub(super) struct Disk {
     root: PathBuf,
-    watch: Option<Watch>,
+    step_hook: Option<StepHook>,
+    /// Set once a directory sync of a commit or abort has failed.
     failed_sync: FailedSync,
-    sealed: Sealed,
+    synced_files: SyncedFiles,
 }
 
 impl fmt::Debug for Disk {
@@ -72,120 +77,138 @@ impl fmt::Debug for Disk {
 }
 
 impl Disk {
-    pub(super) fn new(root: PathBuf, watch: Option<Watch>) -> Self {
-        Self { root, watch, failed_sync: FailedSync::default(), sealed: Sealed::default() }
+    pub(super) fn new(root: PathBuf, step_hook: Option<StepHook>) -> Self {
+        Self { root, step_hook, failed_sync: FailedSync::default(), synced_files: SyncedFiles::default() }
     }
 
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// What this process has staged and synced.
-    pub(super) fn sealed(&self) -> &Sealed {
-        &self.sealed
+    /// Returns the cache of staged files that this process has synced.
+    pub(super) fn synced_files(&self) -> &SyncedFiles {
+        &self.synced_files
     }
 
-    /// A client's own directory: its name is a legal file name as it is, and no other client's files are in it.
+    /// Returns a client's staging directory. Every client name is a valid file name, so it needs no escaping.
     pub(super) fn staging_dir(&self, client: &ClientName) -> PathBuf {
-        self.root.join(STAGING).join(client.as_str())
+        self.root.join(STAGING_DIR).join(client.as_str())
     }
 
-    pub(super) fn visible_path(&self, part: &PartName) -> PathBuf {
+    pub(super) fn published_path(&self, part: &PartName) -> PathBuf {
         self.root.join(part.to_string())
     }
 
-    pub(super) fn step(&self, step: FileStep<'_>) -> io::Result<()> {
-        self.watch.as_ref().map_or(Ok(()), |watch| watch(&step))
+    /// Calls the fault injection hook, if there is one, before the operation `step`.
+    pub(super) fn before_step(&self, step: FileStep<'_>) -> io::Result<()> {
+        self.step_hook.as_ref().map_or(Ok(()), |hook| hook(&step))
     }
 
     pub(super) fn sync_dir(&self, path: &Path) -> Result<(), FileError> {
-        self.step(FileStep::SyncDirectory { path }).map_err(at("sync", path))?;
+        self.before_step(FileStep::SyncDirectory { path }).map_err(at("sync", path))?;
         author::sync_dir(path)
     }
 
-    /// Refuses once a sync of an applied outcome has failed.
+    /// Fails if a directory sync of an earlier commit or abort has failed.
     pub(super) fn check_usable(&self) -> Result<(), SinkError> {
         self.failed_sync.check()
     }
 
-    /// Makes renames or removals durable. A sync that fails is final for this sink.
+    /// Makes the renames of a commit, or the removals of an abort, durable. A failed sync makes the sink unusable: the
+    /// kernel reports the failure only once, so a retry could succeed without having written anything.
     pub(super) fn sync_outcome(&self, path: &Path) -> Result<(), SinkError> {
         self.sync_dir(path).or_else(|error| self.failed_sync.judge(error))
     }
 
-    /// Makes the root and the client's directory, and makes them last.
-    pub(super) fn make_dirs(&self, client: &ClientName) -> Result<(), FileError> {
+    /// Creates the root and the client's staging directory, and makes them durable.
+    pub(super) fn create_dirs(&self, client: &ClientName) -> Result<(), FileError> {
         let staging = self.staging_dir(client);
-        let missing = |dir: &&Path| fs::symlink_metadata(dir).is_err();
-        let outermost = self.root.ancestors().take_while(missing).last();
-        let made_parent = outermost.is_some();
-        let last = outermost.unwrap_or(&self.root).parent();
+        let is_missing = |dir: &&Path| fs::symlink_metadata(dir).is_err();
+        let outermost_missing = self.root.ancestors().take_while(is_missing).last();
+        let root_existed = outermost_missing.is_none();
+        let last_to_sync = outermost_missing.unwrap_or(&self.root).parent();
         fs::create_dir_all(&staging).map_err(at("create", &staging))?;
-        // An earlier process may have made any of them and died before it synced: sync them all, inner to outer.
+        // An earlier process may have created any of these directories and crashed before syncing, so sync all their
+        // parents, from the innermost outwards.
         for dir in staging.ancestors().skip(1) {
+            // The last ancestor of a relative path is empty.
             let synced = self.sync_dir(if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
-            if Some(dir) != last {
-                synced?;
-                continue;
+            if Some(dir) == last_to_sync {
+                return match synced {
+                    // Without access to the root's parent, this sink cannot have created the root.
+                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied && root_existed => Ok(()),
+                    synced => synced,
+                };
             }
-            // The parent of a root that was there may be closed to us; then it was somebody else who made the root.
-            return match synced {
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !made_parent => Ok(()),
-                synced => synced,
-            };
+            synced?;
         }
         Ok(())
     }
 
-    /// Whether a staged file can be moved to where it is seen: rights, one file system.
-    pub(super) fn try_to_move(&self, client: &ClientName) -> Result<(), FileError> {
-        author::try_to_move(&self.staging_dir(client).join(PROBE), &self.root.join(format!("{PROBE}-{client}")))
+    /// Renames an empty file from the staging directory into the root, as a commit would. This detects a missing
+    /// permission or a file system boundary before anything is staged.
+    pub(super) fn probe_rename(&self, client: &ClientName) -> Result<(), FileError> {
+        author::try_to_move(
+            &self.staging_dir(client).join(PROBE_FILE),
+            &self.root.join(format!("{PROBE_FILE}-{client}")),
+        )
     }
 
-    /// The parts staged under a client, in order. What has another name is none of ours: where names are not told apart by
-    /// case, another client's may be in the same directory.
+    /// Lists a client's staged files, including those in partitions. Each name is checked for the client's checksum,
+    /// because on a case-insensitive file system two clients can share a directory.
     pub(super) fn staged_parts(&self, client: &ClientName) -> Result<Vec<PartName>, FileError> {
         let dir = self.staging_dir(client);
         let mut parts = read_parts(&dir, PartName::parse_staged).map_err(at("list", &dir))?;
-        for txn_id in self.partitioned_ids(client)? {
+        for txn_id in self.partitioned_txn_ids(client)? {
             let dir = dir.join(txn_dir(client, txn_id));
             parts.extend(read_parts(&dir, PartName::parse_staged).map_err(at("list", &dir))?);
         }
-        parts.retain(|part| part.is_of(client));
+        parts.retain(|part| part.belongs_to_client(client));
         Ok(parts)
     }
 
-    /// The transactions that have a staging directory for partitions.
-    pub(super) fn partitioned_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
-        let (dir, mut ids) = (self.staging_dir(client), Vec::new());
-        each_name(&dir, |name| ids.extend(parse_txn_dir(client, name))).map_err(at("list", &dir))?;
+    /// Lists the client's transactions that have a staging directory for partitions.
+    pub(super) fn partitioned_txn_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
+        let dir = self.staging_dir(client);
+        let mut ids = Vec::new();
+        for_each_name(&dir, |name| ids.extend(parse_txn_dir(client, name))).map_err(at("list", &dir))?;
         Ok(ids)
     }
 
-    /// The newest transactions of a client that have visible files.
-    pub(super) fn visible_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
+    /// Lists the client's newest transactions that have published files.
+    pub(super) fn published_ids(&self, client: &ClientName) -> Result<Vec<TxnId>, FileError> {
         let mut newest = Newest::default();
-        let of_client = |part: PartName| newest.extend(part.is_of(client).then_some(part.txn_id));
-        each_part(&self.root, PartName::parse, of_client).map_err(at("list", &self.root))?;
+        let collect_own = |part: PartName| {
+            if part.belongs_to_client(client) {
+                newest.extend([part.txn_id]);
+            }
+        };
+        for_each_part(&self.root, PartName::parse, collect_own).map_err(at("list", &self.root))?;
         Ok(newest.into_ids())
     }
 }
 
-/// The names in a directory and its partitions that are parts, in order. One that is not there holds none.
+/// Lists the files in `dir` and its partitions whose names `parse` accepts, sorted. A missing directory has none.
 pub(super) fn read_parts(dir: &Path, parse: impl Fn(&str) -> Option<PartName>) -> io::Result<Vec<PartName>> {
     let mut parts = Vec::new();
-    each_part(dir, parse, |part| parts.push(part))?;
+    for_each_part(dir, parse, |part| parts.push(part))?;
     parts.sort_unstable();
     Ok(parts)
 }
 
-fn each_part(dir: &Path, parse: impl Fn(&str) -> Option<PartName>, mut take: impl FnMut(PartName)) -> io::Result<()> {
+/// Visits the files in `dir` and its Hive partition directories whose relative paths `parse` accepts.
+fn for_each_part(
+    dir: &Path,
+    parse: impl Fn(&str) -> Option<PartName>,
+    mut visit: impl FnMut(PartName),
+) -> io::Result<()> {
+    // The relative paths of the directories still to list. The empty one is `dir` itself, and the others end in `/`.
     let mut partitions = vec![String::new()];
     while let Some(partition) = partitions.pop() {
-        let listed = each_name(&dir.join(&partition), |name| {
+        let listed = for_each_name(&dir.join(&partition), |name| {
             let path = format!("{partition}{name}");
             match parse(&path) {
-                Some(part) => take(part),
+                Some(part) => visit(part),
                 None if Partition::is_path(&path) && dir.join(&path).is_dir() => partitions.push(path + "/"),
                 None => {}
             }
@@ -200,18 +223,23 @@ fn each_part(dir: &Path, parse: impl Fn(&str) -> Option<PartName>, mut take: imp
     Ok(())
 }
 
-fn each_name(dir: &Path, mut take: impl FnMut(&str)) -> io::Result<()> {
+/// Visits the names in a directory, except those that are not UTF-8. A missing directory has none.
+fn for_each_name(dir: &Path, mut visit: impl FnMut(&str)) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
-        entry?.file_name().to_str().into_iter().for_each(&mut take);
+        let file_name = entry?.file_name();
+        if let Some(name) = file_name.to_str() {
+            visit(name);
+        }
     }
     Ok(())
 }
 
-/// The directories from the files up to `top`, innermost first.
+/// Returns the directories that must be synced for `files`, whose paths are relative to `top`: all their ancestors up
+/// to and including `top`. Each directory comes before its parent.
 pub(super) fn dirs_up_to(top: &Path, files: impl Iterator<Item = String>) -> Vec<PathBuf> {
     let mut dirs = BTreeSet::new();
     for file in files {

@@ -5,12 +5,13 @@
 //! <root>/.staged/<client>/_<target>-<slot>-<txn id>-<client crc32>_jsonl.staged    staged
 //! ```
 //!
-//! `pre_commit` syncs the staged files, and `commit` renames them into the root. Sorting a target's files by name gives
-//! its output in order. A routing function chooses each record's target, and
-//! [`partition_by`](FileSinkBuilder::partition_by) its Hive partition.
+//! `pre_commit` syncs the staged files, and `commit` renames them into the root. A *target* is a named output, and the
+//! *slot* is the index of the worker that wrote the file. Sorting a target's files by name gives its output in order. A
+//! routing function chooses each record's target, and [`partition_by`](FileSinkBuilder::partition_by) its Hive
+//! partition.
 //!
-//! * The root must be one file system with durable `fsync` and atomic renames across directories. The sink tests a rename
-//!   before a client's first transaction.
+//! * The root must be one file system with durable `fsync` and atomic renames across directories. The sink tests a
+//!   rename before a client's first transaction.
 //! * A committed file is the proof of its commit. Leave it in place until its transaction is acknowledged.
 //! * A transaction's files appear one at a time. After a crash, the retried commit publishes the rest.
 //! * On a case-insensitive file system, targets in one transaction must differ by more than case.
@@ -26,14 +27,23 @@
 //! # let _ = sink; Ok(()) }
 //! ```
 
+// The path of one transaction:
+//
+// 1. Write. The writer buffers the encoded records of each file (`writer.rs`), and appends full buffers to hidden
+//    files (`staged.rs`).
+// 2. Prepare. `pre_commit` syncs the files and their directories. It fills the handle, which lists each file with its
+//    length and checksum, so that any process can commit them (`handle.rs`).
+// 3. Commit. The committer verifies every file, renames each into the root, and syncs the directories (`committer.rs`).
+//    An abort removes the staged files instead.
+
 mod committer;
 mod config;
 mod disk;
 mod handle;
 mod names;
 mod read;
-mod sealed;
 mod staged;
+mod synced_files;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -68,7 +78,7 @@ pub use self::{
 };
 
 /// The directory in the root for the state of jobs that keep it in their destination.
-const STATE: &str = ".state";
+const STATE_DIR: &str = ".state";
 
 /// Writes records to a directory exactly once. See the [module](self) for the layout and its assumptions.
 pub struct FileSink<R> {
@@ -77,7 +87,7 @@ pub struct FileSink<R> {
 }
 
 impl<R> FileSink<R> {
-    /// The output directory.
+    /// Returns the output directory.
     pub fn root(&self) -> &Path {
         self.disk.root()
     }
@@ -103,19 +113,22 @@ impl<R: Send + 'static> TwoPhaseSink for FileSink<R> {
     type Committer = FileCommitter;
 
     fn capabilities(&self) -> Capabilities {
-        let (root, disk) = (self.disk.root(), self.disk.clone());
-        let state = StateDirectory::new(root.join(STATE));
-        let check = move |client| {
+        let root = self.disk.root();
+        let state = StateDirectory::new(root.join(STATE_DIR));
+        // A new copy of a job checks that it can use the directory before it replaces the running copy.
+        let disk = self.disk.clone();
+        let start_check = move |client| {
             let claims = claims_in_directory(disk.root(), &client);
             async move { claims.probe().await }
         };
-        let (settings, probed) = (self.settings.clone(), root.to_owned());
+        let settings = self.settings.clone();
         let mut capabilities = Capabilities::default()
             .place(Place::directory(root))
             .state_store(move || state.clone())
-            .start_check(check)
+            .start_check(start_check)
             .record_content(move |record| settings.content_of(record));
-        capabilities.services.file_probes.push(Arc::new(move || Box::pin(read::has_files(probed.clone()))));
+        let output_dir = root.to_owned();
+        capabilities.services.file_probes.push(Arc::new(move || Box::pin(read::has_files(output_dir.clone()))));
         match &self.settings.route {
             Route::One(target) => capabilities.target(target.to_string()),
             Route::ByRecord(_) => capabilities,

@@ -1,4 +1,7 @@
-//! Names of files: parsed once, formatted in one place.
+//! Formats and parses the names of the file sink's files, and defines the sink's configuration errors.
+//!
+//! A *part* is one output file. Its name has the target (the named output), the slot (the index of the worker) and the
+//! transaction, so that recovery can find a transaction's files by listing a directory.
 
 use std::fmt;
 
@@ -45,28 +48,32 @@ pub enum FileSinkError {
 
 /// The path of a published file: `[<partition>/]<target>-<slot>-<txnId>-<crc32 of the client>[_<number>].<extension>`.
 ///
-/// Only client and id together name a transaction, and a client's name may be too long for a file name; so its checksum
-/// stands for it. Two clients that share checksum, slot, id and target would meet in a refused commit, not in lost data.
-/// The order is that of the output.
+/// A transaction is identified by its client and its id together. A client's name may be too long for a file name, so
+/// its checksum is used instead. If two clients had the same checksum, slot, id and target, the second commit would be
+/// rejected, and no data would be lost.
+///
+/// The fields are declared in the order that sorts parts in output order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(super) struct PartName {
     pub(super) slot: Slot,
     pub(super) txn_id: TxnId,
+    /// The CRC-32 of the client's name.
     client: u32,
     pub(super) target: TargetName,
     extension: Extension,
-    /// Empty without partitions.
+    /// The Hive partition's directories, such as `day=2024-03-04`. Empty without partitions.
     pub(super) partition: String,
-    /// Counts the files that were rolled before this one.
+    /// The number of earlier files with the same transaction, target and partition.
     pub(super) number: u32,
 }
 
-/// The directory in which a transaction stages its partitions.
+/// Returns the name of the directory in which a transaction stages its partitions.
 pub(super) fn txn_dir(client: &ClientName, txn_id: TxnId) -> String {
     format!("{txn_id}-{:08x}", client_checksum(client))
 }
 
+/// Returns the transaction id in `name`, if that is the [`txn_dir`] of one of the client's transactions.
 pub(super) fn parse_txn_dir(client: &ClientName, name: &str) -> Option<TxnId> {
     name.get(..TXN_ID_CHARS)?.parse().ok().filter(|txn_id| txn_dir(client, *txn_id) == name)
 }
@@ -85,24 +92,28 @@ impl PartName {
     }
 
     pub(super) fn belongs_to(&self, txn: &TxnContext) -> bool {
-        self.txn_id == txn.txn_id && self.is_of(&txn.client)
+        self.txn_id == txn.txn_id && self.belongs_to_client(&txn.client)
     }
 
-    pub(super) fn is_of(&self, client: &ClientName) -> bool {
+    pub(super) fn belongs_to_client(&self, client: &ClientName) -> bool {
         self.client == client_checksum(client)
     }
 
-    /// The name while staged. Some readers' `**` enters hidden directories, so it must match neither `*.<extension>` nor
+    /// Returns the staged file's path, relative to the client's staging directory.
+    ///
+    /// In some readers the glob `**` enters hidden directories, so the name must match neither `*.<extension>` nor
     /// `<target>-*`.
-    pub(super) fn staged(&self) -> String {
-        let (stem, Self { txn_id, client, partition, extension, .. }) = (self.stem(), self);
+    pub(super) fn staged_path(&self) -> String {
+        let Self { txn_id, client, partition, extension, .. } = self;
+        let stem = self.stem();
         let dir = if partition.is_empty() { String::new() } else { format!("{txn_id}-{client:08x}/{partition}/") };
         format!("{dir}_{stem}_{extension}.staged")
     }
 
+    /// Returns the file name without its directory and extension.
     fn stem(&self) -> String {
         let Self { slot, txn_id, client, target, number, .. } = self;
-        // `_` sorts after the dot of the first file.
+        // The first file has no number. `_` sorts after the dot of its extension, so the later files follow it.
         let number = if *number == 0 { String::new() } else { format!("_{number:05}") };
         format!("{target}-{slot:05}-{txn_id}-{client:08x}{number}")
     }
@@ -116,9 +127,10 @@ impl PartName {
         Self::parse(&format!("{dir}{stem}.{extension}"))
     }
 
+    /// Parses the path of a published file, relative to the root. Returns `None` for any other text.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (partition, name) = text.rsplit_once('/').filter(|(dir, _)| Partition::is_path(dir)).unwrap_or(("", text));
-        // From the right, where every piece has a known form; a target may hold dashes and dots.
+        // Parse from the right, where every piece has a fixed form. A target may contain dashes and dots.
         let (stem, extension) = name.rsplit_once('.')?;
         let (stem, client) = stem.rsplit_once('-')?;
         let (client, number) = client.split_once('_').unwrap_or((client, "0"));
@@ -133,7 +145,7 @@ impl PartName {
             partition: partition.to_owned(),
             number: number.parse().ok()?,
         };
-        // One name has one spelling.
+        // Accept only the canonical spelling, so that two files cannot have the same `PartName`.
         (name.to_string() == text).then_some(name)
     }
 }
@@ -145,7 +157,7 @@ impl fmt::Display for PartName {
     }
 }
 
-/// A text that is not the name of a part.
+/// The error for a stored handle with an invalid file name.
 #[derive(Debug, Error)]
 #[error("{0:?} is not the name of a file of this sink")]
 pub(super) struct NotAPart(String);
@@ -192,50 +204,50 @@ mod tests {
             .with_slot(Slot::new(u32::MAX));
         let target = "t".repeat(MAX_TARGET_CHARS).parse().unwrap();
         let name = PartName::new(&txn, target, "x".repeat(MAX_EXTENSION_CHARS).parse().unwrap());
-        assert!(name.staged().len() <= 255, "{}", name.staged().len());
+        assert!(name.staged_path().len() <= 255, "{}", name.staged_path().len());
         assert_eq!(PartName::parse(&name.to_string()), Some(name));
     }
 
     #[test]
-    fn other_names_are_no_parts() {
-        let good = part("c", 7, "orders").to_string();
-        assert!(PartName::parse(&good).is_some());
-        for wrong in [
+    fn malformed_names_are_not_parsed() {
+        let valid = part("c", 7, "orders").to_string();
+        assert!(PartName::parse(&valid).is_some());
+        for invalid in [
             String::new(),
             "README.md".to_owned(),
-            format!("../{good}"),
-            format!(".{good}"),
-            good.replace("-00007-", "-7-"),
-            good.replace("-00007-", "-+0007-"),
-            good.replace("orders-", "-"),
-            good.replace("7c3e", "4c3e"),
-            good.replace("2e3f", "2E3F"),
-            good.replace(".jsonl", ""),
+            format!("../{valid}"),
+            format!(".{valid}"),
+            valid.replace("-00007-", "-7-"),
+            valid.replace("-00007-", "-+0007-"),
+            valid.replace("orders-", "-"),
+            valid.replace("7c3e", "4c3e"),
+            valid.replace("2e3f", "2E3F"),
+            valid.replace(".jsonl", ""),
         ] {
-            assert_eq!(PartName::parse(&wrong), None, "{wrong}");
+            assert_eq!(PartName::parse(&invalid), None, "{invalid}");
         }
     }
 
     #[test]
-    fn parts_are_ordered_by_slot_and_id_also_past_the_padding() {
+    fn parts_sort_by_slot_number_even_beyond_five_digits() {
         assert!(part("c", 2, "z") < part("c", 10, "a"));
         assert!(part("c", 99_999, "a") < part("c", 100_000, "a"));
     }
 
     proptest! {
         #[test]
-        fn every_legal_name_is_read_back(
+        fn every_valid_name_round_trips(
             client in "[A-Za-z0-9][A-Za-z0-9._:@~-]{0,199}",
             target in "[A-Za-z0-9][A-Za-z0-9._:@~-]{0,127}",
             slot: u32,
         ) {
             let name = part(&client, slot, &target);
-            prop_assert_eq!(PartName::parse_staged(&name.staged()), Some(name.clone()));
+            prop_assert_eq!(PartName::parse_staged(&name.staged_path()), Some(name.clone()));
             prop_assert_eq!(PartName::parse(&name.to_string()), Some(name));
         }
 
         #[test]
-        fn no_text_is_read_as_a_part_that_is_spelt_differently(text in "\\PC{0,80}") {
+        fn only_the_canonical_spelling_is_parsed(text in "\\PC{0,80}") {
             if let Some(name) = PartName::parse(&text) {
                 prop_assert_eq!(name.to_string(), text);
             }

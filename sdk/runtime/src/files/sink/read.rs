@@ -1,4 +1,6 @@
-//! Reading what was committed, for tests, examples and small jobs.
+//! Lists and reads the file sink's committed output, for tests, examples and small jobs.
+//!
+//! A *target* is one named output of the sink, and a *slot* is the index of the worker that wrote a file.
 
 use std::{
     fs, io,
@@ -32,10 +34,9 @@ pub struct FilePart {
 /// # Errors
 /// The directory is unreadable.
 pub fn parts(root: &Path, target: &TargetName) -> io::Result<Vec<FilePart>> {
-    let of_target = read_parts(root, |name| PartName::parse(name).filter(|name| name.target == *target))?.into_iter();
-    Ok(of_target
-        .map(|name| FilePart { path: root.join(name.to_string()), slot: name.slot, txn_id: name.txn_id })
-        .collect())
+    let names = read_parts(root, |path| PartName::parse(path).filter(|name| name.target == *target))?;
+    let to_part = |name: PartName| FilePart { path: root.join(name.to_string()), slot: name.slot, txn_id: name.txn_id };
+    Ok(names.into_iter().map(to_part).collect())
 }
 
 /// Reads a target's committed output into memory, in order. Blocks.
@@ -50,7 +51,8 @@ pub fn read_target(root: &Path, target: &TargetName) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Whether a directory has output of any job. Hidden entries, and those such as `_state` and `_SUCCESS`, do not count.
+/// Returns whether a directory tree has output of any job. Names that start with `.` or `_`, such as `_state` and
+/// `_SUCCESS`, do not count.
 pub(super) async fn has_files(root: PathBuf) -> Result<bool, SinkError> {
     blocking(move || {
         let mut dirs = vec![root];
@@ -61,11 +63,15 @@ pub(super) async fn has_files(root: PathBuf) -> Result<bool, SinkError> {
             };
             for entry in entries {
                 let entry = entry?;
-                match (entry.file_name().as_encoded_bytes().first(), entry.file_type()?.is_dir()) {
-                    (Some(b'.' | b'_'), _) => {}
-                    (_, true) => dirs.push(entry.path()),
-                    (_, false) => return Ok(true),
+                let is_hidden = matches!(entry.file_name().as_encoded_bytes().first(), Some(b'.' | b'_'));
+                let is_dir = entry.file_type()?.is_dir();
+                if is_hidden {
+                    continue;
                 }
+                if !is_dir {
+                    return Ok(true);
+                }
+                dirs.push(entry.path());
             }
         }
         Ok(false)

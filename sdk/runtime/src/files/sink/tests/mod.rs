@@ -1,9 +1,9 @@
-//! The file sink on a real disk; failures are put in through the step hook.
+//! Helpers for the file sink's tests, which use a real temporary directory and inject faults through `on_step`.
 
 mod committing;
+mod directories;
 mod partitions;
 mod staging;
-mod strangers;
 
 use std::{
     fs, io,
@@ -36,16 +36,17 @@ pub(super) fn txn(number: u8) -> TxnContext {
     txn.with_slot(Slot::new(3)).with_checkpoint(Some(CheckpointId::new(1)))
 }
 
-/// A directory for one test, and the steps taken in it.
-pub(super) struct Room {
+/// A temporary directory for one test, and a log of the disk operations (steps) that its sinks have run.
+pub(super) struct Fixture {
     dir: TempDir,
     steps: Arc<Mutex<Vec<String>>>,
 }
 
-/// A step that fails, the n-th time it is met.
-pub(super) type Failing = (&'static str, usize, io::ErrorKind);
+/// A fault that is injected once: the prefix of a step's description, how many matching steps succeed before one
+/// fails, and the kind of that error.
+pub(super) type Fault = (&'static str, usize, io::ErrorKind);
 
-impl Room {
+impl Fixture {
     pub(super) fn new() -> Self {
         Self { dir: TempDir::new().unwrap(), steps: Arc::default() }
     }
@@ -58,42 +59,47 @@ impl Room {
         self.root().join(".staged").join(CLIENT)
     }
 
-    /// Raw bytes; the first one of a record chooses its target: `o` or `r`.
+    /// Configures a sink of raw bytes. A record's first character is its target, usually `o` or `r`.
     pub(super) fn builder(&self) -> FileSinkBuilder<&'static str> {
         FileSink::raw(self.root(), target("o")).route(|record: &&str| target(&record[..1]))
     }
 
-    /// A sink whose steps are noted, and which fails where it is told to.
-    pub(super) fn watched(&self, failing: &[Failing]) -> FileSinkBuilder<&'static str> {
-        let (steps, root) = (self.steps.clone(), self.dir.path().to_owned());
-        let mut failing: Vec<Failing> = failing.to_vec();
-        let fail = Mutex::new(move |step: &str| {
-            let met = failing.iter_mut().find(|(prefix, _, _)| step.starts_with(prefix));
-            let Some((_, countdown, kind)) = met else { return Ok(()) };
-            let now = *countdown == 0;
+    /// Like `builder`, for a sink that logs its steps and fails at `faults`.
+    pub(super) fn builder_with_faults(&self, faults: &[Fault]) -> FileSinkBuilder<&'static str> {
+        let steps = self.steps.clone();
+        let root = self.dir.path().to_owned();
+        let mut faults: Vec<Fault> = faults.to_vec();
+        let inject_fault = Mutex::new(move |step: &str| {
+            let matching = faults.iter_mut().find(|(prefix, _, _)| step.starts_with(prefix));
+            let Some((_, countdown, kind)) = matching else { return Ok(()) };
+            let is_due = *countdown == 0;
+            // The countdown wraps around, so that the fault is not injected again.
             *countdown = countdown.wrapping_sub(1);
-            if now { Err(io::Error::from(*kind)) } else { Ok(()) }
+            if is_due { Err(io::Error::from(*kind)) } else { Ok(()) }
         });
         self.builder().on_step(move |step| {
-            let step = short(step, &root);
+            let step = describe_step(step, &root);
             steps.lock().unwrap().push(step.clone());
-            (fail.lock().unwrap())(&step)
+            (inject_fault.lock().unwrap())(&step)
         })
     }
 
-    pub(super) fn steps(&self) -> Vec<String> {
+    /// Returns the steps since the last call.
+    pub(super) fn take_steps(&self) -> Vec<String> {
         std::mem::take(&mut *self.steps.lock().unwrap())
     }
 
+    /// Returns the committed output of the target `name`.
     pub(super) fn read(&self, name: &str) -> String {
         String::from_utf8(read_target(&self.root(), &target(name)).unwrap()).unwrap()
     }
 
-    /// The names in the directory that are seen without looking for hidden ones.
+    /// Lists the names in the output directory, except hidden ones.
     pub(super) fn visible(&self) -> Vec<String> {
         names(&self.root()).into_iter().filter(|name| !name.starts_with('.')).collect()
     }
 
+    /// Lists the names in the client's staging directory.
     pub(super) fn staged(&self) -> Vec<String> {
         names(&self.staging())
     }
@@ -106,7 +112,8 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-fn short(step: &FileStep<'_>, root: &Path) -> String {
+/// Describes a step briefly, such as `rename o 0`. A file is represented by the first character of its target.
+fn describe_step(step: &FileStep<'_>, root: &Path) -> String {
     let target = |file: &str| file[..1].to_owned();
     match step {
         FileStep::Write { file } => format!("write {}", target(file)),
@@ -119,7 +126,7 @@ fn short(step: &FileStep<'_>, root: &Path) -> String {
     }
 }
 
-/// Begins, writes and prepares.
+/// Begins a transaction in a new writer, writes `records`, and prepares it.
 pub(super) async fn stage(
     sink: &FileSink<&'static str>,
     txn: &TxnContext,
@@ -140,27 +147,28 @@ pub(super) async fn commit(
     sink.committer().await?.commit(txn, handle).await
 }
 
-pub(super) async fn listed(sink: &FileSink<&'static str>, client: &str) -> Vec<TxnId> {
+/// Returns the transactions of `client` that have staged files.
+pub(super) async fn staged_ids(sink: &FileSink<&'static str>, client: &str) -> Vec<TxnId> {
     let client: ClientName = client.parse().unwrap();
     sink.committer().await.unwrap().list_staged(&client).await.unwrap()
 }
 
-/// The refusal's text.
-pub(super) fn refusal<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
+/// Returns the message of a permanent error, and panics for any other result.
+pub(super) fn rejection<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     match result {
         Err(SinkError::Rejected(cause)) => cause.to_string(),
-        other => panic!("not rejected: {other:?}"),
+        other => panic!("expected a rejection: {other:?}"),
     }
 }
 
-/// How certain a failure that may pass is.
+/// Returns whether a retryable error may have had an effect, and panics for any other result.
 pub(super) fn certainty<T: std::fmt::Debug>(result: Result<T, SinkError>) -> Certainty {
     match result {
         Err(SinkError::Retry { certainty, .. }) => certainty,
-        other => panic!("not to be retried: {other:?}"),
+        other => panic!("expected a retryable error: {other:?}"),
     }
 }
 
 pub(super) fn staged_name(published: &str) -> String {
-    names::PartName::parse(published).unwrap().staged()
+    names::PartName::parse(published).unwrap().staged_path()
 }
