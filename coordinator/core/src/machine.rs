@@ -2,6 +2,10 @@
 //!
 //! An input is a request or a sweep (a periodic cleanup). The handlers in `requests/` process it, and append writes,
 //! responses and log events to a list of effects, which the server carries out.
+//!
+//! A *step* processes one input in memory. A *batch* is a series of steps whose changes are written atomically, and
+//! *sealing* ends it. A *revision* numbers a step that changed stored data. *Uptime* is the coordinator's own clock,
+//! which does not advance while it is down.
 
 use crate::{
     requests::Step,

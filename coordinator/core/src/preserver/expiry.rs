@@ -7,6 +7,9 @@
 //! - Trimming removes outcomes beyond `max_outcomes_per_client` at once, whatever their age.
 //!
 //! An outcome that still awaits acknowledgements is never removed.
+//!
+//! Each client has two *rings*: queues of its finished commits and of its finished aborts, oldest first. An outcome is
+//! *terminal* once every participant has acknowledged it, and *flushed* once it is handed to the store for writing.
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 

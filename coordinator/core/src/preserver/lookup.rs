@@ -1,6 +1,9 @@
 //! Reads from the preserver, which keeps each client's recent outcomes.
 //!
 //! A repeated commit or abort of a finished transaction gets its outcome from here. So do the listings.
+//!
+//! An entry's `terminal` record is set once every participant has acknowledged the decision. In a response, *preserved*
+//! means that the transaction has finished and only its outcome remains.
 
 use std::ops::Bound;
 

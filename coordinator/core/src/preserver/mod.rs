@@ -9,6 +9,11 @@
 //!
 //! PIP-255 keeps the newest N outcomes of both kinds together. Here N (`persist_count`) applies to commits and aborts
 //! separately. Otherwise the aborts of a crash-looping job would evict the commit that its checkpoint still lists.
+//!
+//! An outcome is *terminal* once every participant has acknowledged it. Its *termination* number is its position in the
+//! order in which transactions finished. *Expiry* removes outcomes by age, and *eviction* by count. A *revision*
+//! numbers a step of the state machine that changed stored data. A response is held until the revision that it depends
+//! on is durable.
 
 mod expiry;
 mod lookup;

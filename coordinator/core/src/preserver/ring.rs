@@ -2,6 +2,9 @@
 //!
 //! It keeps outcomes in the order in which their transactions finished, so that the oldest is removed first. A sorted
 //! index finds them by transaction id. Outcomes take most of a coordinator's memory, so the layout is compact.
+//!
+//! An outcome is *flushed* once it is handed to the store for writing. Its *revision* numbers the change that must be
+//! durable before a response reports it.
 
 use std::{cmp::Ordering, collections::VecDeque, ops::Bound};
 
@@ -14,6 +17,7 @@ use crate::types::{OutcomeRecord, Revision, Uptime};
 #[derive(Debug, Clone, Copy)]
 struct PackedEntry {
     id: TxnId,
+    /// The position among all of the store's finished transactions. It is unrelated to the ring's sequence numbers.
     termination: u64,
     ended: Uptime,
     end_time: WallTime,

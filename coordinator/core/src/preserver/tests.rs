@@ -1,6 +1,10 @@
 //! Tests of the preserver, which keeps recent transaction outcomes: when it writes them, and when it removes them.
 //!
 //! `expiry.rs` describes the three rules of removal: expiry, eviction and trimming.
+//!
+//! Expiry removes an outcome after `persist_time_ms`. Eviction removes those beyond the newest `persist_count`, after
+//! `gc_retention_ms`. Trimming removes those beyond `max_outcomes_per_client` at once.
+//! `finish(.., 2, Outcome::Committed, 5)` finishes transaction 2 at 5 ms.
 
 use super::*;
 

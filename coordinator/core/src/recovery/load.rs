@@ -5,6 +5,10 @@
 //!    order is fixed, so that an old outcome can never replace the decision of an unfinished transaction.
 //! 3. COMMITTING and ABORTING transactions resume waiting for their missing acknowledgements. Every timeout restarts in
 //!    full, because downtime does not count against it.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. A transaction is *unfinished* until it is decided and
+//! every participant has acknowledged. Then only its *outcome* is stored. A client's *last commit* is its committed
+//! transaction with the greatest id, whose payload is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +50,9 @@ fn invalid_record(kind: &str, client: &ClientName, id: TxnId, problem: impl Into
 #[derive(Debug)]
 pub struct Recovery {
     limits: Limits,
+    /// How many times a coordinator has started on this store, including this start.
     load_number: u64,
+    /// The earlier stores from whose backups this store was restored.
     lineage: Lineage,
     clients: BTreeMap<ClientName, ClientRecord>,
     transactions: BTreeMap<TxnKey, TransactionRecord>,
@@ -207,7 +213,8 @@ impl Recovery {
         Ok(())
     }
 
-    /// Checks that no two outcomes have the same termination number, which determines the order of eviction.
+    /// Checks that no two outcomes have the same termination number: the position in the order in which transactions
+    /// finished. Outcomes are evicted in that order.
     fn check_unique_termination_numbers(&self) -> Result<(), RecoveryError> {
         let mut numbers: Vec<_> = self.outcomes.values().flatten().map(|(_, record)| record.termination).collect();
         numbers.sort_unstable();

@@ -1,8 +1,19 @@
-//! Detects a store that was replaced, or rolled back to an older copy, since a caller last used it.
+//! Detects a store (the coordinator's database) that was replaced, or rolled back to an older copy, since a caller last
+//! used it.
 //!
-//! Each start of a store is a *load*, with an increasing number and a random nonce. A caller sends the last load that
-//! it saw with its requests. If that load is not in the store's history, the store may have lost the caller's
-//! transactions, so the server rejects the request before it reaches the state machine.
+//! Each time a coordinator starts on a store is a *load*. A load gets the next *load number* and a random *nonce*, and
+//! the store remembers both. A *store id* combines the *cluster id*, a UUID that identifies the store even on a single
+//! node, with the current load number.
+//!
+//! A caller sends the store id and nonce that it last saw (`KnownStore`) with its requests. If that load is not in the
+//! store's history, the store may have lost the caller's transactions, so the server rejects the request before it
+//! reaches the state machine.
+//!
+//! For example, a caller saw load 5, and the store is then replaced with a copy from load 4. The next start is load 5
+//! again, but it has another nonce, which reveals the rollback.
+//!
+//! A store that an operator restores from a backup gets a new cluster id instead. Its *lineage* lists the stores that
+//! it replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,6 +174,8 @@ impl LoadHistory {
             (Some(theirs), Some(ours)) => theirs != ours,
             _ => false,
         };
+        // `parts` yields a load number for each partition that the id names. An unpartitioned id has the partition
+        // `None`.
         if known.store.parts().all(|(partition, _)| is_other_partition(partition)) {
             return Ok(());
         }
@@ -171,7 +184,8 @@ impl LoadHistory {
             return Ok(());
         }
 
-        // The request is rejected. The rest only chooses the message.
+        // The request is rejected. The rest only chooses the message. The history is sorted by number and then by
+        // nonce, so a search from the smallest nonce finds any load that has the caller's number.
         let smallest_nonce = LoadNonce::new(Uuid::nil());
         let next_load = self.remembered.range((known_number, smallest_nonce)..).next();
         let has_other_nonce = next_load.is_some_and(|(number, _)| *number == known_number);
@@ -195,6 +209,7 @@ mod tests {
         LoadNonce::new(Uuid::from_u128(n))
     }
 
+    /// Returns what a caller sends if it last saw load number `loads` with the nonce `n`.
     fn known(cluster_id: Uuid, loads: u64, n: u128) -> KnownStore {
         KnownStore { store: StoreId::new(cluster_id, loads), nonce: nonce(n) }
     }

@@ -3,6 +3,10 @@
 //! All records of a client stay together. Three sequences span clients: the termination numbers of outcomes, the
 //! decision numbers and the audit numbers. A join renumbers all three, and keeps the order within each partition.
 //! A split renumbers only the audit records, whose numbers must have no gaps.
+//!
+//! A *termination number* is an outcome's position in the order in which transactions finished, and old outcomes are
+//! evicted in that order. A *decision number* orders the delivery of decisions to participants. *Uptime* is a store's
+//! own clock, which advances only while a coordinator runs on it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +14,7 @@ use ratified_protocol::{ClientName, ParticipantName};
 
 use crate::types::{ParticipantRecord, Record, SubjectRecord, Uptime};
 
-/// The contents of a store or of one partition, without metadata such as its id and load history.
+/// The contents of a store or of one partition, without metadata such as its id and history of starts.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StorePart {
     /// The part's clock at its last write. All uptimes in `records` are on this clock.

@@ -3,6 +3,11 @@
 //! After the backup, the lost store continued to issue epochs, begin transactions and report outcomes. The restored
 //! store knows none of these. It must not issue them again, or report that such a transaction never began. A restore
 //! therefore raises every client's epoch and id watermark, and makes the client read-only until an operator accepts it.
+//!
+//! A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id
+//! at or below it is reported as expired, because it may have been used. An *incarnation* is the idempotency key of an
+//! `open`, and identifies the client's owner. The *lineage* lists the earlier stores from whose backups a store was
+//! restored.
 
 use ratified_protocol::{
     Epoch, Incarnation, OperatorActionKind, ShortText, StoreId, SubjectState, TxnId, TxnState, WallTime,
@@ -82,7 +87,8 @@ impl Restoration {
 
     /// Returns the restored store's initial load count (its number of starts), given that of the backup.
     ///
-    /// The count skips all that the lost store can have reached, because cursors contain it and must not be reissued.
+    /// Poll cursors contain the count, so the restored store must not repeat a count that the lost store reached after
+    /// the backup. It skips ahead by the same large step as the epochs, which is why this uses `EPOCHS_PER_RESTORE`.
     pub const fn loads(loads: u64) -> u64 {
         loads.saturating_add(EPOCHS_PER_RESTORE)
     }

@@ -2,6 +2,12 @@
 //!
 //! `load.rs` runs these checks at startup, and fails with the name of the record. Serving such a store could report a
 //! wrong outcome later, or panic in the middle of a request. `types/record.rs` describes the records.
+//!
+//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
+//! is used twice. A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed.
+//! A missing id at or below it is reported as expired, because it may have been used. A client's *last commit* is its
+//! committed transaction with the greatest id. A *check-back* asks a group of producers for the outcome of a PREPARED
+//! transaction. A *termination number* is an outcome's position in the order in which transactions finished, from 1.
 
 use std::collections::BTreeSet;
 

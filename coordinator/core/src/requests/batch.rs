@@ -2,6 +2,10 @@
 //!
 //! A batch is not atomic. Each item succeeds or fails on its own, and sees the effects of the items before it.
 //! Each function also returns a [`Revision`]: the latest change that must be durable before the response is sent.
+//!
+//! Here *batch* means a request with several items, not the server's write batch. The types `Batch*` belong to the
+//! endpoint for one client, and `Many*` to the endpoint for several clients. `PayloadBudget` limits the total size of
+//! the payloads in the response.
 
 use ratified_protocol::{BatchAnswer, BatchItem, BatchOp, BatchResult, ClientName, ManyAnswer, ManyItem, Problem};
 

@@ -12,6 +12,8 @@ impl Step<'_> {
     pub(crate) fn dispatch(&mut self, ticket: Ticket, request: Request) {
         match request {
             Request::Open { client, body, by } => self.open(ticket, client, body, by),
+            // An `open` from a caller that last used the store from whose backup this one was restored. `by` describes
+            // the caller's credential and address.
             Request::OpenRestored { client, body, by } => match self.check_reopen_accepted(&client) {
                 Ok(()) => self.open(ticket, client, body, by),
                 Err(rejection) => self.reply(ticket, Err(rejection)),
@@ -20,6 +22,7 @@ impl Step<'_> {
                 let result = self.dispatch_txn_call(&client, txn_id, &call);
                 self.reply_or_park(ticket, &client, txn_id, &call, wait_ms, result);
             }
+            // `Batch` holds several operations of one client, and `Many` those of several clients.
             Request::Batch { client, items, ordered } => {
                 let result = self.batch(&client, items, ordered);
                 self.reply(ticket, result.map(|(response, revision)| (Answer::Batch(response), revision)));
@@ -31,10 +34,12 @@ impl Step<'_> {
             Request::Decisions { participant, after, wait_ms } => {
                 self.poll_decisions(ticket, participant, after.as_deref(), wait_ms);
             }
+            // A poll for check-backs: PREPARED transactions whose outcome a group of producers must report.
             Request::Checks { group, most: max_checks, wait_ms } => {
                 self.poll_checks(ticket, group, max_checks, wait_ms);
             }
             Request::Operate(request) => self.dispatch_operator_action(ticket, &request),
+            // In each listing, `visible` holds the names that the caller has permission to see.
             Request::Stuck { filter, visible, page } => {
                 let result = self.list_stuck(&filter, &visible, &page);
                 self.reply_result_at_latest_revision(ticket, result.map(Answer::Stuck));
@@ -47,6 +52,7 @@ impl Step<'_> {
                 let result = self.list_audit(&from, &visible, size);
                 self.reply_result_at_latest_revision(ticket, result.map(Answer::Audit));
             }
+            // The preserver keeps recent outcomes. `Preserver` lists a client's, and `PreserverLookup` returns one.
             Request::Preserver { client } => self.list_outcomes(ticket, client),
             Request::PreserverLookup { client, txn_id } => {
                 let result = self.get_outcome(&client, txn_id);

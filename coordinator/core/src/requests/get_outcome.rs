@@ -1,4 +1,7 @@
 //! `GET /v1/preserver/{client}/{id}`: returns one transaction's outcome from the preserver, which keeps recent ones.
+//!
+//! A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN. A *revision* numbers a step
+//! of the state machine that changed stored data. A response is held until the revision that it depends on is durable.
 
 use ratified_protocol::{ClientName, Code, Outcome, PreservedOutcome, TxnId};
 

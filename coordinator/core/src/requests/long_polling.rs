@@ -2,6 +2,10 @@
 //!
 //! A parked request (`waiting/parked.rs`) is woken by its event or by its deadline. Either way, its response reports
 //! the state at that moment, so a timeout is not an error.
+//!
+//! A *ticket* is the server's id for a request, with which it routes the response. A *check-back* asks a group of
+//! producers for the outcome of a PREPARED transaction. The `replayed` flag marks a response to a request that repeated
+//! an earlier one.
 
 use ratified_protocol::{ClientName, TxnId};
 

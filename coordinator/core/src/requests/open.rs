@@ -6,6 +6,10 @@
 //!
 //! The request carries an *incarnation*, a random id that the caller reuses only to retry. A retry therefore gets the
 //! same epoch again. It may also carry a *generation*, a fencing token of the caller's own, such as an attempt number.
+//!
+//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
+//! is used twice. A *page* is the bounded work of one step of the state machine. A *ticket* is the server's id for a
+//! request, with which it routes the response.
 
 use std::ops::Bound;
 
@@ -227,6 +231,7 @@ impl Step<'_> {
         response.last_committed = last_committed;
         response.newest_txn_id = client.record().newest_txn_id;
         response.evicted_through = client.record().evicted_through;
+        // `Accepted` means that an operator let this client resume after the store was restored from a backup.
         if client.record().origin == Origin::Accepted {
             // These are the stores that this one replaces. A caller that used one of them may switch to this one.
             response.accepted_from = self.state().lineage().stores().to_vec();

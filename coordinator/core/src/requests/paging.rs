@@ -3,6 +3,10 @@
 //! Between pages, a request waits in a queue (`waiting/paged.rs`). Each page's changes are written like those of any
 //! step, and the response follows the last page. A request without a ticket has no caller waiting, and runs in the
 //! background. That is how an interrupted `open` or `retire` continues after a restart.
+//!
+//! A *step* of the state machine handles one request, or one bounded piece of background work. A *page* is one step's
+//! share of the work, not a page of a listing. A *ticket* is the server's id for a request, with which it routes the
+//! response. A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN.
 
 use std::ops::Bound;
 

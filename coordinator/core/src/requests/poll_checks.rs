@@ -2,6 +2,9 @@
 //!
 //! A check-back asks a group of producers for the outcome of a transaction that one of them prepared but has not
 //! decided, for example because it crashed. Any member of the group may poll here, and respond through `txn/check.rs`.
+//!
+//! A poll with nothing to deliver is *parked*: it waits for the next check-back or its own deadline. A *ticket* is the
+//! server's id for a request, with which it routes the response.
 
 use ratified_protocol::{Check, ChecksAnswer, ClientName, ParticipantName, TxnId};
 

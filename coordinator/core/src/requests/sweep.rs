@@ -19,12 +19,17 @@ impl Step<'_> {
         for _ in 0..max_entries {
             let found_work = match sweep {
                 Sweep::Timeouts => self.sweep_timeout(),
+                // Removes outcomes and audit records by age.
                 Sweep::Expiry => self.update(|state| state.expire_next_outcome() || state.expire_next_audit_record()),
+                // Removes outcomes by count, when their client has enough newer ones.
                 Sweep::Gc => self.update(|state| state.evict_next_outcome()),
+                // Reduces a client that has long been unused to a tombstone.
                 Sweep::IdleClients => self.update(|state| state.forget_next_idle_client()),
-                // Log compaction.
+                // Log compaction: writes the records again, so that the store can delete its older files.
                 Sweep::Rewrite => self.update(|state| state.compact_next()),
-                // A paged request limits its own work, and schedules its own next step.
+                // `Calls` is not a cleanup. It continues a *paged request*: one that needs several steps, such as an
+                // `open` that aborts many transactions. Such a request limits its own work, and schedules its own next
+                // step.
                 Sweep::Calls => return self.run_next_paged(),
             };
             if !found_work {

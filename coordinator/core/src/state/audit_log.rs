@@ -1,6 +1,9 @@
 //! The audit log: one record for each operator action, numbered consecutively from 1.
 //!
 //! Records are removed oldest first, when the log is full or they pass their retention, but never within a day.
+//!
+//! `mark_dirty(key, may_be_stored)` schedules the write or delete of a record. Its flag is false for a new record,
+//! which the store cannot hold yet.
 
 use std::collections::VecDeque;
 

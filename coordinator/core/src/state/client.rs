@@ -3,6 +3,11 @@
 //! A client is a named writer, like Kafka's transactional id. A process becomes its owner with `open`, which raises the
 //! epoch and so fences the previous owner. Each `open` carries an *incarnation*: a random id that its retries share.
 //! A *forgotten* client is a tombstone, which remains only so that no epoch or transaction id is used twice.
+//!
+//! A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id
+//! at or below it is reported as expired, because it may have been used. The *last commit* is the committed transaction
+//! with the greatest id. A *generation* is the caller's own fencing token, such as an attempt number. The *lineage*
+//! lists the earlier stores from whose backups this one was restored.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,13 @@
 //!
 //! The *last commit* is the client's committed transaction with the greatest id. The *watermark* (`evicted_through`) is
 //! the greatest id of which all records have been removed. It lets a lookup distinguish "expired" from "never began".
+//!
+//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
+//! is used twice. The *preserver* keeps the outcomes of recently decided transactions, for retried requests. `by`
+//! describes the credential and address of an `open`'s caller.
+//!
+//! `mark_dirty(key, may_be_stored)` schedules a record for the current write batch: a put if it is still in memory
+//! then, and otherwise a delete. The flag is false for a new record, which the store cannot hold yet.
 
 use ratified_protocol::{CheckpointId, ClientName, EndReason, Epoch, Generation, OpenRequest, ShortText, TxnId};
 

@@ -3,6 +3,10 @@
 //! A compaction *round* writes every record again from memory, a few per step. The store can then delete all that it
 //! wrote before the round began. Requests continue during a round: a record that they create is written by its own
 //! step, and one that they remove is skipped.
+//!
+//! Marking a key as *dirty* makes the current write batch store its record. A client's *last commit* is its committed
+//! transaction with the greatest id, whose payload is kept. The *preserver* keeps the outcomes of recently decided
+//! transactions, for retried requests.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -40,7 +44,8 @@ impl State {
         let Some(cursor) = &self.compaction_cursor else { return false };
         for key in self.keys_at(cursor) {
             if self.record_at(&key).is_some() {
-                // Unlike `mark_dirty`, this does not raise the revision. No value changes, so no response has to wait.
+                // Unlike `mark_dirty`, this does not raise the revision (the change number that responses wait for),
+                // because no value changes. `true` says that the store may already hold the record.
                 self.dirty.add(key, true);
             }
         }

@@ -1,6 +1,10 @@
 //! Finds clients that have been idle for `client_retention_hours`, and *forgets* them: reduces them to tombstones.
 //!
 //! A tombstone keeps the epoch and the `evicted_through` watermark, so that no epoch or transaction id is used twice.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. A client's *watermark* (`evicted_through`) is the
+//! greatest transaction id whose records were removed. A missing id at or below it is reported as expired, because it
+//! may have been used. The *preserver* keeps the outcomes of recently decided transactions, for retried requests.
 
 use ratified_protocol::ClientName;
 

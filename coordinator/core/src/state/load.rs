@@ -1,4 +1,9 @@
 //! Fills the state from stored records at startup. `recovery/load.rs` validates the records and calls these methods.
+//!
+//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* keeps the
+//! outcomes of recently decided transactions, for retried requests. A *forgotten* client is a tombstone: its history is
+//! deleted, and it remains only so that no epoch or transaction id is used twice. A client's *last commit* is its
+//! committed transaction with the greatest id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

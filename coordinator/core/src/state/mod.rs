@@ -12,6 +12,10 @@
 //! 4. It queues a [`StateEvent`] if a transition must be logged or a parked request (a waiting long poll) woken.
 //!
 //! `queries.rs` reads the state, `load.rs` fills it at startup, and `invariants/` checks it in tests and simulations.
+//!
+//! The *preserver* keeps the outcomes of recently decided transactions, for retried requests. A *check-back* asks a
+//! group of producers for the outcome of a PREPARED transaction. A *revision* numbers a step of the state machine that
+//! changed stored data. A response is held until the revision that it depends on is durable.
 
 mod audit_log;
 mod check_index;
@@ -74,7 +78,7 @@ pub(crate) enum StateEvent {
 #[derive(Debug, Clone)]
 pub(crate) struct State {
     limits: Limits,
-    /// How many times the store has been loaded, including this start.
+    /// How many times a coordinator has started on this store, including this start. Poll cursors contain it.
     load_number: u64,
     /// The earlier stores that this one was restored from.
     lineage: Lineage,

@@ -2,6 +2,10 @@
 //!
 //! The preserver chooses which outcome to remove (`preserver/expiry.rs`). This file deletes the stored record and
 //! raises the client's `evicted_through` watermark, so that a later lookup reports "expired" instead of "not found".
+//!
+//! The *watermark* is the greatest transaction id whose records were removed. *Expiry* removes outcomes by age,
+//! *eviction* by count, and *trimming* at a hard limit. `mark_dirty` schedules the delete, which is needed only if the
+//! outcome was *flushed* (written).
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 

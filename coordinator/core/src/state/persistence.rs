@@ -2,6 +2,10 @@
 //!
 //! An update only marks its keys as dirty. At the end of a batch of steps, `seal` reads the current value of each dirty
 //! key. A record is therefore written once per batch, however many steps changed it.
+//!
+//! A *step* of the state machine handles one request, or one bounded piece of background work. The *preserver* keeps
+//! the outcomes of recently decided transactions, for retried requests. To *flush* it is to write the outcomes of newly
+//! finished transactions. A client's *last commit* is its committed transaction with the greatest id.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,10 @@
 //!
 //! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds its
 //! outcome from the decision on. A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
+//!
+//! A *step* of the state machine handles one request, or one bounded piece of background work. *Uptime* is the
+//! coordinator's own clock, which does not advance while it is down. A *forgotten* client is a tombstone: its history
+//! is deleted, and it remains only so that no epoch or transaction id is used twice.
 
 use std::ops::Bound;
 
@@ -22,7 +26,7 @@ impl State {
         &self.limits
     }
 
-    /// Returns how many times the store has been loaded, including this start.
+    /// Returns how many times a coordinator has started on this store, including this start.
     pub(crate) const fn load_number(&self) -> u64 {
         self.load_number
     }

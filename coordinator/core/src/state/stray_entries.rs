@@ -1,6 +1,8 @@
 //! Removes index entries that match no transaction.
 //!
 //! Only a defect leaves such an entry. It is counted and dropped, so that it cannot block the entries after it.
+//!
+//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
 
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 

@@ -1,4 +1,8 @@
 //! Tests that a stray index entry, which only a bug can leave, is counted and does not block the entries after it.
+//!
+//! Each test adds an entry that matches no transaction or idle client, and then runs the code that reads that index. A
+//! *sweep* is a periodic cleanup. A *membership* is a participant's entry for one transaction, which an operator's
+//! `retire` removes.
 
 use ratified_protocol::{BeginRequest, Epoch, EpochRequest, Incarnation, OpenRequest, ParticipantName};
 use uuid::Uuid;

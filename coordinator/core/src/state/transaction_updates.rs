@@ -6,6 +6,14 @@
 //! 4. `finish` removes the transaction once every participant has acknowledged. Only its outcome remains.
 //!
 //! `state/mod.rs` explains steps, batches and dirty keys.
+//!
+//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. A client's *last commit* is its
+//! committed transaction with the greatest id. An OPEN transaction is *superseded* once its client has a newer epoch. A
+//! *revision* numbers a step of the state machine that changed stored data. A response is held until the revision that
+//! it depends on is durable.
+//!
+//! `mark_dirty(key, may_be_stored)` schedules a record for the current write batch: a put if it is still in memory
+//! then, and otherwise a delete. The flag is false for a new record, which the store cannot hold yet.
 
 use ratified_protocol::{BeginRequest, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState};
 

@@ -32,7 +32,7 @@ pub enum Sweep {
     Gc,
     /// Reduces clients that have been idle for `client_retention_hours` to tombstones.
     IdleClients,
-    /// Continues the requests that take several steps, such as an `open` that aborts many transactions.
+    /// Continues the *paged requests*: calls that take several steps, such as an `open` that aborts many transactions.
     Calls,
     /// Compaction: writes every record again, one page per step, so that a log store can delete its older files.
     ///

@@ -1,4 +1,8 @@
 //! The size limits and retention periods of the state machine. The server fills them from its configuration.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. An *outcome* is the record of how a finished
+//! transaction ended, which is kept for retried requests. A *tombstone* is what remains of a removed client, so that
+//! its epochs and ids are not reused.
 
 /// Size limits and retention periods. Each field's comment starts with its configuration key, whose default it shares.
 ///

@@ -35,7 +35,10 @@ impl Lineage {
         self.used_through
     }
 
-    /// Returns whether this store was restored from the store `known`, whatever the load count in that id.
+    /// Returns whether this store was restored from the store `known`.
+    ///
+    /// A store id has two parts: a cluster id, which identifies the store, and a count of the store's starts. Only the
+    /// cluster id is compared, because a caller may have seen any of those starts.
     pub fn has(&self, known: &StoreId) -> bool {
         self.stores.iter().any(|store| store.cluster_id() == known.cluster_id())
     }

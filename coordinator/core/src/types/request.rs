@@ -53,7 +53,7 @@ pub enum Request {
         /// Whether to stop at the first operation that fails.
         ordered: bool,
     },
-    /// `POST /v1/batch`: operations on the transactions of several clients.
+    /// `POST /v1/batch`: like `Batch`, but each operation names its own client, and a failure never stops the rest.
     Many {
         /// The operations. An `Err` is an operation that failed to parse, and becomes the result at its position.
         items: Vec<Result<ManyItem, Problem>>,
@@ -152,6 +152,7 @@ impl Request {
             | Self::OpenRestored { client, .. } => Some(client),
             Self::Operate(request) => request.act.client(),
             // All clients of a sink are in the partition that the sink's name maps to.
+            // `Of` lists one sink's clients, so the sink's name stands in for a client name here.
             Self::Clients { names: ClientNames::Of(sink), .. } => Some(sink),
             Self::Txns { filter, .. } => filter.client.as_ref(),
             Self::Clients { .. }
@@ -240,8 +241,9 @@ pub enum ClientNames {
     /// All clients.
     #[default]
     All,
-    /// The clients whose names have this prefix.
+    /// The clients whose names start with this prefix. Despite the name, it is not a lower bound.
     From(String),
-    /// The numbered clients of one sink, which are named `<sink>.<digits>`.
+    /// The clients *of* one sink, which are named `<sink>.<digits>`. For example, `orders` selects `orders.0` and
+    /// `orders.1`. The value is the sink's name, which follows the same syntax as a client's.
     Of(ClientName),
 }

@@ -1,6 +1,10 @@
 //! The counters and gauges that the state machine provides for the metrics endpoint.
 //!
 //! Counters never decrease. No metric has a label with an unbounded set of values, such as a client name.
+//!
+//! A *client* is a named writer, like Kafka's transactional id. A *tombstone* is what remains of a forgotten client:
+//! its epoch, and the greatest transaction id that it used (its *watermark*). A *flush* writes a client's new outcomes
+//! to the store.
 
 use ratified_protocol::{EndReason, Outcome};
 

@@ -2,11 +2,31 @@
 //!
 //! The tests compare each operation's status, followed by its error code or by its transaction's state, end reason and
 //! flags. `support/mod.rs` describes the test driver.
+//!
+//! To read the tests:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//!
+//! `batch` builds a request for one client, and `multi_client_batch` one whose operations each name their client. A
+//! *revision* numbers a request that changed stored data. The initial `open` has revision 1.
 
 use ratified_core::Write;
 use serde_json::{Value, json};
 
 use crate::support::{Driver, batch, begin, epoch, get, id_text, multi_client_batch, open, wire_response::txn_summary};
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
+/// Makes a `batch` request continue after a failed operation.
+const UNORDERED: bool = false;
 
 /// Builds the operation `name` on transaction `n`, with the fields of `extra`.
 fn op(name: &str, n: u64, extra: &Value) -> Value {
@@ -41,7 +61,7 @@ fn operations_see_earlier_ones_and_share_one_write() {
             op("begin", 2, &epoch(1)),
             op("abort", 2, &epoch(1)),
         ],
-        true,
+        ORDERED,
     ));
     assert_eq!(driver.take_response(ticket), None, "the response waits for the sync");
     assert_eq!(driver.machine.revision().0, 2, "the whole batch takes one revision");
@@ -83,12 +103,12 @@ fn partly_invalid_operations() -> Vec<Value> {
 #[test]
 fn ordered_batch_stops_at_the_first_failure() {
     let mut driver = Driver::opened();
-    let response = driver.call(batch("c", partly_invalid_operations(), true));
+    let response = driver.call(batch("c", partly_invalid_operations(), ORDERED));
     assert_eq!(results(&response.body), ["201 OPEN", "409 EPOCH_UNKNOWN"]);
     assert_eq!(response.field("stoppedAt"), 1);
     assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 OPEN", "earlier operations are not rolled back");
     assert_eq!(driver.call_read_only(get("c", 5)).summary(), "404 TXN_NOT_FOUND");
-    let response = driver.call_read_only(batch("c", partly_invalid_operations().split_off(2), true));
+    let response = driver.call_read_only(batch("c", partly_invalid_operations().split_off(2), ORDERED));
     assert_eq!(
         (results(&response.body), response.field("stoppedAt")),
         (vec!["400 INVALID_ARGUMENT".to_owned()], json!(0))
@@ -98,7 +118,7 @@ fn ordered_batch_stops_at_the_first_failure() {
 #[test]
 fn unordered_batch_continues_after_a_failure() {
     let mut driver = Driver::opened();
-    let response = driver.call(batch("c", partly_invalid_operations(), false));
+    let response = driver.call(batch("c", partly_invalid_operations(), UNORDERED));
     assert_eq!(
         results(&response.body),
         [
@@ -116,16 +136,19 @@ fn unordered_batch_continues_after_a_failure() {
 #[test]
 fn batch_of_an_unknown_client_is_rejected_as_a_whole() {
     let mut driver = Driver::opened();
-    assert_eq!(driver.call_read_only(batch("x", partly_invalid_operations(), false)).summary(), "404 CLIENT_NOT_FOUND");
-    assert_eq!(driver.call_read_only(batch("c", Vec::new(), true)).body, json!({"results": [], "stoppedAt": null}));
+    assert_eq!(
+        driver.call_read_only(batch("x", partly_invalid_operations(), UNORDERED)).summary(),
+        "404 CLIENT_NOT_FOUND"
+    );
+    assert_eq!(driver.call_read_only(batch("c", Vec::new(), ORDERED)).body, json!({"results": [], "stoppedAt": null}));
 }
 
 #[test]
 fn retried_batch_returns_the_outcome_and_writes_nothing() {
     let mut driver = Driver::opened();
     let items = || vec![op("begin", 1, &epoch(1)), op("commit", 1, &epoch(1))];
-    driver.call(batch("c", items(), true));
-    let response = driver.call_read_only(batch("c", items(), true));
+    driver.call(batch("c", items(), ORDERED));
+    let response = driver.call_read_only(batch("c", items(), ORDERED));
     let replayed = "200 COMMITTED CLIENT replayed preserved";
     assert_eq!(results(&response.body), [replayed, replayed]);
 }
@@ -134,11 +157,11 @@ fn retried_batch_returns_the_outcome_and_writes_nothing() {
 fn read_only_batch_waits_only_if_it_reads_unsynced_state() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &epoch(1)));
-    let ticket = driver.submit(batch("c", vec![op("get", 1, &json!({}))], true));
+    let ticket = driver.submit(batch("c", vec![op("get", 1, &json!({}))], ORDERED));
     assert!(driver.take_response(ticket).is_some());
     // This batch reads a transaction whose `begin` is not yet synced.
     driver.submit(begin("c", 2, &epoch(1)));
-    let ticket = driver.submit(batch("c", vec![op("get", 2, &json!({}))], true));
+    let ticket = driver.submit(batch("c", vec![op("get", 2, &json!({}))], ORDERED));
     assert_eq!(driver.take_response(ticket), None);
 }
 
@@ -152,7 +175,7 @@ fn batch_response_includes_at_most_one_mebibyte_of_payloads() {
         items.push(op("begin", n, &epoch(1)));
         items.push(op("prepare", n, &json!({"epoch": 1, "payload": payload})));
     }
-    let response = driver.call(batch("c", items, true));
+    let response = driver.call(batch("c", items, ORDERED));
     let prepare_result = |n: usize| response.body["results"][n * 2 - 1]["txn"].clone();
     assert_eq!(
         (prepare_result(16)["payload"].is_string(), prepare_result(17)["payloadOmitted"].clone()),

@@ -1,8 +1,21 @@
 //! Tests check-backs (Pulsar's PIP-31). A `prepare` can name a group of producers. If the transaction stays PREPARED,
 //! the group receives a *check* when it polls, and responds with COMMIT, ABORT or UNKNOWN.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls.
+//!
+//! In `respond_to_check("c", 1, "UNKNOWN", Some(2))`, group `g` responds to the second check of transaction 1. The last
+//! argument of `poll_checks` is the maximum number of checks to return.
 
 use ratified_core::{CheckBackEvent, Effect, Page, Request, StuckFilter, Sweep, Uptime};
 use ratified_protocol::{NameSet, Verdict};
@@ -12,6 +25,9 @@ use crate::support::{
     Driver, WireResponse, abort, accept, batch, begin, client, commit, epoch, get, id, id_text, open, participant,
     poll_checks, prepare, respond_to_check, text, with_wait,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 const NO_IDS: [u64; 0] = [];
 
@@ -75,7 +91,7 @@ fn poll_returns_at_most_the_requested_number_of_checks() {
         prepare["txnId"] = json!(id_text(n));
         [json!({"op": "begin", "txnId": id_text(n), "epoch": 1}), prepare]
     };
-    driver.call(batch("c", (1..=1001).flat_map(begin_and_prepare).collect(), true));
+    driver.call(batch("c", (1..=1001).flat_map(begin_and_prepare).collect(), ORDERED));
     driver.advance_time(100);
     assert_eq!(driver.call_read_only(poll_checks("g", None)).ids("checks").len(), 100);
     driver.advance_time(1000);

@@ -3,6 +3,17 @@
 //! A compaction *round* writes every record again, one page per step, so that a log store can delete its older files.
 //! The writes since the start of a round must therefore add up to the whole state, even if requests run in between.
 //! `support/mod.rs` describes the test driver.
+//!
+//! To read the tests:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
+//!   and `sync` makes that durable.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - The last argument of `open_with` is `create`: whether the client may be created.
+//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
+//!   tombstone.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +96,7 @@ fn round_writes_every_record_unchanged() {
         ("transaction", 2),
     ];
     assert_eq!(count_by_kind, expected.into());
+    // All records fit in one page. The second iteration shows that a new round starts from the beginning.
     for _ in 0..2 {
         assert!(!compact_one_page(&mut driver));
         let mut written = Disk::new();

@@ -1,8 +1,20 @@
 //! Tests when a response may be sent. Memory is ahead of the disk, so a response that reveals an unsynced change must
 //! wait for the sync, even if it is a rejection. A response that depends only on synced state must not wait.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
+//!   and `sync` makes that durable. `take_response` returns `None` while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - The last argument of `open_with` is `create`: whether the client may be created.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
+//! - `crash(n)` restarts with only the oldest `n` of the unsynced write batches.
+//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
+//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
+//!   tombstone.
 
 use ratified_core::{Limits, Page, Request, Sweep, TxnFilter};
 use ratified_protocol::Outcome::Committed;

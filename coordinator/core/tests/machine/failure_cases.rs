@@ -1,8 +1,20 @@
 //! Regression tests for failures that other systems have had, as far as the state machine alone can reproduce them.
 //! Case numbers such as F1 and Z1 refer to `tests/failure-cases.md` at the repository's root.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
+//!   removes outcomes and audit records by age; `Gc` removes outcomes by count.
+//! - Operator actions: `retire` stops transactions from waiting for a participant.
 
 use ratified_core::{Input, Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};

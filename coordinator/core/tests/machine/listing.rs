@@ -1,7 +1,19 @@
 //! Tests the listings of clients and transactions: their filters, their paging, and the caller's permissions.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
+//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
+//! - Operator actions: `forget` reduces a client to a tombstone.
+//!
+//! `page(4, token)` requests 4 items, starting after the page that returned `token`.
 
 use ratified_core::{ClientNames, Input, Limits, Page, Request, Sweep, TxnFilter};
 use ratified_protocol::{NamePattern, NameSet, TxnState};
@@ -11,6 +23,9 @@ use crate::support::{
     Driver, WireResponse, abort, batch, begin, client, commit, epoch, forget, get, id_text, list_clients,
     list_sink_clients, list_txns, open, page, prepare,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 fn in_state(state: TxnState) -> TxnFilter {
     TxnFilter { state: Some(state), ..TxnFilter::default() }
@@ -141,7 +156,7 @@ fn page_that_ends_with_the_last_item_has_no_token() {
 fn page_size_defaults_to_50_and_is_clamped() {
     let mut driver = Driver::opened_with(Limits { max_open_per_client: 2000, ..Limits::default() });
     let begins = (1..=1001).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    driver.call(batch("c", begins.collect(), true));
+    driver.call(batch("c", begins.collect(), ORDERED));
     let mut count_and_has_more = |size: Option<u64>| {
         let response = driver.call_read_only(list_txns(TxnFilter::default(), Page { size, token: None }));
         (response.ids("items").len(), next_page_token(&response).is_some())
@@ -169,7 +184,7 @@ fn invalid_page_token_is_rejected() {
 fn transaction_scan_stops_after_5000_entries_and_returns_a_token() {
     let mut driver = Driver::opened_with(Limits { max_open_per_client: 6000, ..Limits::default() });
     let begins = (1..=5001).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    driver.call(batch("c", begins.collect(), true));
+    driver.call(batch("c", begins.collect(), ORDERED));
     driver.call(prepare("c", 5001, &epoch(1)));
     let first = driver.call_read_only(list_txns(in_state(TxnState::Prepared), page(10, None)));
     assert_eq!(first.ids("items"), [] as [u64; 0]);
@@ -339,6 +354,9 @@ fn listing_is_filtered_by_permission_and_reports_when_items_may_be_hidden() {
         driver.call(begin(name, 2, &epoch(1)));
         driver.call(abort(name, 2, &epoch(1)));
     }
+    // `ClientNames::From(prefix)` selects the names that start with the prefix. `ClientNames::Of(sink)` selects the
+    // clients of a sink, which are named `<sink>.<digits>`. Each row below has the patterns that the caller may read,
+    // the selection, the expected names, and the expected `visible` field.
     let orders: &[&str] = &["orders.*"];
     let all = ClientNames::All;
     let sink = ClientNames::Of(client("orders"));

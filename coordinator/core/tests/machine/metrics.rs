@@ -2,6 +2,17 @@
 //!
 //! `Stats::decided` is indexed by outcome (committed, aborted), and then by end reason, starting with CLIENT. The
 //! *preserver* retains the outcomes of finished transactions. `support/mod.rs` describes the test driver.
+//!
+//! To read the tests:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
+//!   and `sync` makes that durable.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
+//!   removes outcomes and audit records by age.
+//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
 
 use ratified_core::{Gauges, Limits, Request, Stats, Sweep};
 use ratified_protocol::Outcome;

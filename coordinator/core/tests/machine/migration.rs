@@ -1,7 +1,14 @@
 //! Tests the migration between a single store and the partitions of a cluster: `StorePart::split` and `join`.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `begin("a", 1, ..)` begins transaction 1 of client `a` (a named writer).
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
+//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant.
 
 use ratified_core::{Limits, Record, StorePart};
 use ratified_protocol::Outcome;

@@ -1,8 +1,19 @@
 //! Tests `open`, which takes over a client with a new epoch, and `forget`, which reduces a client to a tombstone. The 2
 //! in `open("c", 2)` is the *incarnation*: an idempotency key that identifies one instance of a job.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
+//! - The last argument of `open_with` is `create`: whether the client may be created.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`.
+//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
+//! - Operator actions: `forget` reduces a client to a tombstone.
+//!
+//! A new incarnation gets the next epoch, and the current one again is a retry. The owner's name is
+//! `owner-<incarnation>`.
 
 use ratified_core::{Limits, Page, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -12,6 +23,9 @@ use crate::support::{
     Driver, abort, ack, batch, begin, commit, epoch, forget, get, id_text, list_clients, list_outcomes, open,
     open_with, open_with_generation, prepare,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 #[test]
 fn first_open_returns_epoch_1_and_no_history() {
@@ -194,7 +208,7 @@ fn open_aborts_in_id_order_and_reports_timeouts_as_timeouts() {
 fn open_returns_the_first_1000_unfinished_transactions_in_id_order() {
     let mut driver = Driver::opened_with(Limits { max_open_per_client: 2000, ..Limits::default() });
     let begins = (1..=1001).rev().map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    driver.call(batch("c", begins.collect(), true));
+    driver.call(batch("c", begins.collect(), ORDERED));
     let response = driver.call(open("c", 1));
     assert_eq!(response.ids("unfinished"), (1..=1000).collect::<Vec<_>>());
 }

@@ -1,8 +1,17 @@
 //! Tests the response to `commit`, `abort` and `get` in every state of a transaction. Each state is one *row* of three
 //! expected responses, in that order. Every row must also hold after a restart.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
+//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
 
 use ratified_core::Limits;
 use ratified_protocol::Outcome::{Aborted, Committed};

@@ -1,8 +1,20 @@
 //! Tests the requests that can have too much work for one step: `open`, `retire`, `forget`, and listing a client's
 //! outcomes. Each step handles one *page* of that work, so other requests can run in between.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
+//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age; `Calls` runs the next page of
+//!   an unfinished request.
+//! - Operator actions: `retire` stops transactions from waiting for a participant; `reinstate` allows that participant
+//!   again; `forget` reduces a client to a tombstone.
 
 use ratified_core::{Effect, Input, Limits, Request, Sweep, Ticket};
 use ratified_protocol::{Outcome, TxnState};
@@ -12,6 +24,9 @@ use crate::support::{
     Driver, WireResponse, ack, batch, begin, commit, epoch, forget, get, id_text, list_outcomes, open, prepare,
     register, reinstate, retire,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 const PAGE_SIZE: usize = 2;
 
@@ -23,7 +38,7 @@ fn with_small_pages() -> Driver {
 fn with_open_txns(count: u64, participants: &[&str]) -> Driver {
     let mut driver = with_small_pages();
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "participants": participants});
-    driver.call(batch("c", (1..=count).map(item).collect(), true));
+    driver.call(batch("c", (1..=count).map(item).collect(), ORDERED));
     driver
 }
 
@@ -232,7 +247,7 @@ fn forget_first_aborts_timed_out_transactions_one_page_per_step() {
     for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 1), (3, 1), (4, 2), (5, 2)] {
         let mut driver = with_small_pages();
         let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
-        driver.call(batch("c", (1..=count).map(item).collect(), true));
+        driver.call(batch("c", (1..=count).map(item).collect(), ORDERED));
         driver.advance_time(50);
         let (ticket, effects) = run_first_step(&mut driver, forget("c"));
         assert_eq!(aborted_ids(&effects), ids(1..=count.min(2)));
@@ -298,7 +313,7 @@ fn open_beyond_max_waiting_gets_429_but_completes_in_the_background() {
     let limits = Limits { page: PAGE_SIZE, max_waiting: 0, ..Limits::default() };
     let mut driver = Driver::opened_with(limits);
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1});
-    driver.call(batch("c", (1..=5).map(item).collect(), true));
+    driver.call(batch("c", (1..=5).map(item).collect(), ORDERED));
     let (ticket, _) = run_first_step(&mut driver, open("c", 2));
     assert_eq!(driver.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
     driver.finish_paged_requests();
@@ -312,7 +327,7 @@ fn open_beyond_max_waiting_gets_429_but_completes_in_the_background() {
 fn forget_beyond_max_waiting_gets_429_but_completes_in_the_background() {
     let mut driver = Driver::opened_with(Limits { page: PAGE_SIZE, max_waiting: 0, ..Limits::default() });
     let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
-    driver.call(batch("c", (1..=3).map(item).collect(), true));
+    driver.call(batch("c", (1..=3).map(item).collect(), ORDERED));
     driver.advance_time(50);
     let (ticket, _) = run_first_step(&mut driver, forget("c"));
     assert_eq!(driver.take_response(ticket).unwrap().summary(), "429 OVERLOADED");

@@ -1,8 +1,22 @@
 //! Tests participants, which poll for decisions, apply them and acknowledge them. Also tests `retire`, with which an
 //! operator stops transactions from waiting for a participant, and long polls (`waitMs`).
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - `crash(n)` restarts with only the oldest `n` of the unsynced write batches.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Gc`
+//!   removes outcomes by count.
+//! - Operator actions: `retire` stops transactions from waiting for a participant; `reinstate` allows that participant
+//!   again.
 
 use ratified_core::{Effect, Input, Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -12,6 +26,9 @@ use crate::support::{
     Driver, WireResponse, abort, ack, batch, begin, commit, epoch, get, id_text, open, poll_decisions, prepare,
     register, reinstate, retire, with_wait,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 /// Begins transactions 1 to `count` of client `c`, each with participant `p`.
 fn with_open_txns(count: u64) -> Driver {
@@ -101,7 +118,7 @@ fn poll_returns_at_most_1000_decisions_and_the_cursor_gets_the_rest() {
         begin["participants"] = json!(["p"]);
         begin
     };
-    driver.call(batch("c", (1..=1001).flat_map(|n| [begin(n), op("commit", n)]).collect(), true));
+    driver.call(batch("c", (1..=1001).flat_map(|n| [begin(n), op("commit", n)]).collect(), ORDERED));
     let response = driver.call(poll_decisions("p", None));
     assert_eq!(response.ids("decisions"), (1..=1000).collect::<Vec<_>>());
     assert_eq!(driver.call_read_only(poll_decisions("p", Some(&cursor(&response)))).ids("decisions"), [1001]);

@@ -2,8 +2,16 @@
 //! count (`Sweep::Gc`) and by age (`Sweep::Expiry`). The *watermark* is a client's greatest removed id. An absent id at
 //! or below it gets 410, because it may have been used, and one above it gets 404.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
+//!   tombstone.
 
 use ratified_core::{Key, Limits, Sweep, Write};
 use ratified_protocol::Outcome::{Aborted, Committed};

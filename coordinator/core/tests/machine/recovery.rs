@@ -1,8 +1,21 @@
 //! Tests recovery, which rebuilds the state machine from stored records after a restart. Decided transactions resume,
 //! timeouts start over, and inconsistent records make recovery fail.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls.
+//! - Operator actions: `retire` stops transactions from waiting for a participant.
+//!
+//! `recover(limits, 2, 50, records)` rebuilds a state machine from records, as the store's second start and at uptime
+//! 50 ms. It also returns the writes that recovery needs. The *watermark* (`evictedThrough`) is a client's greatest
+//! removed transaction id.
 
 use ratified_core::{
     ClientRecord, DecisionRecord, Key, LastCommittedRecord, Limits, Origin, OutcomeRecord, ParticipantEntry, Record,
@@ -15,6 +28,9 @@ use crate::support::{
     Driver, abort, ack, batch, begin, client, commit, epoch, get, id, id_text, incarnation, list_outcomes, open,
     participant, poll_decisions, prepare, recover, retire, text,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 /// Builds client `c` with these transactions, and retires a participant named `gone`:
 ///
@@ -146,7 +162,7 @@ fn sequence_numbers_and_epochs_continue_after_a_restart() {
 fn recovery_trims_outcomes_to_a_lowered_limit_and_raises_the_watermark() {
     let mut driver = Driver::opened();
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
-    driver.call(batch("c", (1..=9).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
+    driver.call(batch("c", (1..=9).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), ORDERED));
     driver.limits = Limits { persist_count: 2, max_outcomes_per_client: 3, ..driver.limits };
     driver.restart();
     let response = driver.call_read_only(list_outcomes("c"));
@@ -278,6 +294,7 @@ fn txn_with(n: u64, state: TxnState, change: impl FnOnce(&mut TransactionRecord)
     Record::Transaction(client("c"), id(n), record)
 }
 
+/// Returns the outcome record of transaction `n`, which was number `termination` to finish.
 fn outcome_of(n: u64, kind: Outcome, termination: u64) -> Record {
     Record::Outcome(client("c"), id(n), outcome_record(kind, termination))
 }

@@ -2,8 +2,22 @@
 //! the backup. A restore therefore skips ahead in epochs and ids, and keeps each client read-only until an operator
 //! accepts it. `open_restored` is an `open` from a caller that last used the lost store.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - The last argument of `open_with` is `create`: whether the client may be created.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - `try_crash(0)` restarts from `synced`, the records on disk, and returns any recovery error.
+//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
+//!
+//! A *store id* is `<cluster id>.<number of starts>`, and a restored store gets a new cluster id. Its *lineage* lists
+//! the stores that it replaces. Each start (a *load*) also draws a random *nonce*. Callers send the id and nonce that
+//! they last saw, so that a replaced store is detected.
 
 use ratified_core::{
     Key, Lineage, LineageFull, Page, Record, Request, Restoration, StuckFilter, Sweep, TransactionRecord,
@@ -16,6 +30,9 @@ use crate::support::{
     Driver, abort, accept, ack, batch, begin, client, commit, epoch, forget, get, id, id_text, incarnation, keep_alive,
     list_clients, open, open_restored, open_with, prepare, register, resolve, text,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 /// Builds client `c` with a transaction in each of these states: 1 COMMITTED, 2 ABORTED, 3 PREPARED with a timeout, 4
 /// OPEN, and 5 COMMITTING. Participant `q` has acknowledged transaction 5, and `p` has not.
@@ -69,7 +86,7 @@ fn unaccepted_client_reports_decisions_but_rejects_every_change() {
     ] {
         assert_eq!(driver.call_read_only(request.clone()).summary(), expected, "{request:?}");
     }
-    let response = driver.call_read_only(batch("c", vec![json!({"op": "commit", "txnId": id_text(3)})], true));
+    let response = driver.call_read_only(batch("c", vec![json!({"op": "commit", "txnId": id_text(3)})], ORDERED));
     assert_eq!(response.field("results")[0]["problem"]["code"], "STORE_RESTORED");
     assert_eq!(driver.call_read_only(list_clients(None, Page::default())).body["items"][0]["unaccepted"], true);
 }

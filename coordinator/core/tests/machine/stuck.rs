@@ -1,8 +1,20 @@
 //! Tests two listings for operators. `GET /v1/stuck` lists unfinished transactions, longest waiting first, with their
 //! owner and the operator's choices. `GET /v1/participants` lists the parties that must acknowledge decisions.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`.
+//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant;
+//!   `reinstate` allows that participant again.
+//!
+//! `list_stuck(600, "a", ..)` lists the transactions that have waited at least 600 ms, of clients whose names start
+//! with `a`. `page(1, token)` requests one item, starting after the page that returned `token`.
 
 use ratified_core::{Page, Request, StuckFilter};
 use ratified_protocol::{

@@ -1,8 +1,19 @@
 //! Tests the sweeps, which are periodic cleanups: they abort timed-out transactions, remove old outcomes, and reduce
 //! idle clients to tombstones. Also tests the races between a deadline and a request.
 //!
-//! `begin("c", 1, ..)` names client `c` and transaction 1. A `summary()` lists a response's status, error code,
-//! transaction state, end reason and flags. `support/mod.rs` describes the test driver.
+//! The tests use the driver in `support/mod.rs`:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
+//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
+//!   while a response is held back.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
+//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
+//!   response comes from its retained outcome.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
+//!   removes outcomes and audit records by age; `Gc` removes outcomes by count.
 
 use ratified_core::{Effect, Input, Limits, Sweep, Uptime};
 use ratified_protocol::Outcome::Aborted;
@@ -12,6 +23,9 @@ use crate::support::{
     Driver, abort, ack, batch, begin, commit, epoch, get, id_text, keep_alive, list_clients, list_outcomes, open, page,
     prepare,
 };
+
+/// Makes a `batch` request stop at its first failed operation.
+const ORDERED: bool = true;
 
 const TIMEOUT_MS: u64 = 1000;
 
@@ -148,7 +162,7 @@ fn sweep_handles_one_page_per_step_and_requests_another_step() {
     let mut driver = Driver::opened();
     // Transaction `n` times out at time `n`.
     let begins = (1..=300).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": n}));
-    driver.call(batch("c", begins.collect(), true));
+    driver.call(batch("c", begins.collect(), ORDERED));
     driver.advance_time(300);
     let effects = driver.step(Input::Sweep(Sweep::Timeouts));
     assert_eq!(effects.last(), Some(&Effect::SweepAgain(Sweep::Timeouts)));
@@ -171,7 +185,7 @@ fn sweep_handles_one_page_per_step_and_requests_another_step() {
 fn expiry_beyond_one_page_continues_in_the_next_step() {
     let mut driver = Driver::opened();
     let op = |op: &str, n: u64| json!({"op": op, "txnId": id_text(n), "epoch": 1});
-    driver.call(batch("c", (1..=257).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), true));
+    driver.call(batch("c", (1..=257).flat_map(|n| [op("begin", n), op("abort", n)]).collect(), ORDERED));
     driver.advance_time(Limits::default().persist_time_ms);
     assert_eq!(driver.sweep(Sweep::Expiry), 2);
     assert_eq!(driver.machine.stats().expired, 257);
@@ -181,7 +195,7 @@ fn expiry_beyond_one_page_continues_in_the_next_step() {
 fn sweep_has_no_effect_when_nothing_is_due() {
     let mut driver = Driver::opened();
     let begins = (1..=1000).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1}));
-    driver.call(batch("c", begins.collect(), true));
+    driver.call(batch("c", begins.collect(), ORDERED));
     let revision = driver.machine.revision();
     for sweep in Sweep::ALL {
         assert_eq!(driver.step(Input::Sweep(sweep)), []);

@@ -3,6 +3,10 @@
 //! A handler reads the state through `Step::state`. It changes the state through `Step::update`, which then logs the
 //! transitions and wakes the long polls that wait for them. A handler does no I/O: it appends responses and log events
 //! to a list of effects, which the server carries out.
+//!
+//! A long poll is *parked* until its event or its deadline. A *paged* request, such as an `open` that aborts many
+//! transactions, does one bounded page of work per step. A *ticket* is the server's id for a request, with which it
+//! routes the response. A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
 
 mod find_txn;
 mod listing;
@@ -166,7 +170,7 @@ impl<'a> Step<'a> {
         self.paged.pop()
     }
 
-    /// Schedules another step if any paged request is queued.
+    /// Schedules another step if any paged request is queued. `Sweep::Calls` is the input that runs their next page.
     pub(crate) fn schedule_paged(&mut self) {
         if !self.paged.is_empty() {
             self.sweep_again(Sweep::Calls);

@@ -2,6 +2,9 @@
 //!
 //! A caller whose response was lost sends the same request again. That retry changes nothing, and gets the outcome even
 //! if the caller's epoch has been fenced since. Handlers therefore call `replay_decision` before they check the epoch.
+//!
+//! A *revision* numbers a step of the state machine that changed stored data. A response is held until the revision
+//! that it depends on is durable.
 
 use ratified_protocol::{ClientName, Code, EndReason, Outcome, TxnId};
 

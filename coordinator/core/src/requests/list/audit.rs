@@ -124,6 +124,7 @@ fn audit_subject(record: &SubjectRecord) -> Subject {
     subject
 }
 
+/// Converts the stored identity of the operator (`ByRecord`: who the action was requested *by*) to its wire form.
 fn audit_actor(record: &ByRecord) -> AuditActor {
     let to_string = |text: &Option<ShortText>| text.clone().map(String::from);
     let mut actor = AuditActor::default();

@@ -1,6 +1,9 @@
 //! `GET /v1/clients`: lists clients, the named writers that own transactions, in name order.
 //!
 //! The listing includes the tombstones of forgotten clients. The page token is the last name scanned.
+//!
+//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
+//! is used twice.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -16,7 +19,9 @@ impl ClientNames {
     fn prefix(&self) -> Cow<'_, str> {
         match self {
             Self::All => Cow::Borrowed(""),
+            // `From` selects the names that start with a prefix. It is not a lower bound.
             Self::From(prefix) => Cow::Borrowed(prefix),
+            // `Of` selects the clients of one sink: `orders.0`, `orders.1` and so on for the sink `orders`.
             Self::Of(sink) => Cow::Owned(format!("{sink}.")),
         }
     }
@@ -57,7 +62,8 @@ impl Step<'_> {
         Ok(list_page(items, None, visible_patterns))
     }
 
-    /// Summarizes a client. An unknown client, as in a dry run of `accept`, appears as one that was never opened.
+    /// Summarizes a client. An unknown client appears as one that was never opened. That happens in a dry run of
+    /// `accept`, the operator action that makes a client writable after a restore, if the backup lacks the client.
     pub(crate) fn client_item(&self, name: &ClientName) -> ClientItem {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);

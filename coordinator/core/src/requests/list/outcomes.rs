@@ -2,6 +2,10 @@
 //!
 //! One response holds all of them. To avoid delaying other requests, `requests/paging.rs` collects them over several
 //! steps of the state machine.
+//!
+//! Here a *page* is the work of one step, not a part of the response. A *ticket* is the server's id for a request, with
+//! which it routes the response. A *revision* numbers a step of the state machine that changed stored data. A response
+//! is held until the revision that it depends on is durable.
 
 use std::{cmp::Reverse, ops::Bound};
 

@@ -2,6 +2,8 @@
 //!
 //! A participant, such as a sink, applies the outcomes of transactions and acknowledges them. It is listed if it is in
 //! an unfinished transaction, has polled recently, or has ever been retired. The page token is the last name returned.
+//!
+//! An operator *retires* a participant that is permanently gone, so that no transaction waits for it.
 
 use ratified_protocol::{List, NameSet, ParticipantItem, ParticipantName};
 

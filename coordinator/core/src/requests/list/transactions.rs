@@ -3,6 +3,9 @@
 //! It lists unfinished transactions, unless the filter's state is COMMITTED or ABORTED. Then it lists the recent
 //! outcomes that the preserver keeps. `visible` holds the clients that the caller has permission to see.
 //! The page token is `<client>,<id>` of the last transaction scanned.
+//!
+//! A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN. The listing aborts each
+//! stale transaction that it scans, so that none is reported as usable.
 
 use std::ops::Bound;
 
@@ -20,8 +23,10 @@ use crate::{
 const ONLY_ID_SEPARATOR: char = '=';
 
 impl Page {
-    /// Narrows a listing of transactions to one id. The id travels with the token, because [`TxnFilter`] cannot gain a
-    /// field without breaking its users.
+    /// Narrows a listing of transactions to one id.
+    ///
+    /// This reuses the `token` field for a second purpose: it becomes `<token>=<id>`, and the listing splits it again.
+    /// The id is really a filter, but [`TxnFilter`] cannot gain a field without breaking its users.
     #[must_use]
     pub fn only_txn(self, id: TxnId) -> Self {
         Self { token: Some(format!("{}{ONLY_ID_SEPARATOR}{id}", self.token.unwrap_or_default())), ..self }

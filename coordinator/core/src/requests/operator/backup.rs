@@ -1,4 +1,7 @@
 //! `backup`: records in the audit log that a backup has begun. The server writes the backup itself.
+//!
+//! The *subject* of this action is the whole store. The response reuses the audit listing's type, only to carry a
+//! cursor.
 
 use ratified_protocol::{AuditItem, Feed, OperatorActionKind, SubjectState};
 

@@ -1,6 +1,10 @@
 //! `resolve`: an operator forces the outcome of an undecided transaction.
 //!
 //! It needs no epoch. As with a client's commit or abort, repeating a decision succeeds and reversing one is rejected.
+//!
+//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
+//! request if the transaction has the opposite outcome, or is unknown. `check_accepted` rejects a client that is
+//! read-only because it was restored from a backup.
 
 use ratified_protocol::{
     ClientName, Code, EndReason, OperatorActionKind, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,

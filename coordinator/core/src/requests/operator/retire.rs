@@ -3,6 +3,10 @@
 //! 1. The participant is marked as retired, so that no new transaction can use it.
 //! 2. It is removed from its unfinished transactions, which stop waiting for its acknowledgement. This may take several
 //!    steps (`requests/paging.rs`), and the response follows the last one.
+//!
+//! A *membership* is the index entry for a participant in one unfinished transaction. A *page* is the bounded work of
+//! one step. `reinstate` is the operator action that reverses step 1. A *ticket* is the server's id for a request, with
+//! which it routes the response.
 
 use ratified_protocol::{ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, SubjectState, TxnId};
 

@@ -2,6 +2,9 @@
 //!
 //! Each item shows the transaction's owner, what it waits for, and the operator's choices with their consequences.
 //! The scan follows an index of [`TimedTxn`] keys: (waiting since, client, transaction id).
+//!
+//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. In a *direct commit*, one sink's
+//! own commit decides the outcome, and the coordinator only records it. That sink is the *deciding sink*.
 
 use std::ops::Bound;
 

@@ -1,4 +1,7 @@
 //! `abort`: decides that an OPEN or PREPARED transaction is aborted. A repeated abort gets the earlier outcome.
+//!
+//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
+//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{AbortRequest, ClientName, EndReason, Outcome, TxnId};
 

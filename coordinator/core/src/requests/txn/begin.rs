@@ -2,6 +2,10 @@
 //!
 //! An id identifies one transaction forever. A repeated `begin` therefore returns the existing transaction or its
 //! outcome, and never starts a second one.
+//!
+//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
+//! is used twice. A *retired* participant is one that an operator has declared permanently gone. The `replayed` flag
+//! marks the response to a retry.
 
 use ratified_protocol::{BeginRequest, ClientName, Code, TxnId};
 

@@ -2,6 +2,9 @@
 //!
 //! The transaction is then COMMITTING until each participant, such as a sink, has applied the decision and acknowledged
 //! it (`ack.rs`). Without participants, it is COMMITTED at once.
+//!
+//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
+//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, Code, CommitRequest, EndReason, Outcome, Payload, TxnId, TxnState};
 

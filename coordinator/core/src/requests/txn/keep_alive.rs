@@ -1,6 +1,9 @@
 //! `keep-alive`: restarts the timeout of an OPEN transaction. It has no effect on a PREPARED one.
 //!
 //! The new deadline is kept in memory only, because a restart gives every transaction a full timeout anyway.
+//!
+//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
+//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, EpochRequest, Outcome, TxnId, TxnState};
 

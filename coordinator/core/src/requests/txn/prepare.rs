@@ -2,6 +2,9 @@
 //!
 //! A PREPARED transaction survives a change of its client's epoch. The coordinator holds it until it is decided
 //! (Pulsar's PIP-31), and it times out only if the request sets `preparedTimeoutMs`.
+//!
+//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
+//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, Code, Outcome, PrepareRequest, TxnId, TxnState};
 

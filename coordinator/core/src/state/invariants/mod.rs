@@ -3,6 +3,12 @@
 //! Each function checks one property by scanning the whole state, and returns the location of the first violation.
 //! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds the
 //! outcomes of decided transactions. `state/mod.rs` describes the state itself.
+//!
+//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. A *forgotten* client is a
+//! tombstone: its history is deleted, and it remains only so that no epoch or transaction id is used twice. A client's
+//! *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id at or below
+//! it is reported as expired, because it may have been used. A client's *last commit* is its committed transaction with
+//! the greatest id.
 
 use ratified_protocol::{ClientName, Outcome, TxnId, TxnState};
 

@@ -1,5 +1,9 @@
 //! Tests that each invariant can fail. Each test corrupts one part of a valid state, and expects the invariant to
 //! report the location.
+//!
+//! The *preserver* keeps the outcomes of recently decided transactions, for retried requests. A *check-back* asks a
+//! group of producers for the outcome of a PREPARED transaction. A *tombstone* is what remains of a forgotten client.
+//! Counts such as `[1, 2, 1, 1]` are those of OPEN, PREPARED, COMMITTING and ABORTING transactions.
 
 use bytes::Bytes;
 use ratified_protocol::{
@@ -62,6 +66,7 @@ impl Driver {
         assert_eq!(rejection, None);
     }
 
+    /// Opens a client. Each new `incarnation` (the idempotency key of an `open`) raises the epoch by one.
     fn open(&mut self, client: &str, incarnation: u128) {
         let body = OpenRequest {
             incarnation: Incarnation::new(Uuid::from_u128(incarnation)),
@@ -72,6 +77,7 @@ impl Driver {
         self.send(Request::Open { client: name(client), body, by: None });
     }
 
+    /// Sends a call about transaction `n`. With a `wait_ms` above 0, a commit waits for its acknowledgements.
     fn call(&mut self, client: &str, n: u64, call: TxnCall, wait_ms: u64) {
         self.send(Request::Txn { client: name(client), txn_id: id(n), call, wait_ms });
     }
@@ -143,6 +149,7 @@ fn txn(state: &mut State, n: u64) -> &mut Transaction {
     client(state, "c").unfinished.get_mut(&id(n)).unwrap()
 }
 
+/// Returns an outcome that still awaits acknowledgements. `flushed` claims that it was written to the store.
 fn outcome_entry(outcome: Outcome, flushed: bool) -> OutcomeEntry {
     let end_reason = EndReason::Client;
     OutcomeEntry { outcome, end_reason, checkpoint_id: None, terminal: None, flushed, revision: Revision::default() }

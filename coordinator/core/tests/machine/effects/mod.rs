@@ -2,6 +2,20 @@
 //!
 //! A transaction has a transaction record until it finishes, and an outcome record afterwards. Most tests follow
 //! transaction 1 of client `c`, which begins at time 0 and changes at time 10. `support/mod.rs` describes the driver.
+//!
+//! To read the tests:
+//!
+//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
+//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
+//!   and `sync` makes that durable.
+//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
+//!   next epoch, and the current owner's number is a retry.
+//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
+//!   removes outcomes and audit records by age.
+//!
+//! A *revision* numbers a request that changed stored data, and a reply waits until its revision is durable. The
+//! initial `open` has revision 1. A *ticket* matches a reply to its request. The *watermark* (`evicted_through`) is a
+//! client's greatest removed transaction id.
 
 mod operator_actions;
 
@@ -130,6 +144,7 @@ fn ownership_event(revision: u64, epoch: u64, previous_owner: Option<&str>, even
     Effect::Ownership { after: Revision(revision), ownership }
 }
 
+/// Returns the event of an `open` that started `epoch`, which is logged once `revision` is synced.
 fn opened_event(revision: u64, epoch: u64, previous_owner: Option<&str>) -> Effect {
     ownership_event(revision, epoch, previous_owner, OwnershipEvent::Opened { generation: None })
 }
@@ -142,6 +157,7 @@ fn decided_record(state: TxnState, reason: EndReason) -> TransactionRecord {
     TransactionRecord { decision: Some(DecisionRecord { reason, number: 1 }), ..txn_record(state) }
 }
 
+/// Returns the write of transaction 1's outcome. `termination: 1` says that it is the first transaction to finish.
 fn put_outcome(outcome: Outcome, end_reason: EndReason, checkpoint: Option<u64>, end_ms: u64) -> Effect {
     let record = OutcomeRecord {
         outcome,

@@ -1,5 +1,12 @@
 //! Tests the exact effects of operator actions. Each action is logged, and its audit record is written in the same
 //! batch as its changes. The helpers are in `effects/mod.rs`.
+//!
+//! `assert_effects` runs a request, and compares its HTTP status and its effects: first the log events, then the
+//! writes. `with_open_txn(participants)` begins transaction 1 of client `c`, and advances the clock to 10. The request
+//! builders supply fixed reasons, such as "because" for `resolve`.
+//!
+//! `resolve` forces an outcome. `retire` stops transactions from waiting for a participant, and `reinstate` allows that
+//! participant again. `forget` reduces a client to a tombstone.
 
 use super::*;
 

@@ -3,6 +3,10 @@
 //!
 //! A command gives its transaction id and epoch relative to the client's current ones, so that most requests reach an
 //! existing transaction. `Run` in `mod.rs` turns them into absolute values.
+//!
+//! An *incarnation* identifies the process that sends an `open`. A *check-back* asks a group of producers for the
+//! outcome of a PREPARED transaction. An operator's `Forget` reduces a client to a tombstone. `Retire` stops
+//! transactions from waiting for a participant, and `Reinstate` allows it again.
 
 use proptest::prelude::*;
 use ratified_core::{Request, Sweep, TxnFilter};
@@ -55,6 +59,7 @@ pub(super) enum Op {
         number: u64,
     },
     Get,
+    /// Reads the transaction's retained outcome.
     Lookup,
 }
 
@@ -69,6 +74,7 @@ pub(super) enum Command {
         op: Op,
         wait_ms: u64,
     },
+    /// One request with several operations. If `ordered` is set, it stops at the first that fails.
     Batch {
         client: &'static str,
         epoch: EpochChoice,
@@ -97,8 +103,11 @@ pub(super) enum Command {
     ListClients,
     Sweep(Sweep),
     AdvanceTime(u64),
+    /// Ends the current write batch, without making it durable.
     Seal,
+    /// Makes the oldest sealed write batch durable.
     SyncOne,
+    /// Makes all sealed write batches durable.
     Sync,
     /// Crashes. At most this many of the unsynced batches survive.
     Crash(usize),

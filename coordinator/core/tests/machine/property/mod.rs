@@ -5,6 +5,18 @@
 //! - an immediate retry of a request changes nothing;
 //! - the store recovers from a crash at every batch boundary, however many of the unsynced batches are lost;
 //! - in the end, every transaction finishes unless it is PREPARED without a timeout.
+//!
+//! The driver (`support/mod.rs`) stands in for the server. A step changes memory only. *Sealing* ends a write batch,
+//! and *syncing* makes it durable and *releases* the responses that waited for it. A crash may lose any number of the
+//! newest unsynced batches. `Command::Batch` is unrelated to those: it is one request with several operations. The
+//! *revision* counts the steps that changed stored data.
+//!
+//! A *paged request* has too much work for one step, such as an `open` that aborts many transactions. It waits in a
+//! queue, and each `Sweep::Calls` step runs one more page of it. The other *sweeps* are periodic cleanups, such as
+//! timeouts and expiry.
+//!
+//! An operator's `forget` reduces a client to a *tombstone*, and `retire` stops transactions from waiting for a
+//! participant. An *incarnation* identifies the process that sends an `open`.
 
 mod commands;
 mod oracle;
@@ -116,6 +128,9 @@ impl Run {
             Command::Reinstate(participant) => self.send_other(support::reinstate(participant)),
             Command::ListTxns(state) => self.send_other(commands::list_txns_in_state(*state)),
             Command::ListClients => self.send_other(support::list_clients(None, support::page(10, None))),
+            // Runs the next page of a paged request. That may complete an earlier `forget`, so the step's checks need
+            // to know which clients may become tombstones. Without `SweepAgain`, the queue is empty and no `forget`
+            // remains.
             Command::Sweep(Sweep::Calls) => {
                 let effects =
                     self.step(Input::Sweep(Sweep::Calls), &StepInput::PagedRequests(self.pending_forgets.clone()));
@@ -130,8 +145,11 @@ impl Run {
             Command::Sync => while self.sync_one() {},
             Command::Crash(surviving_batches) => self.crash(*surviving_batches),
             Command::CrashTwice(first, second) => {
-                // The batches that the first recovery read are still unsynced, so the second crash can lose them.
+                // Simulates a second crash during recovery from the first. The first recovery reads `first` unsynced
+                // batches, but makes nothing durable before the second crash. It therefore runs on a clone that is
+                // discarded, only for the assertions inside `Driver::crash`.
                 self.driver.clone().crash(*first);
+                // The real driver takes the second crash, which can keep only batches that survived the first.
                 self.crash((*first).min(*second));
                 self.count("second crash");
             }
@@ -165,6 +183,7 @@ impl Run {
     fn send_txn_op(&mut self, name: &str, id_offset: i64, epoch_choice: EpochChoice, op: &Op, wait_ms: u64) {
         let key = self.txn_key(name, id_offset);
         let epoch = self.epoch(&key, epoch_choice);
+        // The outcome that an `ack` should name. It is arbitrary if the transaction is undecided.
         let decided = self.current.decided(&key).unwrap_or(Outcome::Committed);
         let mut request = op.request(name, id_number(&key.1.to_string()), epoch, decided);
         if op.can_wait() {
@@ -344,6 +363,8 @@ impl Run {
         for surviving_batches in 0..=self.driver.unsynced_batches() {
             let mut crashed = self.driver.clone();
             crashed.crash(surviving_batches);
+            // Only the assertions inside `record_durable` matter here. It runs on a discarded clone, because the real
+            // oracle must not remember a crash that did not happen.
             self.oracle.clone().record_durable(&Snapshot::of(crashed.synced.values()));
         }
     }
@@ -358,6 +379,7 @@ impl Run {
         self.current = Snapshot::of(&self.driver.machine.records());
         // A restart renews every timeout.
         self.deadlines.clear();
+        // Compared with an empty snapshot, every transaction has changed its state, so each gets a new deadline.
         self.update_deadlines(&Snapshot::default(), &StepInput::Other, &[]);
         self.oracle.record_durable(&Snapshot::of(self.driver.synced.values()));
         self.count("crash");
@@ -375,6 +397,7 @@ impl Run {
     /// Asserts that no client is needed to clean up. After the participants are retired, only PREPARED transactions
     /// without a timeout may remain, and only one commit of each client may outlive expiry.
     fn assert_everything_finishes(&mut self) {
+        // Restart, and keep every sealed batch.
         self.apply(&Command::Crash(usize::MAX));
         self.driver.advance_time(1_000_000);
         self.apply(&Command::Sweep(Sweep::Timeouts));
@@ -447,6 +470,9 @@ fn generated_cases_reach_every_rare_path_and_are_deterministic() {
         total
     };
     let coverage = run_first_cases(150);
+    // The labels are error codes, response summaries, and the events that `Run` counts. A summary has the status, the
+    // state, what decided the transaction, and two flags: `replayed` for a retry, and `preserved` for a response from a
+    // finished transaction's retained outcome. "a client shrunk" means that it became a tombstone.
     for label in [
         "INVALID_ARGUMENT",
         "TXN_NOT_FOUND",

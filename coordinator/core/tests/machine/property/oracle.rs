@@ -3,6 +3,10 @@
 //!
 //! For example, a transaction that was reported as committed must never be reported as aborted, and must stay on disk
 //! until its client's watermark (the greatest removed id) covers it.
+//!
+//! A *ticket* matches a response to its request. A response is *released* when the server would send it. An
+//! *incarnation* identifies the process that sent an `open`. A *check-back* asks a group of producers for the outcome
+//! of a PREPARED transaction. A client's *last commit* is its committed transaction with the greatest id.
 
 use std::collections::BTreeMap;
 

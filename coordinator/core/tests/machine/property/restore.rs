@@ -1,6 +1,9 @@
 //! A property test of backup and restore. It takes a backup after any command, and lets the original store run the
 //! remaining commands before it is lost. The restored store must not contradict a decision of the lost store, and must
 //! not reuse one of its epochs or transaction ids. `mod.rs` defines the commands' runner, `Run`.
+//!
+//! A restored client is read-only until an operator sends `accept`. `OpenRestored` is an `open` from a caller that last
+//! used the lost store.
 
 use super::*;
 use crate::support::{accept, begin, epoch, get};
@@ -24,6 +27,8 @@ fn check_restore(before_backup: &[Command], after_backup: &[Command]) -> usize {
     run.apply_all(before_backup);
     // A backup contains only durable data.
     run.apply_all(&[Command::Seal, Command::Sync]);
+    // The clone becomes the restored backup, while `run` continues as the store that is later lost. First let the clone
+    // complete any request that takes several steps.
     let mut restored = run.driver.clone();
     restored.finish_paged_requests();
     restored.restore();
@@ -51,6 +56,7 @@ fn check_restore(before_backup: &[Command], after_backup: &[Command]) -> usize {
     assert_no_contradiction(&mut restored);
     for (name, record) in &lost.clients {
         assert_eq!(restored.call(accept(name.as_str())).status, 200);
+        // Open the client as a new process (number 99, which no command uses), with permission to create it.
         let Request::Open { client, body, by } = support::open_with(name.as_str(), 99, true) else { unreachable!() };
         let opened = restored.call(Request::OpenRestored { client, body, by });
         if opened.body["code"] == "TOO_MANY_CLIENTS" {

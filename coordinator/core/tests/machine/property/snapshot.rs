@@ -1,5 +1,9 @@
 //! A view of the stored records, grouped by kind. The property tests inspect the state machine only through its
 //! records, so that they do not depend on its indexes or other internals.
+//!
+//! A transaction is *unfinished* until it is decided and every participant has acknowledged. Then an outcome record
+//! replaces it. A client's *last commit*, its committed transaction with the greatest id, is known even after that
+//! outcome is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //! changes. The checks use the step's input, its effects, and the records before and after it.
 //!
 //! A client's *watermark* is its greatest transaction id of which all records have been removed.
+//!
+//! Its *last commit* is its committed transaction with the greatest id. A *forgotten* client is a tombstone, left by an
+//! operator's `forget` or by the sweep of idle clients. A *check-back* asks a group of producers for the outcome of a
+//! PREPARED transaction. `Batch` is one request with several operations. A `TxnKey` is (client, transaction id).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,9 @@
 //! `requests.rs` builds requests: `begin("c", 1, &epoch(2))` begins transaction 1 of client `c` at epoch 2. Most tests
 //! compare a [`WireResponse::summary`], such as `200 COMMITTED CLIENT replayed preserved`. That example reads: status
 //! 200, state COMMITTED, decided by the client, a repeated request, and served from the retained outcome.
+//!
+//! A *revision* numbers a step that changed stored data, and each response waits until its revision is synced. A
+//! *ticket* matches a response to its request. An *incarnation* is the idempotency key of an `open`.
 
 pub(crate) mod requests;
 pub(crate) mod wire_response;
@@ -41,7 +44,7 @@ struct Batch {
 pub(crate) struct Driver {
     pub(crate) machine: StateMachine,
     pub(crate) limits: Limits,
-    /// How many times the store has been loaded, including the first start.
+    /// How many times a state machine has started on this store, including the first start.
     pub(crate) load_count: u64,
     /// The earlier stores that this one was restored from.
     pub(crate) lineage: Lineage,
@@ -224,7 +227,8 @@ impl Driver {
         self.take_response(ticket).unwrap()
     }
 
-    /// Runs the remaining steps of the large requests that work in pages, such as an `open` with much to abort.
+    /// Runs the remaining steps of the *paged requests*, which have too much work for one step, such as an `open` with
+    /// much to abort. Each `Sweep::Calls` runs one more page, and emits `SweepAgain` while pages remain.
     pub(crate) fn finish_paged_requests(&mut self) {
         while self.step(Input::Sweep(Sweep::Calls)).contains(&Effect::SweepAgain(Sweep::Calls)) {}
     }
@@ -309,6 +313,7 @@ impl Driver {
     pub(crate) fn restore(&mut self) {
         self.seal();
         self.sync();
+        // A store id is a UUID and a number of starts. The first lost store gets UUID 1, the second UUID 2, and so on.
         let lost_store = StoreId::new(Uuid::from_u128(self.lineage.stores().len() as u128 + 1), self.load_count);
         let lineage = self.lineage.clone();
         let wall = self.now().wall;

@@ -181,6 +181,7 @@ pub(crate) fn batch(name: &str, operations: Vec<Value>, ordered: bool) -> Reques
     Request::Batch { client: client(name), items, ordered }
 }
 
+/// Builds a batch whose operations each name their own client. `Request::Many` is that kind of batch.
 pub(crate) fn multi_client_batch(operations: Vec<Value>) -> Request {
     Request::Many { items: operations.into_iter().map(ManyItem::parse).collect() }
 }
@@ -190,10 +191,12 @@ pub(crate) fn poll_decisions(participant_name: &str, after: Option<&str>) -> Req
     Request::Decisions { participant: participant(participant_name), after: after.map(str::to_owned), wait_ms: 0 }
 }
 
+/// Builds the operator action that stops transactions from waiting for a participant.
 pub(crate) fn retire(participant_name: &str) -> Request {
     operate(OperatorAction::Retire(participant(participant_name)), "gone")
 }
 
+/// Builds the operator action that lets new transactions use a retired participant again.
 pub(crate) fn reinstate(participant_name: &str) -> Request {
     operate(OperatorAction::Reinstate(participant(participant_name)), "back")
 }
@@ -208,16 +211,18 @@ pub(crate) fn lookup(name: &str, n: u64) -> Request {
     Request::PreserverLookup { client: client(name), txn_id: id(n) }
 }
 
+/// Builds the operator action that deletes a client's history, and leaves only a tombstone.
 pub(crate) fn forget(name: &str) -> Request {
     operate(OperatorAction::Forget(client(name)), "over")
 }
 
 pub(crate) fn list_clients(prefix: Option<&str>, page: Page) -> Request {
+    // `From` selects the names that start with the prefix.
     let names = prefix.map_or(ClientNames::All, |prefix| ClientNames::From(prefix.to_owned()));
     Request::Clients { names, visible: NameSet::all(), page }
 }
 
-/// Builds a request for the clients of a sink, which are named `<sink>.<digits>`.
+/// Builds a request for the clients of a sink, which are named `<sink>.<digits>`. `Of` selects those.
 pub(crate) fn list_sink_clients(sink: &str, page: Page) -> Request {
     Request::Clients { names: ClientNames::Of(client(sink)), visible: NameSet::all(), page }
 }

@@ -1,4 +1,8 @@
 //! Converts the state machine's responses to the form that a caller sees: an HTTP status and a JSON body.
+//!
+//! `Answer` is the state machine's response type. `Batch` and `Many` respond to a batch for one client and for several.
+//! `Preserver` lists a client's retained outcomes, and `Preserved` is one of them. A *ticket* matches a response to its
+//! request. A *revision* numbers the change that must be durable before the response is sent.
 
 use std::fmt;
 
