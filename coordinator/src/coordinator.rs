@@ -5,6 +5,9 @@
 //! 2. Load and serve. A store in a data directory or in PostgreSQL is one partition, which runs on its own thread
 //!    (`partitions/run.rs`). With etcd, a cluster node claims and runs partitions instead (`cluster/node.rs`).
 //! 3. Stop. [`Handle::shutdown`] rejects new requests, and waits for the writers and then for open connections.
+//!
+//! The *store* is the durable storage. A *partition* is a set of clients with its own state machine, and its *writer*
+//! is the thread that runs it. In a cluster, a node *claims* a partition in etcd to become its only owner.
 
 use std::{io, net::SocketAddr, pin::Pin, sync::Arc, thread, time::Duration};
 
@@ -116,7 +119,7 @@ impl Coordinator {
     /// # Errors
     /// See [`StartError`].
     pub async fn listen_with(config: Config, store: Box<dyn Store>) -> Result<Handle, StartError> {
-        let (handle, components) = Components::start(&config, Partitions::ONE, None).await?;
+        let (handle, components) = Components::start(&config, Partitions::ONE, /* forwarder */ None).await?;
         components.spawn_partition(config, store)?;
         Ok(handle)
     }
@@ -126,7 +129,7 @@ impl Coordinator {
         use crate::store::postgres::{PostgresOptions, PostgresStore};
 
         let mut store = PostgresStore::new(PostgresOptions::new(&config)?)?;
-        let (handle, components) = Components::start(&config, Partitions::ONE, None).await?;
+        let (handle, components) = Components::start(&config, Partitions::ONE, /* forwarder */ None).await?;
         tracing::info!("connecting to {}", store.location());
         store.retry_until_stopped(handle.stop.subscribe(), handle.shutdown_timeout);
         // The store retries through an outage and decides when to give up, so the writer's own timeout is disabled.
@@ -157,6 +160,7 @@ impl Coordinator {
         let peer_client = peer_client.map_err(|e| start_error(e.into()))?;
         frontend.enable_forwarding(peer_client, config.etcd.peers.clone());
         let node = Node::new(config, url, partition_table, metrics, handle.stop.subscribe()).map_err(start_error)?;
+        // The gateway is the etcd client. Storing it here lets the reloader refresh its TLS files.
         credentials.etcd.get_or_init(|| node.gateway());
         tokio::spawn(async move {
             let on_joined = || drop(phase.send_replace(Phase::Serving));
@@ -220,7 +224,7 @@ impl Components {
         };
         let partition_table = PartitionTable::new(partitions);
         let metrics = Arc::new(Metrics::with_routes(route_labels()));
-        metrics.record_reload(true);
+        metrics.record_reload(/* is_success */ true);
         report_config_warnings(config, local_addr, &metrics);
         let frontend = Frontend::with_partitions(config, partition_table.clone(), credentials.clone(), metrics.clone());
         if let Some(url) = &config.otlp_endpoint {

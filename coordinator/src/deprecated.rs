@@ -1,4 +1,7 @@
 //! Names and module paths of earlier releases.
+//!
+//! Each item only forwards to its replacement, which has the documentation. The old paths are hidden from the
+//! documentation unless `--cfg released_paths` is set, as it is by the check that every released path still exists.
 
 use std::sync::Arc;
 

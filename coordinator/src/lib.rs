@@ -13,8 +13,9 @@
 //! # }
 //! ```
 
-// A *client* is a named writer, like Kafka's transactional id. A *partition* is a set of clients with its own store,
-// state machine and writer. Only a cluster has more than one.
+// A *client* is a named producer of transactions, like Kafka's transactional id. A *partition* is a set of clients with
+// its own store (durable storage), state machine and writer. The *writer* is the thread that runs the state machine,
+// and the *inbox* is its request queue. Only a cluster has more than one partition.
 //
 // The path of one request, such as a commit:
 //
@@ -89,6 +90,6 @@ pub use reload::Reloader;
 pub use systemd::Supervisor;
 pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, print_exit_message};
 
-// Names of earlier releases.
+// Names of earlier releases. Only the check of released paths sets `released_paths`, to see them in rustdoc's output.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use self::print_exit_message as say_last;

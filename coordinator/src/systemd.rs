@@ -2,6 +2,8 @@
 //!
 //! Any supervisor that sets `NOTIFY_SOCKET` receives these messages. The example unit's 30-second watchdog restarts a
 //! stalled writer. A slow disk is governed by `storage_timeout_ms` instead.
+//!
+//! The *writer* is the thread that runs the coordinator's state machine. If it stalls, no request completes.
 
 use std::{
     env,

@@ -1,6 +1,8 @@
 //! The per-caller rate limit, `requests_per_second` in `token_file`.
 //!
-//! It uses the generic cell rate algorithm, which behaves like a token bucket that holds one second of requests.
+//! It behaves like a token bucket that holds one second of requests. Instead of a token count, it stores the time at
+//! which the bucket is full again (the generic cell rate algorithm). Each request moves that time forward, and is
+//! rejected if that would put it more than a second ahead.
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -41,6 +43,7 @@ mod tests {
     fn allows_a_burst_of_one_second_and_refills_evenly() {
         let limit = RateLimit::new(4);
         let start = Instant::now();
+        // Tries nine requests at one instant, more than the bucket holds, and counts those that are allowed.
         let admitted_at =
             |millis: u64| (0..9).filter(|_| limit.try_acquire(start + Duration::from_millis(millis))).count();
         assert_eq!(

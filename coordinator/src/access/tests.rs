@@ -6,6 +6,7 @@ use ratified_protocol::{RequestedAccess, encode_token};
 
 use super::{token_file::token_hash_hex, *};
 
+/// Returns a well-formed token. Different numbers give different tokens.
 fn token(number: u8) -> String {
     encode_token(&[number; 32])
 }

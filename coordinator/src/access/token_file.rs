@@ -193,6 +193,7 @@ impl TokenFile {
         };
         let deserializer = toml::Deserializer::parse(text).map_err(|e| error_at(e.span(), "TOML", e.message()))?;
         let document: Document = serde_path_to_error::deserialize(deserializer).map_err(|e| {
+            // `Spanned` adds a private field of its own to the path, which would mean nothing to the operator.
             let field = e.path().to_string().replace(".$__serde_spanned_private_value", "");
             error_at(e.inner().span(), &field, e.inner().message())
         })?;

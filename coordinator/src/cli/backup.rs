@@ -1,4 +1,7 @@
 //! `ratifyd restore` and `ratifyd check-store`. Both work on files, without a running coordinator.
+//!
+//! A backup can be older than the output that jobs have already committed. After a restore, each *client* (the name
+//! under which a job commits) is therefore blocked until an operator *accepts* it with `ratify accept`.
 
 use std::{path::Path, process::ExitCode};
 

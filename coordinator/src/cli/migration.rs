@@ -1,5 +1,9 @@
 //! `ratifyd move`, which migrates a store, and `ratifyd accept-restore`, which resumes a store after etcd or PostgreSQL
 //! has lost writes. The library's `migration` module does the work. This file prints the progress and the result.
+//!
+//! The command and the library's released names say *move* for a migration. `accept-restore` confirms the loss of
+//! writes for the whole store. `ratify accept` is a later step, which unblocks one client (a job's name for its
+//! transactions).
 
 use std::{
     process::ExitCode,
@@ -102,7 +106,8 @@ fn run_with_progress(
         let is_due = last_printed.is_none_or(|(step, at)| step != progress.step || at.elapsed() >= PROGRESS_INTERVAL);
         if is_due {
             last_printed = Some((progress.step, Instant::now()));
-            // While connecting, name the endpoints, so that the operator can spot a wrong address.
+            // `Step::Reach` is the step that connects to etcd. Name the endpoints, so that the operator can spot a
+            // wrong address.
             let suffix = if progress.step == Step::Reach { format!(" ({endpoints})") } else { String::new() };
             print_exit_message(&format!("ratifyd: {progress}{suffix}"));
         }

@@ -1,6 +1,9 @@
 //! Directs `ratifyd move` and `ratifyd accept-restore` to the *remote store*, which is etcd or PostgreSQL.
 //!
 //! The library's etcd functions are async and run on the given runtime. Its PostgreSQL functions block.
+//!
+//! `move` migrates the coordinator's data between a local directory and that store. `accept-restore` resumes after that
+//! store has lost writes. `MoveError` is the error of both.
 
 #[cfg(feature = "postgres")]
 use ratified_coordinator::migration::postgres;

@@ -1,4 +1,8 @@
 //! The settings for `store = "etcd"`, in which several coordinators form a cluster and share the store's partitions.
+//!
+//! A *client* is a named producer of transactions, and a *partition* is a set of clients that one coordinator owns at a
+//! time. Each partition appends its changes to a log in etcd. Compacting that log, which the key `fold_log_bytes` calls
+//! folding, is separate from etcd's compaction of its own history.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

@@ -6,6 +6,10 @@
 //!
 //! `etcd.rs`, `postgres.rs` and `tls.rs` define the settings for those subjects. `endpoint.rs` and `server_name.rs`
 //! define value types that are validated when parsed.
+//!
+//! The *store* is the coordinator's durable storage, and the *writer* is the thread that applies requests and writes to
+//! it. An *outcome* is the retained result of a finished transaction. In `max_batch_body_bytes`, a *batch* is one HTTP
+//! request with many operations. In the other keys, it is one durable write that holds many requests.
 
 mod endpoint;
 mod etcd;

@@ -9,6 +9,10 @@
 //!
 //! The first step that fails determines the error. This layer decides nothing about transactions: the state machine
 //! does, after step 6.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. Outside a cluster, there is only one. The *writer* is the thread that applies a partition's requests to its
+//! state machine and makes the changes durable.
 
 use std::time::Instant;
 
@@ -51,7 +55,8 @@ pub(super) async fn handle_request(frontend: &Frontend, forwarder: Option<Forwar
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let mut body = IncomingBody::new(&parts.headers, body);
-    // `label_index` is a position in `route_match::route_labels`.
+    // `label_index` selects the `route` label under which the metrics count the response. The labels are each API path
+    // in the order of `RESOURCES`, then one for all dashboard files, then one for unknown paths.
     let (label_index, response) = match RouteMatch::find(parts.uri.path()) {
         Some(matched) => {
             let result = serve_api(frontend, forwarder, &matched, &parts, &mut body).await;
@@ -149,6 +154,8 @@ async fn serve_api(
     params.caller = caller.name().cloned();
     let trace = trace_context::parent(parts).map(TraceParent::trace_id);
     params.trace = trace;
+    // The `Ratified-Known` header names the store that the caller last used. The handler rejects the request if the
+    // store was replaced or rolled back since then.
     let known_store = match route.handler {
         Handler::StateMachine(_) | Handler::Monitoring(_) | Handler::Backup => known_store::parse(&parts.headers)?,
         Handler::ServerInfo(_) => None,
@@ -180,8 +187,10 @@ async fn serve_api(
     if let Some(rejection) = forwarding::reject_if_forwarded(&parts.headers) {
         return Ok(rejection);
     }
+    // The first bytes of a body count against no memory limit, so that large uploads cannot crowd out small requests.
     let queue_bytes = body.bytes.len().saturating_sub(UNCOUNTED_BODY_BYTES);
-    // Release the body budget. From here on, the request counts against the queue's limit instead.
+    // Dropping the body returns its share of the memory limit for bodies that are being received. From here on,
+    // `queue_bytes` counts against the limit of the writer's queue instead.
     drop(body);
     let partition = frontend.serving_partition(Partition::FIRST)?;
     Ok(execute(frontend, &partition, known_store, sender, request, queue_bytes).await?)

@@ -87,6 +87,8 @@ fn openapi_and_route_table_accept_the_same_parameters() {
             path.split('/').filter_map(|s| Some(s.strip_prefix('{')?.strip_suffix('}')?.to_owned())).collect();
         assert_eq!(names_in("path"), segments, "{name}");
         assert_eq!(operation["requestBody"].is_object(), route.body != BodyKind::Empty, "{name}");
+        // A route that uses the store accepts `Ratified-Known`, which names the store that the caller last used. It
+        // fails with `STORE_CHANGED` if that store was replaced or rolled back.
         let uses_store = !matches!(route.handler, Handler::ServerInfo(_));
         let header = BTreeSet::from_iter(uses_store.then(|| "Ratified-Known".to_owned()));
         assert_eq!(names_in("header"), header, "{name}");

@@ -1,5 +1,9 @@
 //! The HTTP API.
 //!
+//! `Frontend` is the state that all handlers share. A *client* is a named producer of transactions, like a Kafka
+//! transactional id, and its *epoch* fences the processes that had it open before. A *partition* is a set of clients
+//! with its own *store* (durable storage) and *writer* (the thread that runs its state machine).
+//!
 //! # The path of a request
 //!
 //! 1. `listener/` accepts the connection, completes the TLS handshake and reads the request's head.
@@ -9,8 +13,9 @@
 //! 5. In a cluster, `forwarding/` sends the request to the owner of its partition, or to all owners.
 //! 6. `handlers/submit.rs` queues it for the partition's writer, and turns the result into a response.
 //!
-//! A module imports only from those after it: `listener`, `dispatch`, `forwarding`, `route_match`, `routes`,
-//! `handlers`, `middleware`, `frontend` (the state that handlers share), `response`, `request`, `connection`.
+//! The steps above give the order at run time. Imports follow a separate order, in which a module may import only from
+//! the modules to its right: `listener`, `dispatch`, `forwarding`, `route_match`, `routes`, `handlers`, `middleware`,
+//! `frontend`, `response`, `request`, `connection`.
 //!
 //! # Validation order
 //!
@@ -19,7 +24,7 @@
 //! 1. The route, then `Origin` and `Host`, then the credential and its rate limit.
 //! 2. The names in the path, query and headers, then the caller's permissions on them.
 //! 3. The body's size, media type and fields, then the caller's permissions on the names in it.
-//! 4. Whether the store is loaded, then whether it is the store that the caller expects.
+//! 4. Whether the store is loaded, then whether it is the store that the caller last used (`Ratified-Known` header).
 //! 5. In the state machine: the client, an outcome that is already decided, a restore that no operator has accepted,
 //!    whether the transaction exists, the epoch, the transaction's state, and the limits.
 //!
@@ -79,7 +84,9 @@ impl Frontend {
     }
 
     /// Returns a router that serves the API and the dashboard on any listener.
-    #[inline] // Compiled only by the programs that call it.
+    // `#[inline]` is here to shorten builds. An inline function is compiled in the crates that call it, so a program
+    // that uses the coordinator's own listener, such as `ratifyd`, does not compile this router.
+    #[inline]
     pub fn router(&self) -> Router {
         let frontend = self.clone();
         Router::new().fallback(async move |request: Request| dispatch::handle_request(&frontend, None, request).await)

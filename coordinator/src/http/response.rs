@@ -63,6 +63,7 @@ pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body:
 pub(crate) fn closed_problem(code: Code) -> Problem {
     let detail = match code {
         Code::ShuttingDown => "the coordinator is shutting down; retry the same request",
+        // The preserver keeps the outcomes of finished transactions, so that a retry gets the same result.
         Code::TransactionPreserverClosed => {
             "the decision is durable, but the store failed before preserving the outcome; retry the same request"
         }

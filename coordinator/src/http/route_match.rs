@@ -54,7 +54,9 @@ fn percent_decode<'a>(name: &str, value: &'a str) -> Result<Cow<'a, str>, Proble
 
 /// Returns the route labels of the HTTP metrics: each API path, then one label for all dashboard files.
 ///
-/// The index after the last label stands for requests that match no path.
+/// The metrics count a request under a position in this list. For an API request, that is `RouteMatch::index`, because
+/// the labels are in the order of the route table. For a dashboard file, it is `RESOURCES.len()`. The metrics append
+/// one more label of their own, `none`, so a request that matches no path uses `route_labels().count()`.
 pub(crate) fn route_labels() -> impl Iterator<Item = &'static str> {
     RESOURCES.iter().map(|resource| resource.path).chain([ui::PATH])
 }
@@ -66,6 +68,7 @@ mod tests {
     #[test]
     fn only_the_paths_in_the_route_table_match() {
         for (index, resource) in RESOURCES.iter().enumerate() {
+            // Removing the braces turns each placeholder into a value: `/v1/preserver/clientName`.
             let path = resource.path.replace(['{', '}'], "");
             assert_eq!(RouteMatch::find(&path).map(|found| found.index), Some(index), "{path}");
             assert!(RouteMatch::find(&format!("{path}/")).is_none(), "{path}/");

@@ -1,6 +1,15 @@
 //! The route table: every path and method of the API, with its permission, parameters, body kind and handler.
 //!
 //! `dispatch.rs` validates each request against its entry. `http_tests.rs` checks the table against `openapi.json`.
+//!
+//! The paths use these terms:
+//!
+//! - A *client* is a named producer of transactions, like a Kafka transactional id.
+//! - A *participant* is a service that fetches a transaction's decision, applies it and acknowledges it.
+//! - A *check* is the coordinator's request to a *group* of producers for the outcome of a prepared transaction.
+//! - The *preserver* keeps the outcomes of finished transactions.
+//! - Operators `resolve` (commit or abort) a transaction, `forget` (delete) a client, `accept` (unblock) a client after
+//!   a restore, and `retire` (stop waiting for) or `reinstate` a participant.
 
 use ratified_core::Request;
 use ratified_protocol::Problem;

@@ -2,6 +2,9 @@
 //!
 //! The numbers come from the *writer*, the thread that runs a partition's state machine. A background task
 //! (`http/frontend/overview_sampler.rs`) samples them, and each sample becomes one point of the series.
+//!
+//! A `Point` describes one sampling interval. `Gauges::live` counts the unfinished transactions by state, and
+//! `Gauges::preserved` the retained outcomes of finished ones. A *tombstone* is what remains of a deleted client.
 
 use std::{
     collections::VecDeque,

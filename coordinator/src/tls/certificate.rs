@@ -124,6 +124,7 @@ impl<'a> DerElement<'a> {
 /// Converts an ASN.1 `UTCTime` (`YYMMDDhhmmssZ`, for 1950 to 2049) or `GeneralizedTime` (`YYYYMMDDhhmmssZ`).
 fn unix_seconds(tag: u8, text: &str) -> Option<u64> {
     const UTC_TIME_TAG: u8 = 0x17;
+    // Expand a two-digit year. Comparing the text with "50" compares its first two digits, which are the year.
     let text = match tag {
         UTC_TIME_TAG if text < "50" => format!("20{text}"),
         UTC_TIME_TAG => format!("19{text}"),
@@ -147,6 +148,7 @@ mod tests {
 
     #[test]
     fn parses_both_certificate_time_formats() {
+        // 0x17 is the tag of `UTCTime`, and 0x18 that of `GeneralizedTime`.
         assert_eq!(unix_seconds(0x17, "270131000000Z"), Some(1_801_353_600));
         assert_eq!(unix_seconds(0x17, "700101000001Z"), Some(1));
         assert_eq!(unix_seconds(0x18, "20500101000000Z"), Some(2_524_608_000));

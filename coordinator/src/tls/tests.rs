@@ -63,6 +63,7 @@ fn load_errors_name_the_config_key_and_hide_the_private_key() {
 fn names_and_expiry_are_read_from_the_certificate() {
     let tls = ServerTls::load(&Fixture::new().config).unwrap().unwrap();
     assert!(tls.has_name("ratifyd.example") && !tls.has_name("own"), "only subject alternative names count");
+    // The test CA's certificates expire on 2050-01-01.
     assert_eq!(tls.certificate_expiry(), Some(2_524_608_000));
 }
 

@@ -1,4 +1,7 @@
 //! The `store` key, and the keys for `store = "etcd"`. Each description is the key's help text.
+//!
+//! The coordinators of a cluster divide the clients (named producers of transactions) into *partitions*. Each partition
+//! has one owner at a time, and a log of its changes in etcd. To *fold* that log is to compact it.
 
 use ratified_cluster::Partitions;
 use ratified_protocol::MAX_PARTITIONS;

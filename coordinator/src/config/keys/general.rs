@@ -1,6 +1,13 @@
 //! The keys for the listeners, TLS, the data directory, retention, limits and telemetry.
 //!
 //! Each description is the key's help text. `mod.rs` defines the kinds of key and the `integer!` macro.
+//!
+//! A *client* is a named producer of transactions, like a Kafka transactional id. An *outcome* is the retained result
+//! of a finished transaction, and a *tombstone* is what remains of a deleted client. The *writer* is the thread that
+//! applies requests and makes them durable. The `transaction_meta_*` keys take their names from Pulsar's PIP-255.
+//!
+//! *Batch* has two meanings in key names. In `max_batch_body_bytes`, it is one HTTP request with many operations. In
+//! `max_batch_requests` and `max_batch_bytes`, it is one durable write that holds many requests.
 
 use super::{Key, Kind};
 use crate::config::{ClientAuth, TlsVersion};

@@ -119,6 +119,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Key> {
 /// Returns the name of each store that has its own keys, with those of its keys that differ from their defaults.
 pub(super) fn changed_keys_by_store(config: &Config) -> [(&'static str, Vec<&'static str>); 2] {
     let defaults = Config::default();
+    // The key `store` is listed among the etcd keys, but applies to every store.
     let is_changed = |key: &&Key| key.name != "store" && key.value(config) != key.value(&defaults);
     let changed = |keys: &'static [Key]| keys.iter().filter(is_changed).map(|key| key.name).collect();
     [("etcd", changed(etcd::ETCD_KEYS)), ("postgres", changed(postgres::POSTGRES_KEYS))]

@@ -1,6 +1,7 @@
 //! A limit per remote address, so that one host cannot use up a shared resource.
 //!
-//! The listener uses it for connections, and the body budget for memory.
+//! The unit is up to the user of the limit. The listener has one that counts connections, and `BodyBudget` has one that
+//! counts the kibibytes of request bodies that are being received.
 
 use std::{
     collections::HashMap,

@@ -1,8 +1,13 @@
-//! The values that describe one accepted connection. The listener creates these values, and middleware reads them.
+//! Bookkeeping for accepted connections, which the listener and the request handling share.
+//!
+//! For each connection:
 //!
 //! - `info.rs`: the caller's address and certificate, attached to each request.
 //! - `state.rs`: whether a request is running, which decides how the connection may be closed.
-//! - `address_limit.rs`: limits per remote address, for connections and for body memory.
+//!
+//! Across all connections from one remote address:
+//!
+//! - `address_limit.rs`: a limit on their number, or on the memory that their request bodies use.
 
 mod address_limit;
 mod info;

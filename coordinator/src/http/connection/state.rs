@@ -59,7 +59,8 @@ impl ConnectionState {
     }
 }
 
-/// A response extension for a body that is produced while it is sent. Such a body calls
-/// [`ConnectionState::mark_responded`] itself, when it ends.
+/// Marks a response whose body is produced while it is sent, such as a backup. Normally the listener calls
+/// [`ConnectionState::mark_responded`] when the handler returns. For a response with this extension it does not, and
+/// the body makes that call when it ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamedBody;

@@ -2,6 +2,15 @@
 //!
 //! Each partition has its own numbered log of operator actions. This file reads a page from each, has `audit_rows.rs`
 //! merge them, and computes where each partition's next read starts.
+//!
+//! A position in one partition's log is a record number. A *cursor* is the position after which a forward read
+//! continues, and a *page token* is the position before which a backward read continues. The caller gets one string
+//! that holds a position for each partition.
+//!
+//! One action can leave a record, or *copy*, in every partition. The merged log shows these copies as one row.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::mem::take;
 
@@ -46,6 +55,7 @@ pub(super) async fn page(
 struct AuditQuery<'a> {
     frontend: &'a Frontend,
     routed: &'a RoutedRequest,
+    /// The names that the caller may read.
     visible: &'a NameSet,
     size: usize,
 }
@@ -68,10 +78,12 @@ impl AuditQuery<'_> {
         };
         let records = feeds.iter_mut().map(|(partition, feed)| (*partition, take(&mut feed.items))).collect();
         let page = audit_rows::merge_page(records, self.size, direction);
+        // A gap means that records after the cursor were deleted before the caller read them.
         let has_gap = feeds.values().any(|feed| feed.gap);
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
-            // A cursor is exclusive, so the next read starts with the first record that this page omits.
+            // `unread` is the number of the first record that this page omits. A read starts after its cursor, so the
+            // cursor must be one less. If nothing was omitted, the partition's own cursor is correct.
             cursors.set(partition, unread.map_or(feed.cursor, |next| next.saturating_sub(1).to_string()));
         }
         let mut feed = Feed::new(page.rows, cursors.to_string(), has_gap);
@@ -100,10 +112,11 @@ impl AuditQuery<'_> {
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
             cursors.set(partition, feed.cursor);
-            // A page token is exclusive too: the next read returns the records below it.
+            // `unread` is the number of the newest record that this page omits. A read returns the records below its
+            // token, so the token must be one more. If nothing was omitted, the partition's own token is correct.
             tokens.advance(partition, unread.map(|next| (next + 1).to_string()).or(feed.next_page_token));
         }
-        let mut feed = Feed::new(page.rows, cursors.to_string(), false);
+        let mut feed = Feed::new(page.rows, cursors.to_string(), /* gap */ false);
         feed.visible = self.visible.visible_patterns("");
         feed.next_page_token = tokens.token();
         merged_response(&feed, store)

@@ -3,6 +3,9 @@
 //! Retiring or reinstating a participant leaves a record, or copy, in every partition. Stored records carry no action
 //! id, so copies are recognized by their content and time. A record is never dropped: one that cannot be merged gets
 //! its own row.
+//!
+//! A *participant* is a service that applies transactions' outcomes. It can be enlisted in any partition (a share of
+//! the cluster's clients, with its own audit log), which is why an action on it is sent to all of them.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +42,7 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
             record.partition = Some(partition.number());
         }
     }
+    // Interleave the partitions' records by time, keeping the order within each partition.
     let mut records = merge_by_rank(records);
     if direction == Direction::Backward {
         records.reverse();
@@ -47,8 +51,10 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
     if let Direction::Forward { now } = direction {
         actions.drop_unsettled(partition_count, now);
     }
-    // A cursor cannot skip a record, so the page must take a prefix of each partition's records. Pick the longest page
-    // for which that splits no action. If overlapping actions do not fit in one page, there is none, and one is split.
+    // The reader keeps one position per partition, so the page must take each partition's records without leaving any
+    // out. Partitions can record actions in different orders: say one has A then B, and another B then A. A page with
+    // only A cannot reach the second copy of A, which would appear later as a row of its own. A would be *split*. So
+    // pick the longest page that splits no action. If there is none, take the longest and accept the split.
     let max_count = actions.copies.len();
     let count = (1..=max_count).rev().find(|count| !actions.is_split_at(*count)).unwrap_or(max_count);
     let mut page = actions.to_page(count);
@@ -76,6 +82,7 @@ impl<'a> Actions<'a> {
             let candidates = record.subject.participant.as_ref().map(|name| by_participant.entry(name).or_default());
             let matches = |index: &usize| actions.copies.get(*index).is_some_and(|copies| is_copy(record, copies));
             let existing = candidates.as_ref().and_then(|candidates| candidates.iter().copied().find(matches));
+            // A record that is no copy of a known action starts a new one, unless there are already `limit` actions.
             let index = existing.unwrap_or(actions.copies.len());
             if let Some(copies) = actions.copies.get_mut(index) {
                 copies.push(record);
@@ -102,6 +109,8 @@ impl<'a> Actions<'a> {
 
     /// Returns whether some partition has a record of the first `count` actions after a record of a later action.
     fn is_split_at(&self, count: usize) -> bool {
+        // The key is `false` for a record on the page and `true` for one beyond it. Sorted keys mean that all records
+        // on the page come first.
         self.by_partition.values().any(|records| !records.is_sorted_by_key(|(index, _)| *index >= count))
     }
 
@@ -129,6 +138,7 @@ fn distance_ms(one: WallTime, other: WallTime) -> u64 {
 /// Returns whether `record` is another copy of the action in `copies`, which concerns the same participant. A partition
 /// has at most one copy of an action.
 fn is_copy(record: &AuditItem, copies: &[&AuditItem]) -> bool {
+    // `act` is the kind of action. `by` is the operator: the credential's `name`, and the `actor` name that they typed.
     let is_same_action = |first: &&AuditItem| {
         (&first.act, &first.reason) == (&record.act, &record.reason)
             && (&first.by.name, &first.by.actor) == (&record.by.name, &record.by.actor)

@@ -1,4 +1,7 @@
 //! Tests of merging the partitions' audit records into pages.
+//!
+//! Retiring or reinstating a participant leaves one record in each partition, and the merged log should show them as
+//! one row. Every record here has `affected = 1`, and merging adds that field up, so it counts the records in a row.
 
 use ratified_cluster::Partitions;
 use ratified_protocol::{OperatorActionKind, SubjectState};
@@ -7,6 +10,7 @@ use super::*;
 
 type Log = BTreeMap<Partition, Vec<AuditItem>>;
 
+/// Reads from oldest to newest. `now` is in milliseconds, like the records' times.
 fn forward(now: u64) -> Direction {
     Direction::Forward { now: WallTime::from_unix_millis(now) }
 }
@@ -84,6 +88,8 @@ fn records_of_another_operator_reason_or_time_are_not_merged() {
 #[test]
 fn partially_recorded_action_is_listed_after_the_settle_time() {
     let log = log(&[&[], &[(0, "p")]]);
+    // Only partition 1 has recorded the action so far. The early page holds it back, so record 1 of partition 1 is
+    // unread. The page size of 9 is simply more than enough.
     let early = merge_page(log.clone(), 9, forward(SETTLE_MS - 1));
     assert_eq!((early.rows, early.unread), (vec![], [(1, 1)].into()));
     assert_eq!(read_all_pages(log, 9, forward(SETTLE_MS)), [1]);

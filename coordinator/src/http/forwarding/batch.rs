@@ -2,6 +2,12 @@
 //!
 //! The batch is split into one batch per partition. These run concurrently and fail independently, and their results
 //! are returned in the order of the original items.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. The wire types call a batch with several clients `Many`.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +63,8 @@ pub(super) async fn split_by_partition(
     let store = merged_store_id(&responses);
     let mut results = BTreeMap::new();
     for (partition, response) in responses {
-        // If the error is unreadable too, the items may have been applied.
+        // A response that is not a batch result should be an error, which then applies to all of that partition's
+        // items. If it is neither, report `Unknown`: the items may or may not have been applied.
         let problem = || serde_json::from_slice(&response.body).unwrap_or_else(|_| RoutingError::Unknown.problem());
         results.insert(partition, response.parse::<ManyAnswer>().ok_or_else(problem));
     }

@@ -3,6 +3,12 @@
 //! A list needs every partition's response, because the caller would take a missing item for nonexistent
 //! ([`request_all`], [`parse_all`]). A poll returns the responses that arrive in time, because the next poll delivers
 //! the rest ([`collect_until`], [`parse_available`]).
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -178,8 +184,9 @@ pub(super) fn merged_response<T: Serialize>(body: &T, store: Option<StoreId>) ->
 
 /// Reduces the partitions' pages to the first `size` items overall.
 ///
-/// A page's token points only to its end, so a page cannot be cut here. A page that fits partly is requested again with
-/// a smaller size, through `request_for`. A partition with no item that fits is left out, and so keeps its position.
+/// Each page comes with one token, which continues after its last item. Cutting a page here would therefore make the
+/// next request skip the items that were cut off. So a page that fits only partly is requested again with a smaller
+/// size, through `request_for`. A partition with no item that fits is left out, and so keeps its position.
 pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     frontend: &Frontend,
     pages: BTreeMap<Partition, T>,

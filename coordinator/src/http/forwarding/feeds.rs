@@ -4,6 +4,14 @@
 //! 2. If none has items, further rounds long-poll every partition, until one has items or the caller's wait is over.
 //! 3. The results are merged. The returned cursor holds one cursor per partition, so a partition that did not respond
 //!    keeps its position. Check-backs need no cursor: the partition offers them again until they are resolved.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. A *participant* is a service that fetches and applies the commit or abort decisions of its transactions. In a
+//! *check-back*, the coordinator requests the outcome of a prepared transaction from its group of producers, as in
+//! RocketMQ.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -32,8 +40,9 @@ use crate::http::{
 
 /// The longest wait of one round. Other partitions may get items meanwhile.
 const MAX_ROUND_WAIT: Duration = Duration::from_secs(1);
-/// How long the other partitions may still respond once one has returned items. Later responses lose nothing: the first
-/// round of the caller's next poll requests the same items, and waits for all partitions.
+/// How long the other partitions may still respond once one has returned items. A later response is discarded, which
+/// loses nothing: that partition's cursor does not advance, so the first round of the caller's next poll requests the
+/// same items.
 const GRACE_PERIOD: Duration = Duration::from_millis(20);
 
 /// The name patterns that the caller may read; `None` if its permissions hide nothing from the result.
@@ -98,6 +107,7 @@ pub(super) async fn decisions(
     let has_items = |result: &DecisionsAnswer| !result.decisions.is_empty();
     match poll_partitions(frontend, wait, request_for, has_items).await {
         Ok((results, store)) => {
+            // The rotation changes which partition comes first, so that none is always left out of a full response.
             merged_response(&cursors.clone().merge_decisions(results, frontend.next_rotation()), store)
         }
         Err(failure) => Ok(failure),
@@ -207,7 +217,7 @@ fn merge_newest<T: Ranked + Serialize>(
     }
     let mut items = merge_by_rank(items);
     items.drain(..items.len().saturating_sub(size));
-    let mut merged = Feed::new(items, cursors.to_string(), false);
+    let mut merged = Feed::new(items, cursors.to_string(), /* gap */ false);
     merged.visible = visible;
     merged_response(&merged, store)
 }

@@ -1,6 +1,13 @@
 //! Merges the cluster-wide requests that do not poll: lists, operator actions on a participant, and the overview.
 //!
 //! Lists and actions fail if any partition fails. The overview instead reports which parts are missing.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. A *participant* is a service that applies transactions' outcomes, and retiring it stops the wait for its
+//! acknowledgements.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +119,8 @@ pub(super) async fn participant_action(frontend: &Frontend, routed: &RoutedReque
     };
     let no_response = || Problem::new(Code::StorageUnavailable, "no partition responded; retry the request");
     let mut merged = merge_participant_responses(results.into_values()).ok_or_else(no_response)?;
-    // The text of a dry run has one partition's transaction count. Rebuild it with the total.
+    // A dry run describes the effect of its action (`act`) in a sentence (`means`). The merged response has the
+    // sentence of one partition, with only that partition's transaction count. Rebuild it with the total.
     if let Some(preview) = &mut merged.dry_run
         && preview.changes()
         && preview.act.known() == Some(OperatorActionKind::Retire)
@@ -126,6 +134,7 @@ pub(super) async fn participant_action(frontend: &Frontend, routed: &RoutedReque
 ///
 /// Operators read it during incidents, so a missing coordinator or partition adds a warning instead of failing it.
 pub(super) async fn overview(frontend: &Frontend, routed: &RoutedRequest) -> Result<Response, Problem> {
+    // `observation` is this node's last read of the cluster's state in etcd, which names the owner of each partition.
     let table = frontend.partition_table();
     let observation = table.observation();
     // An overview covers a whole coordinator, so one partition of each peer is enough to reach it.

@@ -30,7 +30,8 @@ use super::{frontend::Frontend, handlers::submit::PartitionRequest};
 
 type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send + 'a>>;
 
-/// The entry to this module. Only a member of a cluster has one, so other programs do not compile the module's futures.
+/// The entry to this module: a function pointer to `route_request`. The indirection shortens builds. Only the code that
+/// starts a cluster member refers to `TO_OWNERS`, so other programs do not compile this module's futures.
 #[derive(Clone, Copy)]
 pub(crate) struct Forwarder(pub(super) fn(&Frontend, RoutedRequest) -> ResponseFuture<'_>);
 
@@ -45,7 +46,9 @@ impl Forwarder {
 async fn route_request(frontend: &Frontend, routed: RoutedRequest) -> Result<Response, Problem> {
     let table = frontend.partition_table();
     let partitions = table.partitions();
-    // A request from another coordinator names its partition, and never fans out again.
+    // A request from another coordinator never fans out again. `target` names the cluster and the partition that it is
+    // meant for. It is rejected unless the cluster is ours, according to our last read of etcd, and the request belongs
+    // to that partition.
     if let Some(target) = &routed.forwarded_for {
         let cluster_id = table.observation().map(|observation| observation.view.meta.record.cluster_id);
         let partition = cluster_id.and_then(|cluster_id| target_partition(cluster_id, partitions, target).ok());
@@ -90,9 +93,11 @@ async fn route_to_many(frontend: &Frontend, routed: RoutedRequest) -> Result<Res
             let wait = Duration::from_millis(*wait_ms);
             feeds::decisions(frontend, &routed, participant, after.as_deref(), wait).await
         }
+        // A producer group's poll for prepared transactions whose outcome it must report. `most` limits their number.
         Request::Checks { group, most, wait_ms } => {
             feeds::checks(frontend, &routed, group, *most, Duration::from_millis(*wait_ms)).await
         }
+        // A batch with the operations of several clients.
         Request::Many { items } => batch::split_by_partition(frontend, &routed, items).await,
         // A request about one client has a single partition, so only operator actions on participants remain.
         _ => lists::participant_action(frontend, &routed).await,

@@ -1,4 +1,10 @@
 //! A validated request in both of its forms: parsed for a local partition, and as bytes for another coordinator.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time.
+//!
+//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
+//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
 
 use std::sync::Arc;
 
@@ -36,12 +42,14 @@ const FORWARDED_HEADERS: [HeaderName; 4] = [
 pub(crate) struct RoutedRequest {
     /// The parsed form, for a local partition.
     pub(super) request: PartitionRequest,
+    /// The caller, as the partition's queue identifies it for its limits.
     pub(super) sender: Sender,
-    /// The store that the caller expects, from its `Ratified-Known` header.
+    /// The store id that the caller last saw, from its `Ratified-Known` header.
     pub(super) known_store: Option<KnownStore>,
     /// The HTTP form, for another coordinator.
     pub(super) forwarded: ForwardedRequest,
-    /// Set if another coordinator forwarded the request: the cluster and partition that it expects this one to own.
+    /// Set if another coordinator forwarded the request: the cluster and partition that it expects this one to own. The
+    /// `StoreId` type is reused for this, with exactly one partition.
     pub(super) forwarded_for: Option<StoreId>,
     /// Keeps the body counted against the memory budget while the request is routed.
     pub(super) buffered_body: Arc<BufferedBody>,
@@ -83,7 +91,8 @@ impl RoutedRequest {
 
     /// Returns the store id for a response that this coordinator builds alone. Older SDKs require one.
     ///
-    /// Ownership is not confirmed here, so the id may be stale, which would look like a rollback of the store. It is
+    /// The id comes from the partitions that are loaded here, without a check that this coordinator still owns them. If
+    /// another has loaded one since, our load count is too low, which the caller would take for a rollback. The id is
     /// therefore withheld during an outage, and from callers that already know a store id.
     pub(super) fn local_store_id(&self, frontend: &Frontend) -> Option<StoreId> {
         frontend.store_id().filter(|_| self.known_store.is_none() && frontend.partition_table().outage().is_none())

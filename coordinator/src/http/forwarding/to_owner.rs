@@ -4,6 +4,9 @@
 //! 2. [`RequestRouter`] picks the next step: execute locally, forward to the owner, wait for an owner, or reject.
 //! 3. If the request certainly was not applied, start again, until [`OWNER_WAIT_TIMEOUT`]. If it may have been applied,
 //!    return an error and leave the retry to the caller.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. A *node* is one coordinator of the cluster.
 
 use std::time::Duration;
 
@@ -74,9 +77,12 @@ pub(super) async fn send_to_owner(
             PartitionRoute::NotLocal => observed_location(observation.as_ref(), partition),
             PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
         };
+        // How often this node has read the cluster's state. It lets the router see whether `location` is newer than its
+        // last attempt.
         let poll_count = observation.as_ref().map_or(0, |observation| observation.poll_count);
         let is_late = Instant::now() >= deadline;
-        // `None` means that the loop tries again.
+        // An arm returns from the function if the request was executed. Otherwise it yields `Some` error response to
+        // give up, or `None` to try again.
         let rejection = match (router.next(&location, poll_count, is_late), route, observation) {
             (RoutingStep::Serve, PartitionRoute::Serving(serving), _) => {
                 let retry = routed.clone_for_retry();
@@ -142,7 +148,8 @@ fn outage_problem(frontend: &Frontend) -> Problem {
 async fn execute_locally(frontend: &Frontend, partition: &ServingPartition, routed: RoutedRequest) -> Option<Response> {
     let RoutedRequest { request, sender, known_store, buffered_body, forwarded, .. } = routed;
     let queue_bytes = forwarded.body.len().saturating_sub(UNCOUNTED_BODY_BYTES);
-    // Release the body budget. From here on, the request counts against the queue's limit instead.
+    // Dropping the body returns its share of the memory limit for bodies that are being received. From here on,
+    // `queue_bytes` counts against the limit of the partition's queue instead.
     drop(buffered_body);
     drop(forwarded);
     let result = tokio::select! {
@@ -163,6 +170,8 @@ async fn execute_locally(frontend: &Frontend, partition: &ServingPartition, rout
 }
 
 /// Forwards a request to `owner`. Waits for the response as long as that node owns the partition and is alive.
+///
+/// The failure `Unreached` means that the request was not sent. `Cut` means that it may have been applied.
 async fn forward(
     frontend: &Frontend,
     request: &ForwardedRequest,

@@ -1,6 +1,10 @@
 //! [`Frontend`], the state that all handlers share: the partition table, limits, credentials and telemetry.
 //!
-//! A partition is a set of clients with its own store and writer. Without a cluster, there is exactly one.
+//! A *partition* is a set of clients with its own store and writer. Without a cluster, there is exactly one. The
+//! *writer* is the thread that runs the partition's state machine, and its *inbox* is the queue of requests for it.
+//!
+//! A *store id* identifies the stored data, and counts how often it has been loaded. Responses carry it in a header, so
+//! that a caller can detect a store that was replaced or rolled back.
 //!
 //! - `status.rs`: readiness and statistics.
 //! - `overview_sampler.rs`: the task that samples those statistics for the overview.
@@ -135,6 +139,8 @@ impl Frontend {
     }
 
     /// Starts submitting requests to `inbox`. Call it once, when the store's single partition has loaded.
+    ///
+    /// `history` records the times that the store was loaded. It is used to check the store id that a caller last saw.
     pub fn open(&self, inbox: Arc<Inbox>, history: LoadHistory) {
         let registration = self.0.registration.get_or_init(|| self.0.partition_table.register(Partition::FIRST));
         registration.start_serving(ServingPartition::new(inbox, history));

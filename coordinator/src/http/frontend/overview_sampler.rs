@@ -1,4 +1,6 @@
 //! The background task that samples the writers' statistics for the one-hour history in `GET /v1/overview`.
+//!
+//! The *writer* is the thread that applies a partition's requests to its state machine and makes the changes durable.
 
 use ratified_protocol::WallTime;
 

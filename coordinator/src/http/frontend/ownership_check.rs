@@ -1,6 +1,8 @@
 //! The background task that has the writer confirm that this process still owns its PostgreSQL store.
 //!
 //! Another coordinator can take that store over at any time. Without this task, only a request would reveal that.
+//!
+//! The *writer* is the thread that runs the state machine and writes to the store. Its *inbox* is its request queue.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Readiness and statistics, for `/readyz`, `/metrics`, the overview and the systemd watchdog.
 //!
-//! Both come from probing the writer of each local partition. A writer responds to a probe between two batches, so a
-//! response also shows that it is not stuck.
+//! Both come from the *writer* of each local partition, the thread that runs its state machine. A *probe* is a request
+//! for a writer's statistics. The writer responds between two durable writes, so a response also shows that it is not
+//! stuck.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ impl Frontend {
     pub(crate) async fn check_ready(&self) -> Result<(), Problem> {
         // Not part of `is_responsive`: a watchdog restart would not end an outage of the store.
         if let Some(cause) = self.0.partition_table.outage().filter(|_| !self.is_closed()) {
-            // Probes are unauthenticated, and the cause names internal addresses.
+            // `/readyz` needs no credential, and the cause names internal addresses. So hide it if authentication is
+            // on.
             let store = if self.peer_client().is_some() { "etcd" } else { "the store" };
             let public_detail = format!("{store} is unavailable; `ratify status` shows the cause");
             let detail = if self.authenticator().is_enforced() { public_detail } else { cause };

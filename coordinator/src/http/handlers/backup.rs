@@ -3,6 +3,8 @@
 //! 1. Take the snapshot from the writer.
 //! 2. Record the backup in the audit log.
 //! 3. Encode the snapshot on a blocking thread, which feeds the response body through a bounded channel.
+//!
+//! The *writer* is the thread that runs the state machine and writes to the store. Its *inbox* is its request queue.
 
 use std::{
     io,
@@ -56,21 +58,26 @@ pub(crate) async fn start(
         return Err(Problem::new(Code::InvalidArgument, detail));
     }
     let partition = frontend.serving_partition(Partition::FIRST)?;
+    // `known_store` identifies the store that the caller last used. Reject the request if the store was replaced or
+    // rolled back since then.
     if let Some(known_store) = known_store {
         partition.history.check(known_store)?;
     }
     let permit = frontend
         .try_acquire_backup_permit()
         .ok_or_else(|| Problem::new(Code::Overloaded, "another backup is in progress; retry when it has finished"))?;
+    // `freeze` takes a snapshot between two writes. The outer error means that the writer has stopped, and the inner
+    // one comes from the store.
     let snapshot = partition.inbox.freeze().await.map_err(|_| closed_problem(Code::StorageUnavailable))?;
     let snapshot = snapshot.map_err(|e| Problem::new(Code::StorageUnavailable, e.to_string()))?;
     // No data is sent before the audit log has recorded who takes the backup.
     let audit_request = operators::backup(params, partition.history.store_id());
-    if let Answer::Problem(problem) = submit(&partition, sender, audit_request, 0).await? {
+    if let Answer::Problem(problem) = submit(&partition, sender, audit_request, /* queue_bytes */ 0).await? {
         return Err(*problem);
     }
     let header = BackupHeader {
         store: partition.history.store_id(),
+        // The number of the last durable write that the snapshot includes.
         batch: snapshot.batch(),
         time: SystemClock::new().now().wall,
     };

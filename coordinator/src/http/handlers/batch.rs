@@ -1,6 +1,9 @@
 //! Parses batch requests, which apply many transaction operations in one durable write.
 //!
 //! Each item is parsed separately. A malformed item gets its own error and does not fail the request.
+//!
+//! A *client* is a named producer of transactions, like a Kafka transactional id. `Request::Batch` holds the operations
+//! of one client, and `Request::Many` those of any number of clients.
 
 use ratified_core::Request;
 use ratified_protocol::{BatchItem, BatchRequest, ManyItem, Problem, decode_body};

@@ -1,4 +1,5 @@
-//! Parses the requests of check-back (PIP-31), which resolves transactions that a producer prepared but did not decide.
+//! Parses the requests of *check-back*, which resolves transactions that a producer prepared but did not decide. It
+//! works as in RocketMQ and in Pulsar's PIP-31.
 //!
 //! Any instance of the producer's group polls for such transactions, looks up each local outcome, and reports it.
 
@@ -10,6 +11,8 @@ use crate::http::request::RequestParams;
 
 /// `GET /v1/groups/{group}/checks`: polls for transactions whose outcome the group must report.
 pub(crate) fn checks(mut params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    // A group's name is parsed like a participant's, and the parameter `max` like a page size. `most` is that maximum
+    // number of transactions to return.
     Ok(Request::Checks { group: params.take_participant()?, most: params.page.size, wait_ms: params.wait_ms })
 }
 

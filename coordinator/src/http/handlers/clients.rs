@@ -11,6 +11,8 @@ use crate::http::request::RequestParams;
 /// `POST /v1/clients/{clientName}/open`
 pub(crate) fn open(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let mut body = decode_body::<OpenRequest>(body)?;
+    // The incarnation is an id that the opening process chooses, so that a retry of its `open` is recognized. It also
+    // carries the optional `ifEpoch` condition: open the client only if it still has that epoch.
     body.incarnation = body.incarnation.if_epoch(params.if_epoch);
     let address = params.remote.map(|remote| remote.address().to_string());
     // The state machine records who opened the client.
@@ -24,6 +26,8 @@ pub(crate) fn open(mut params: RequestParams, body: &[u8]) -> Result<Request, Pr
 
 /// `GET /v1/clients`
 pub(crate) fn list(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    // `From` selects the names with a prefix. `Of` selects the numbered clients of one sink, `<sink>.<number>`.
+    // `visible` further limits the list to the names that the caller may read.
     let names = match (params.prefix, params.sink) {
         (None, None) => ClientNames::All,
         (Some(prefix), None) => ClientNames::From(prefix),

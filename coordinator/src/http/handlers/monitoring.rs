@@ -1,6 +1,9 @@
 //! The monitoring endpoints: `GET /v1/config`, `/v1/events` and `/v1/overview`.
 //!
 //! They need a loaded store, but do not pass through the writer's request queue. `submit.rs` calls them.
+//!
+//! A *partition* is a set of clients with its own store, and the *writer* is the thread that runs its state machine.
+//! The store's *load count* grows by one each time a coordinator opens it.
 
 use std::time::Duration;
 
@@ -56,7 +59,7 @@ pub(crate) async fn overview(frontend: &Frontend) -> OverviewAnswer {
     let stats = frontend.writer_stats().await;
     let mut overview = frontend.overview().to_response(stats, frontend.metrics().is_low_on_space());
     overview.ready &= is_available;
-    // The store comes first, because its problems cause the others.
+    // Put the store's warnings first, because its problems cause the others.
     overview.warnings.splice(..0, frontend.partition_table().warnings());
     overview
 }
@@ -71,6 +74,7 @@ pub(crate) async fn events(
     let EventsQuery { after, client_prefix, visible, size, wait } = query;
     let filter = EventFilter { after: after.as_deref().map(parse_cursor).transpose()?, client_prefix, visible, size };
     tokio::select! {
+        // The inbox holds the partition's recent events as well as its queue. Reading them queues nothing.
         feed = partition.inbox.events().watch(load_count, &filter, wait) => json_response(StatusCode::OK, &feed),
         closed = frontend.wait_closed() => Err(closed),
     }

@@ -1,6 +1,10 @@
 //! Parses operator actions and diagnostic queries into state machine requests.
 //!
 //! Each action carries the caller's identity and a reason, which the audit log records.
+//!
+//! A *client* is a named producer of transactions, like a Kafka transactional id. A *participant* is a service that
+//! applies a transaction's outcome and acknowledges it. In a list request, `visible` holds the names that the caller
+//! may read. `ByRecord` is the audit log's description of who acted.
 
 use ratified_core::{AuditFrom, ByRecord, OperatorAction, OperatorRequest, Request, StuckFilter};
 use ratified_protocol::{
@@ -49,7 +53,7 @@ pub(crate) fn reinstate(mut params: RequestParams, body: &[u8]) -> Result<Reques
 
 /// Builds the request that records a backup in the audit log.
 pub(crate) fn backup(params: &RequestParams, store: StoreId) -> Request {
-    operator_request(params, OperatorAction::Backup(store), None, None)
+    operator_request(params, OperatorAction::Backup(store), /* reason */ None, /* actor */ None)
 }
 
 /// Wraps an action for the state machine. `actor` is the unverified name that the caller gave in the body.

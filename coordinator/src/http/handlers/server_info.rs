@@ -1,5 +1,9 @@
 //! The endpoints that describe this server: version, cluster layout, the caller's identity, health, metrics and the
 //! OpenAPI document. They respond while the store is still loading, and are never forwarded.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. The owner records that in a *claim* in etcd. A partition's `loads` counts how often a coordinator has loaded
+//! it. The *cluster id* identifies the stored data, and a single coordinator has one too.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::ownership::owner_of;
@@ -78,6 +82,7 @@ fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservati
     let owners = frontend.partition_table().routes().map(|(partition, route)| {
         let claim = observation.view.claims.get(&partition).map(|claim| &claim.record);
         let has_owner = owner_of(&observation.view, partition).is_some();
+        // `Held` means that the partition has an owner but is not served here, and `Free` that it has no owner.
         let state = match route {
             PartitionRoute::Serving(_) => PartitionState::Serving,
             PartitionRoute::Loading => PartitionState::Loading,

@@ -3,6 +3,13 @@
 //! 1. Check that the partition's store is the one that the caller expects (the `Ratified-Known` header).
 //! 2. Queue the request in the inbox of the partition's writer.
 //! 3. Wait for the result, which the writer releases once it is durable, and encode it as JSON.
+//!
+//! A *partition* is a set of clients with its own store. Its *writer* is the thread that runs its state machine, and
+//! the *inbox* is that thread's request queue.
+//!
+//! Step 1 detects a store that was replaced or rolled back. Each opening of a store by a coordinator is a *load*, and
+//! the store keeps a history of its loads. The header names the last load that the caller saw. If the history lacks it,
+//! the request fails with `STORE_CHANGED`.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::{Partition, Partitions};
@@ -51,6 +58,7 @@ impl PartitionRequest {
         match request {
             // All clients of one sink, named `<sink>.<number>`, are in the same partition.
             Request::Clients { names: ClientNames::Of(sink), .. } => Some(partitions.of_sink(sink)),
+            // A batch with the operations of several clients.
             Request::Many { items } => {
                 // `flatten` skips the items that were already rejected.
                 let mut item_partitions = items.iter().flatten().map(|item| partitions.of(&item.client_name));
@@ -83,6 +91,8 @@ pub(crate) async fn execute(
     request: PartitionRequest,
     queue_bytes: usize,
 ) -> Result<Response, Problem> {
+    // `admit` is `check` with one exception: if this store was restored from a backup of the one that the caller knows,
+    // an `open` request passes, so that the job can resume once an operator allows it.
     let request = match (request, known_store) {
         (request, None) => request,
         (PartitionRequest::StateMachine(request), Some(known)) => {
@@ -116,7 +126,7 @@ async fn confirm_mismatch<T>(partition: &ServingPartition, store_check: Result<T
 async fn confirm_ownership(partition: &ServingPartition) -> Result<(), Problem> {
     let page = Page { size: Some(1), ..Page::default() };
     let request = Request::Txns { filter: TxnFilter::default(), visible: NameSet::all(), page };
-    submit(partition, Sender::default(), request, 0).await.map(drop)
+    submit(partition, Sender::default(), request, /* queue_bytes */ 0).await.map(drop)
 }
 
 /// Queues a request for the partition's writer, and waits for the result.

@@ -2,6 +2,9 @@
 //! acknowledge. `submit.rs` queues the result for the state machine.
 //!
 //! Below, `...` stands for `/v1/clients/{clientName}/txns/{txnId}`.
+//!
+//! A *client* is a named producer of transactions, like a Kafka transactional id. A *participant* is a service that
+//! applies a transaction's outcome and then acknowledges it.
 
 use ratified_core::{Request, TxnCall};
 use ratified_protocol::{Problem, decode_body};
@@ -58,6 +61,7 @@ pub(crate) fn ack(mut params: RequestParams, body: &[u8]) -> Result<Request, Pro
 
 /// `GET /v1/txns`
 pub(crate) fn list(params: RequestParams, _body: &[u8]) -> Result<Request, Problem> {
+    // On this route, `txnId` is an optional filter. `TxnFilter` has no field for it, so it travels in the page token.
     let page = match params.txn_id().ok() {
         Some(id) => params.page.only_txn(id),
         None => params.page,

@@ -7,8 +7,8 @@ use rustix::process::{Resource, getrlimit};
 /// Operators filter the log by target, so it does not follow this module's path.
 const LOG_TARGET: &str = "ratified_coordinator::http::connections::descriptors";
 
-/// Descriptors for the store (its directory, lock file, mark file, current and next segment) and the rest
-/// of the process.
+/// Descriptors for the store (its directory, its lock file, the file that records the last sync, and two log segments)
+/// and the rest of the process.
 const RESERVED_DESCRIPTORS: u64 = 256;
 
 /// Returns the effective connection limit. Logs a warning if it is lower than `configured`.

@@ -86,12 +86,16 @@ struct AcceptedConnection {
     tcp: TcpStream,
     remote: RemoteAddress,
     is_operator_listener: bool,
-    /// Dropped in this order. The second permit lets the listener accept again, and the next connection must find the
-    /// address's permit already released.
+    /// The connection's place in the per-address limit, in the total limit and in the gauge of open connections.
+    ///
+    /// The order matters, because they are dropped in it. Releasing the total limit lets the listener accept again. If
+    /// the address's permit were still held then, it could reject the next connection from that address.
     guards: (AddressPermit, OwnedSemaphorePermit, OpenConnection),
 }
 
 /// Accepts and serves connections until `stop` is set. Then waits until every running request has its response.
+///
+/// `forwarder` sends requests on to other coordinators, and is `Some` only in a cluster.
 pub(crate) async fn serve(
     listener: TcpListener,
     frontend: Frontend,

@@ -17,6 +17,8 @@ pub(super) fn for_malformed_request(frontend: &Frontend, status: u16) -> Bytes {
     };
     let mut problem = Problem::new(code, detail);
     problem.status = status;
+    // The request has no known path or method. The metrics count unknown paths at the index after the last route label,
+    // and the empty method as `other`.
     let unmatched_label_index = route_match::route_labels().count();
     frontend.metrics().http.record_response(unmatched_label_index, "", status, Some(code));
     encode(frontend, &problem)

@@ -135,6 +135,7 @@ impl AsyncRead for ConnectionStream {
 
 impl AsyncWrite for ConnectionStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        // Hyper's own error is discarded, but reported as written. Our replacement is sent at the next flush.
         if self.intercept_parse_error(buf) {
             return Poll::Ready(Ok(buf.len()));
         }
@@ -152,6 +153,7 @@ impl AsyncWrite for ConnectionStream {
             return Poll::Ready(Ok(total_bytes));
         }
         let mut buffer = [0; MAX_COALESCED_BYTES];
+        // `get_mut` returns `None` if the data does not fit in the buffer.
         let written = match buffer.get_mut(..total_bytes) {
             Some(coalesced) => {
                 let mut rest = &mut *coalesced;

@@ -31,7 +31,8 @@ pub(crate) fn is_forwarded(frontend: &Frontend, parts: &Parts) -> bool {
 
 /// Returns the names in the original caller's certificate; `None` if it presented none.
 ///
-/// A listed peer's own certificate is never used for a request that it forwards, so it lends the caller no permissions.
+/// If a listed peer forwarded the request, the names come from the caller header and never from the connection.
+/// Otherwise a caller without a certificate would get the permissions of the peer's certificate.
 pub(crate) fn caller_certificate_names(frontend: &Frontend, parts: &Parts) -> Option<Arc<CertificateNames>> {
     if !is_from_listed_peer(frontend, parts) {
         return ConnectionInfo::of(parts).and_then(|connection| connection.certificate_names.clone());

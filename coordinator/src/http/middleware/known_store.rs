@@ -1,7 +1,9 @@
 //! Parses the `Ratified-Known` header, in which a caller names the store that it expects.
 //!
-//! The value identifies a store and one load of it, that is, one time a coordinator started from it. The handler
-//! compares it with the store's history, so that a job cannot continue on a different or rolled-back store unnoticed.
+//! Each time a coordinator opens a store, it increments the store's *load count* and draws a random *nonce*. The header
+//! repeats the last pair that the caller saw, as `<clusterId>.<loads>.<nonce>`, where the cluster id identifies the
+//! store. The handler looks for that pair in the store's history, so that a job cannot continue on a different or
+//! rolled-back store unnoticed.
 
 use std::cell::RefCell;
 

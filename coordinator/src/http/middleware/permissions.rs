@@ -6,6 +6,9 @@
 //!
 //! Permissions are granted on names. A client is a named producer of transactions, like a Kafka transactional id. A
 //! participant is a service that is enlisted in a transaction and applies its outcome.
+//!
+//! A *group* is a set of producers that the coordinator can poll for the outcome of a prepared transaction. The `apply`
+//! permission covers the names of both participants and groups.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -237,6 +240,7 @@ pub(crate) fn check_body(caller: &Caller, request: &mut Request) -> Result<(), M
             }
             Ok(())
         }
+        // Like `Batch`, but each item names its own client.
         Request::Many { items } => {
             for item in items {
                 if let Ok(parsed) = item

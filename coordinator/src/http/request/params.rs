@@ -1,6 +1,9 @@
 //! Parses a request's path and query parameters into typed values.
 //!
 //! The dispatcher adds the caller's identity, checks permissions on the result, and passes it to the route's handler.
+//!
+//! A *client* is a named producer of transactions, like a Kafka transactional id. A *participant* is a service that
+//! applies their outcomes, and a *group* is a set of producers that the coordinator polls for an outcome.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -21,10 +24,13 @@ pub(crate) struct RequestParams {
     participant: Option<ParticipantName>,
     /// How long a long poll may wait.
     pub(crate) wait_ms: u64,
+    /// Opens the client only if it still has this epoch, the number that fences its earlier owners.
     pub(crate) if_epoch: Option<Epoch>,
     /// The cursor from an earlier response.
     pub(crate) after: Option<String>,
+    /// Lists only the names with this prefix.
     pub(crate) prefix: Option<String>,
+    /// Lists only the clients named `<sink>.<number>`.
     pub(crate) sink: Option<ClientName>,
     pub(crate) filter: TxnFilter,
     pub(crate) page: Page,
@@ -83,6 +89,7 @@ impl RequestParams {
             "pageToken" => self.page.token = Some(value),
             "state" => self.filter.state = Some(parse_state(name, &value)?),
             "client" => self.filter.client = Some(value.parse().map_err(|e| invalid(name, e))?),
+            // As a list filter, the id is stored in the same field as the `{txnId}` of a path.
             "txnId" => self.set_path_param(name, &value)?,
             "clientPrefix" => self.filter.client_prefix = Some(value),
             "dryRun" => self.is_dry_run = parse_bool(name, &value)?,

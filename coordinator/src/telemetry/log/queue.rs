@@ -192,6 +192,7 @@ mod tests {
             queue.push(line);
         }
         assert_eq!(dropped_lines() - before, 1);
+        // A flush must return at its timeout although the output is still blocked.
         queue.flush(Duration::ZERO);
         queue.push_exit_message("last\n");
         unblock_sender.send(()).unwrap();

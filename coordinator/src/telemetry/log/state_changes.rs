@@ -1,10 +1,14 @@
 //! Logs each change of a transaction's state or a client's owner, and each operator action, once it is durable.
 //!
-//! A *client* is a named writer of transactions, and its *owner* is the process that opened it last. In a *check-back*,
+//! A *client* is a named producer of transactions. Its *owner* is the process that opened it last. In a *check-back*,
 //! the coordinator requests the outcome of a prepared transaction from its producers, as in Pulsar's PIP-31.
 //!
 //! State changes, new owners and check-back results are logged at `info`. Fenced owners, and prepared transactions that
 //! time out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
+//!
+//! A new owner gets a higher *epoch*, which fences the previous one. A *generation* is an optional fencing token that
+//! the owner supplies itself, such as an attempt number. In the log, `given` is the outdated epoch of a rejected
+//! request, `by` is who sent a request, and `act` is the kind of an operator action.
 
 use ratified_core::{AuditRecord, CheckBackEvent, Ownership, OwnershipEvent, SubjectRecord, Transition};
 use ratified_protocol::{EndReason, Generation, Outcome, ShortText, TraceId, TxnState};

@@ -1,4 +1,12 @@
 //! The additional metrics of a coordinator in an etcd cluster: partition ownership, forwarding, and etcd's health.
+//!
+//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
+//! time. To *load* a partition is to read its state from etcd on becoming its owner. A request that reaches another
+//! coordinator is *forwarded* to the owner.
+//!
+//! Released metric names and labels use some other words than the code: `given_up` is released unexpectedly, `unfolded`
+//! is uncompacted, `held_calls` are requests that waited for an owner, and `cut` is interrupted after the request was
+//! sent.
 
 use std::{
     collections::BTreeMap,

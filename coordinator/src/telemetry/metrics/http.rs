@@ -115,7 +115,8 @@ impl HttpMetrics {
 
     /// Counts a response. `code` is its error code if the request was rejected.
     ///
-    /// `route` is the route's index. For an unknown path, it is the number of routes.
+    /// `route` is an index into the `paths` that `new` was given. `new` appends one entry for unknown paths, so their
+    /// index is the number of `paths`.
     pub(crate) fn record_response(&self, route: usize, method: &str, status: u16, code: Option<Code>) {
         let method_index = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
         let status_index = STATUSES.iter().position(|(known, _)| *known == status).unwrap_or(STATUSES.len() - 1);

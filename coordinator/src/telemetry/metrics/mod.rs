@@ -4,8 +4,12 @@
 //! [`Metrics::observe`] copies at each scrape.
 //!
 //! The names below omit the `ratified_` prefix. Every label has a bounded set of values. The standard `process_*`
-//! metrics are included too. A *client* is a named writer of transactions, and the *preserver* retains the outcomes of
+//! metrics are included too. A *client* is a named producer of transactions. The *preserver* retains the outcomes of
 //! finished transactions so that retries get the same result.
+//!
+//! A client's *owner* is the process that opened it last, and a *participant* is a service that applies a transaction's
+//! outcome. A *partition* is a set of clients that one coordinator serves, and its *writer* is the thread that runs its
+//! state machine. A *batch* is one durable write, except in a "batch request", which carries many operations.
 //!
 //! # Every coordinator
 //!
@@ -227,6 +231,7 @@ impl Metrics {
             ),
             batch_requests: histogram("ratified_batch_requests", Unit::Count, "Requests per durable write."),
             batch_bytes: histogram("ratified_batch_bytes", Unit::Bytes, "Bytes of keys and values per durable write."),
+            // Starts at 1, because 0 is a multiple of `SYNCS_PER_UPKEEP` and would run an upkeep at the first sync.
             syncs: AtomicU32::new(1),
         }
     }

@@ -2,6 +2,8 @@
 // accept a client, and retire or reinstate a participant (an external system that applies transactions' outcomes).
 //
 // An `Action` only describes the request. `dialog.js` previews it, prompts for a reason and sends it.
+//
+// A client is the stable name under which a job commits, like Kafka's `transactional.id`.
 
 import { encodePath } from "./api.js";
 import { dialogButton } from "./components.js";

@@ -1,4 +1,7 @@
 // The Audit page: the log of operator actions, such as aborting a transaction, with the operator and reason of each.
+//
+// In a record, `act` is the kind of action, `by` is the operator, and `before` and `after` are the subject's states.
+// The URL's `after` parameter is unrelated: it holds the page token.
 
 import { request } from "./api.js";
 import {

@@ -2,6 +2,9 @@
 //
 // A client is the stable name under which a job commits, like Kafka's `transactional.id`. Its owner is the process
 // that opened it last. Each new owner gets a higher epoch, which fences the previous owner.
+//
+// `forgotten` marks a client that an operator has deleted. `unaccepted` marks one that was restored from a backup and
+// is blocked until an operator accepts it. A position is the place in the job's source that a commit reached.
 
 import { acceptAction, actionButton, forgetAction } from "./actions.js";
 import { ApiError, encodePath, request } from "./api.js";

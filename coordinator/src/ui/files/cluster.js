@@ -1,6 +1,9 @@
 // The Cluster page: the coordinators, the owner of each partition and, for an admin, this coordinator's configuration.
 //
 // The clients are divided among partitions, and one coordinator at a time owns each partition.
+//
+// A client is the name under which a job commits. The cluster id identifies the stored data, so the page labels it
+// Store.
 
 import { request, requestIfAllowed } from "./api.js";
 import { column, dash, emptyMessage, healthNotices, propertyList, stateBadge, table } from "./components.js";

@@ -4,6 +4,9 @@
 // 2. `showForm` shows the effect that the action would have, and prompts for a reason for the audit log.
 // 3. `submitAction` validates the form and sends the action.
 // 4. `showResult` shows the new state, or `showError` shows the failure and offers a retry.
+//
+// The action's target is a transaction, a client (the name under which a job commits) or a participant (an external
+// system that applies outcomes and acknowledges them). The API calls the operator's name `actor`.
 
 import { ApiError, NoResponseError, request } from "./api.js";
 import { emptyMessage, notice, propertyList, stateBadge } from "./components.js";

@@ -8,6 +8,9 @@
 //   <job>.<topic>-start           helper      Records the consumer group's start positions
 //   <job>.redrive                 helper      Commits redriven dead letters
 //   <job>.standby                 helper      Reports whether the job is paused or parked (see `interruptions.js`)
+//
+// A position is the place in the job's source up to which a commit covers the input. Dead letters are records that a
+// sink rejected, and a redrive writes them again. A parked job has stopped after an error.
 
 /** @typedef {import("./api.js").ClientItem} ClientItem */
 /** @typedef {"job" | "partition" | "worker" | "helper"} Role */

@@ -3,6 +3,9 @@
 //
 // The coordinator does not track these states. A job reports them by opening a helper client named `<job>.standby`,
 // with an owner description such as `(parked) HTTP 401`.
+//
+// A client is a name under which a job commits, and a job's clients are its *members*. A client's `owner` is free text
+// that normally describes the process that opened it. The standby client reuses that field for its report.
 
 import { column, jobHref, notice, stateBadge, table, untrustedText } from "./components.js";
 import { h } from "./dom.js";

@@ -3,6 +3,9 @@
 //
 // A job commits under one or more names, called clients: one for each Kafka partition or worker, and some helpers.
 // `grouping.js` groups the clients into jobs, and calls them the job's members.
+//
+// A client's owner is the process that opened it last, and its position is the place in the source that its last commit
+// reached. `unaccepted` marks a client that was restored from a backup and is blocked until an operator accepts it.
 
 import { ApiError, serverNow } from "./api.js";
 import {

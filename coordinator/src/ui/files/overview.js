@@ -1,5 +1,8 @@
 // The Overview page: the coordinator's health, the parked and paused jobs, charts of the last hour, the oldest stuck
 // transactions and the latest state changes.
+//
+// A parked job has stopped after an error, and a paused one was stopped by an operator. Both are found in the list of
+// clients, the names under which jobs commit. A stuck transaction is one that has been unfinished for a while.
 
 import { request, requestIfAllowed } from "./api.js";
 import {

@@ -1,6 +1,8 @@
 // The current user's permissions, which determine the pages and buttons that the dashboard shows.
 //
 // These checks only hide what would fail. The coordinator enforces the permissions on every request.
+//
+// Permissions apply to the names of clients, under which jobs commit, and of participants, which apply the outcomes.
 
 /**
  * @typedef {object} User The response of `/v1/whoami`. Each list has names, or prefixes that end in `*`.

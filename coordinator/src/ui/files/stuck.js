@@ -1,5 +1,8 @@
 // The Stuck page: the unfinished transactions above a minimum age, oldest first. Each row shows what the transaction
 // waits for, which process owns its client, and the buttons with which an operator can resolve it.
+//
+// A client is the name under which a job commits. A participant is an external system that must acknowledge a
+// transaction's outcome. `choices` are the next steps that the coordinator suggests, and `means` describes each.
 
 import { nextStepButtons } from "./actions.js";
 import { request } from "./api.js";

@@ -1,5 +1,8 @@
 // The page of one transaction: its state, its participants (the external systems that must apply its outcome), its
 // labels and its payload. For an unfinished transaction, the page also explains an operator's possible next steps.
+//
+// The coordinator suggests those steps as `choices`, and `means` describes the effect of each. Retiring a participant
+// stops the wait for its acknowledgement. Accepting unblocks a client (a job's name) after a restore from a backup.
 
 import { nextStepButtons } from "./actions.js";
 import { encodePath, request, requestIfAllowed } from "./api.js";
