@@ -15,6 +15,10 @@
 //! ```
 //!
 //! All numbers are little-endian. Only the coordinator interprets keys and values. Keys are unique and unordered.
+//!
+//! A *frame* is the magic, one block or the trailer. The *store* is the coordinator's key-value database, and a
+//! *record* is one of its entries. The store writes in numbered batches, so the *batch number* is the backup's position
+//! in its log.
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
@@ -35,7 +39,7 @@ const TRAILER_BYTES: usize = 4 + 8 + DIGEST_BYTES;
 /// Identifies the source of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHeader {
-    /// The store, and the number of times it had been loaded.
+    /// The store's id, which includes the number of times that a coordinator had started on it.
     pub store: StoreId,
     /// The number of the last write batch of the store that the backup includes.
     pub batch: u64,

@@ -9,7 +9,7 @@
 //! 3. If no owner is found, the caller gets 503 `COORDINATOR_LOADING`, and the request was not applied. After 503
 //!    `STORAGE_UNAVAILABLE`, it may have been applied.
 //!
-//! An operator action can reach several partitions. The audit feed merges their records of it into one row.
+//! An operator action can be forwarded to several partitions. The audit log lists their records of it as one entry.
 
 /// Response header: the URL of the coordinator that owns the client's partition. Later requests may go there directly.
 pub const OWNER_HEADER: &str = "ratified-owner";

@@ -30,13 +30,13 @@ pub enum IdError {
     /// A transaction id is not a UUIDv7 in lower-case hyphenated form.
     #[error("must be a UUIDv7 in lower-case hyphenated form")]
     TxnId,
-    /// A store id is malformed.
+    /// A `StoreId`, which identifies the coordinator's database and counts its starts (*loads*), is malformed.
     #[error("must be <clusterId>.<loads>, or <clusterId>.<p>:<loads> with a pair per partition, ascending")]
     StoreId,
-    /// A load nonce is malformed.
+    /// A `LoadNonce`, the random value that identifies one such start, is malformed.
     #[error("must be 32 lower-case hexadecimal digits")]
     LoadNonce,
-    /// A `Ratified-Known` value is malformed.
+    /// A `Ratified-Known` header, the store id and nonce that a client last saw, is malformed.
     #[error("must be <clusterId>.<loads>.<nonce>, or <clusterId>.<p>:<loads>.<nonce>")]
     KnownStore,
     /// A name pattern in the token file is malformed.

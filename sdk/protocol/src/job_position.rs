@@ -11,6 +11,10 @@
 //!
 //! The name, the handle, the position and the description each start with their length as a little-endian u32. The
 //! handle identifies the sink's staged data, and is skipped here.
+//!
+//! The *slot*, the index of the worker that began the transaction, is skipped too. The name is present only for a
+//! *direct commit*, in which a sink's own commit decides the transaction. A position's *description* is text that the
+//! source has already formatted for operators.
 
 use std::fmt::Write as _;
 
@@ -77,6 +81,7 @@ pub fn describe_position(payload: &[u8]) -> Option<String> {
         POSITION_DESCRIBED | POSITION_DESCRIBED_WITH_COUNTS => {
             let mut parts = Reader(position);
             let description = parts.length_prefixed()?;
+            // Without a description, render the nested position, which must be a binary one.
             if description.is_empty() {
                 let value = parts.length_prefixed()?.strip_prefix(&[POSITION_BINARY])?;
                 Reader(value).render_value(&mut text)?;

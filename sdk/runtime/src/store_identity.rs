@@ -5,6 +5,13 @@
 //!
 //! A single node has an unpartitioned store. In a cluster, each partition counts its own loads. A migration converts
 //! one kind to the other, and continues above all earlier counts.
+//!
+//! Three types describe a store. Each has its *cluster id*, the UUID that names the store even on a single node:
+//!
+//! * `StoreId`, from a response's `Ratified-Store` header, adds load counts but no nonce.
+//! * `KnownStore`, for a request's `Ratified-Known` header, adds exactly one load with its nonce. The coordinator
+//!   rejects the request if that load is not in its history.
+//! * `StoreIdentity` accumulates all that a client has seen: the newest load of each partition.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -28,7 +35,7 @@ pub struct StoreIdentity {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Load {
-    /// The load count.
+    /// The load count: 5 for the fifth start. This is a number, unlike the map `StoreIdentity::loads`.
     loads: u64,
     /// `None` if the count was observed without its nonce.
     nonce: Option<LoadNonce>,

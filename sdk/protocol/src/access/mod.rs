@@ -64,7 +64,7 @@ pub struct MissingPermission {
 }
 
 impl MissingPermission {
-    /// Creates a missing permission that is not tied to a name.
+    /// Creates a missing permission that is not tied to any client or participant name, such as `metrics`.
     pub const fn any(permission: Permission) -> Self {
         Self { permission, name: None }
     }

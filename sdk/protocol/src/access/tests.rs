@@ -1,4 +1,8 @@
 //! Tests of name patterns, permission checks and the token format.
+//!
+//! Permissions are granted on the names of *clients* (named writers) and *participants* (parties, such as sinks, that
+//! apply a transaction's outcome). `enlist` allows adding a participant to a transaction. `apply` allows fetching and
+//! acknowledging its decisions. `operate` allows operator actions, such as retiring a participant.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 

@@ -3,6 +3,9 @@
 //! A [`BatchRequest`] is for one client (`POST /v1/clients/{name}/batch`). A [`ManyRequest`] names a client in each
 //! operation (`POST /v1/batch`). An operation is one flat JSON object: `op`, `txnId`, and the fields of the equivalent
 //! single request.
+//!
+//! So *many* in a type's name means many clients. A *client* is a named writer, like Kafka's transactional id. *Item*
+//! and *operation* mean the same: one entry of a batch. `Problem` is the protocol's error response.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};

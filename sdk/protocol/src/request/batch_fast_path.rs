@@ -3,6 +3,9 @@
 //! Most batches are valid. If anything is wrong, this parser only returns `None`. `ManyItem::parse_all` then parses the
 //! body again through `serde_json::Value`, which reports the exact error but costs several times as much. The two
 //! parsers must return the same operations for any body that this one accepts.
+//!
+//! A `ManyItem` is one operation of such a batch, with its client's name. *Member* is JSON's term for a field of an
+//! object. Building an operation takes its own fields out of `Members`, so any field that is left over is not allowed.
 
 use std::fmt;
 

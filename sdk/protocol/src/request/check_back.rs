@@ -1,6 +1,8 @@
 //! The request with which a member of a check-back group reports the result of a check.
 //!
-//! A check requests the outcome of a PREPARED transaction whose owner may have died. See [`crate::check_back`].
+//! A check requests the outcome of a PREPARED transaction whose owner may have died. The coordinator offers it to the
+//! *check-back group* that `prepare` named: processes that can look the outcome up, for example in their own database.
+//! A member responds with a *verdict*: COMMIT, ABORT, or UNKNOWN if it cannot tell yet. See [`crate::check_back`].
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +24,7 @@ pub struct CheckRequest {
     /// The check number. Required for UNKNOWN, so that a retry counts once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// The responding instance, for the log.
+    /// The name of the group member that responds, for the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<ShortText>,
 }

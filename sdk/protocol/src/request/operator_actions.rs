@@ -2,6 +2,8 @@
 //!
 //! An operator uses these when a job or a participant (a resource that applies outcomes, such as a sink) cannot
 //! continue by itself. The coordinator records each action that changes something in its audit log.
+//!
+//! A *client* is the named writer that a job runs its transactions under, like Kafka's transactional id.
 
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +74,8 @@ impl ForgetRequest {
     }
 }
 
-/// `accept`: lets a client resume after a restore from backup.
+/// `accept`: lets a client resume after the coordinator was restored from a backup. The client is frozen until then,
+/// because the backup may lack its latest commits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AcceptRequest {

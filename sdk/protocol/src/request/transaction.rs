@@ -36,7 +36,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct OpenRequest {
-    /// A new random value for each `open`, reused only for retries.
+    /// The request's idempotency key: a new random value for each `open`, reused only for retries. A retry therefore
+    /// does not increment the epoch again.
     pub incarnation: Incarnation,
     /// Free text that identifies the caller, such as host and process id. Fenced owners see it in their error.
     #[serde(default, skip_serializing_if = "Option::is_none")]

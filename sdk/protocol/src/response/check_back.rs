@@ -1,6 +1,8 @@
 //! Check-back responses: the checks that are due for a group, and the progress of one transaction's checks.
 //!
-//! A check requests the outcome of a PREPARED transaction whose owner may have died. See [`crate::check_back`].
+//! A check requests the outcome of a PREPARED transaction whose owner may have died. The coordinator offers it to the
+//! *check-back group* that `prepare` named: processes that can look the outcome up, for example in their own database.
+//! A member responds with a *verdict*: COMMIT, ABORT, or UNKNOWN if it cannot tell yet. See [`crate::check_back`].
 
 use serde::{Deserialize, Serialize};
 

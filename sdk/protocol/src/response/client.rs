@@ -2,6 +2,10 @@
 //!
 //! A client is a named writer, like Kafka's transactional id. The process that opened it last is its *owner*, and
 //! holds its current epoch.
+//!
+//! The coordinator retains the outcomes of finished transactions for a while, and then *evicts* them. Its *store* is
+//! its database. After a restore from a backup, a client is frozen until an operator *accepts* that later commits may
+//! be lost. An operator can also *forget* a client, which deletes its outcomes.
 
 use std::collections::BTreeMap;
 

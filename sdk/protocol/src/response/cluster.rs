@@ -12,7 +12,7 @@ use crate::json::{MaybeKnown, WireEnum};
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ClusterAnswer {
-    /// The store's id; `null` until it is known.
+    /// The UUID of the store, the database that the coordinators share; `null` until it is known.
     pub cluster_id: Option<Uuid>,
     /// The number of partitions in the store.
     pub partitions: u16,
@@ -65,9 +65,10 @@ pub struct PartitionOwner {
     pub partition: u16,
     /// The partition's state.
     pub state: MaybeKnown<PartitionState>,
-    /// The owner's URL; `null` without an owner or with the embedded store.
+    /// The owner's URL; `null` without an owner, or on a single node with its embedded database.
     pub url: Option<String>,
-    /// The number of times that an owner has loaded the partition.
+    /// The number of times that a coordinator has taken the partition over and read its state. It only grows, so a
+    /// lower number reveals a rollback.
     pub loads: u64,
 }
 

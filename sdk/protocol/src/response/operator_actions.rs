@@ -1,6 +1,10 @@
 //! Responses about operator actions: the preview of a dry run, and the entries of the audit log.
 //!
 //! The *subject* of an action is the transaction, client, participant or store that it applies to.
+//!
+//! A *client* is a named writer, a *participant* is a party that must acknowledge outcomes, and the *store* is the
+//! coordinator's database. Three fields have short wire names: `act` is the kind of action, `by` is who performed it,
+//! and `means` explains its consequences.
 
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +72,8 @@ pub struct Subject {
 
 /// The operator behind an action. Callers supply some of these strings: escape them for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-// `expecting` keeps the text of decoding errors independent of the name of this type.
+// Decoding errors call this type `struct By`, after the field `AuditItem::by`. `expecting` keeps that text independent
+// of the name of the type.
 #[serde(rename_all = "camelCase", expecting = "struct By")]
 #[non_exhaustive]
 pub struct AuditActor {

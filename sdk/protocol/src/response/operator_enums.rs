@@ -1,6 +1,9 @@
 //! The enums in responses for operators: in the audit log, in dry runs, and in the listing of stuck transactions.
 //!
 //! They refer to clients (named writers) and participants (resources that apply outcomes, such as sinks).
+//!
+//! The *store* is the coordinator's database. The *subject* of an operator action is the thing that it applies to. In a
+//! *check-back*, the coordinator requests the outcome of a PREPARED transaction from a group of processes.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
 //! Responses of the preserver, which retains the outcomes of finished transactions so that a retry can learn them.
+//!
+//! The preserver is part of the coordinator, and follows Pulsar's proposal PIP-255. It keeps outcomes for each
+//! *client*, a named writer like Kafka's transactional id, and *evicts* old ones. Transaction ids increase over time.
 
 use serde::{Deserialize, Serialize};
 

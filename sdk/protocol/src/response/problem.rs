@@ -1,4 +1,7 @@
 //! Error responses: `application/problem+json` (RFC 9457). Match on `code`, never on the text.
+//!
+//! A *client* is a named writer. The process that opened it last is its *owner*, and holds its current *epoch*. A
+//! *participant* is a party, such as a sink, that must acknowledge outcomes. The *store* is the coordinator's database.
 
 use std::fmt;
 

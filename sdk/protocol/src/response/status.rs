@@ -1,4 +1,8 @@
 //! Responses about the coordinator itself: its status and statistics, its configuration, and its version.
+//!
+//! The statistics are a time series for charts. The coordinator takes a sample at a fixed interval, and each sample is
+//! a `Point`. A *client* is a named writer, and a *participant* is a party, such as a sink, that must acknowledge a
+//! transaction's outcome. In field names, *ending* means COMMITTING or ABORTING: decided, but not yet acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +59,8 @@ impl ConfigAnswer {
 pub struct Totals {
     /// Clients, excluding forgotten ones.
     pub clients: u64,
-    /// Forgotten clients. Each leaves a tombstone, which prevents the reuse of its ids and epochs.
+    /// Clients that an operator has deleted (*forgotten*). Each leaves a tombstone, which prevents the reuse of its ids
+    /// and epochs.
     pub tombstones: u64,
     /// Unfinished transactions by state.
     pub transactions: BTreeMap<MaybeKnown<TxnState>, u64>,
@@ -63,7 +68,7 @@ pub struct Totals {
     pub outcomes: BTreeMap<MaybeKnown<Outcome>, u64>,
     /// Pending participant acknowledgements.
     pub pending_acks: u64,
-    /// Requests in the queue of the writer, which runs the state machine.
+    /// Requests that wait for the coordinator's state machine.
     pub queued: u64,
     /// Long-polling (`waitMs`) requests in progress.
     pub waiting: u64,
@@ -82,18 +87,21 @@ pub struct Oldest {
     pub ending_ms: u64,
 }
 
-/// Activity during one sampling interval, and the counts at its end.
+/// One sample (a data point) of the time series in `OverviewAnswer::points`.
+///
+/// `begun`, `committed` and `aborted` count the events during one sampling interval. The other numbers are gauges, read
+/// at the end of that interval.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Point {
     /// The end of the interval.
     pub time: WallTime,
-    /// Transactions begun.
+    /// The number of transactions that began during the interval.
     pub begun: u64,
-    /// Transactions decided for commit.
+    /// The number of decisions to commit during the interval.
     pub committed: u64,
-    /// Transactions decided for abort.
+    /// The number of decisions to abort during the interval.
     pub aborted: u64,
     /// OPEN transactions at the end of the interval.
     pub open: u64,
@@ -112,7 +120,7 @@ pub struct Point {
 pub struct OverviewAnswer {
     /// Whether the coordinator can serve requests.
     pub ready: bool,
-    /// Human-readable problems, such as a stalled writer, a full store or an etcd outage.
+    /// Human-readable problems, such as a stalled state machine, a full store or an etcd outage.
     pub warnings: Vec<String>,
     /// The coordinator's version.
     pub version: String,
@@ -122,9 +130,9 @@ pub struct OverviewAnswer {
     pub totals: Totals,
     /// Ages of the oldest unfinished transactions.
     pub oldest: Oldest,
-    /// The sampling interval in milliseconds.
+    /// The sampling interval in milliseconds: the time that each of `points` covers.
     pub point_ms: u64,
-    /// The samples, oldest first. There are at most 360.
+    /// The time series of the last hour, oldest sample first. There are at most 360.
     pub points: Vec<Point>,
 }
 

@@ -1,4 +1,7 @@
 //! The items of `GET /v1/stuck`: what each unfinished transaction waits for, and what an operator can do about it.
+//!
+//! A *client* is the named writer that a job runs its transactions under, and its *owner* is the process that opened it
+//! last. A *check-back group* is a set of processes that can report a PREPARED transaction's outcome if its owner dies.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,10 @@
 //! A transaction as the coordinator reports it, and the event that records a change of its state.
 //!
 //! [`Txn`] is the response to `begin`, `prepare`, `commit`, `abort` and the other requests on one transaction.
+//!
+//! A *client* is a named writer, like Kafka's transactional id, and its *epoch* fences earlier processes. The *payload*
+//! is opaque data that the client stores with the transaction for its own recovery. In a *check-back*, the coordinator
+//! requests the outcome of a PREPARED transaction from a group of processes, in case its owner has died.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,8 @@
 //! The id of a coordinator's store, with its load count. Each response carries it.
 //!
+//! The *store* is the coordinator's database. Its UUID is called the *cluster id*, even on a single node. In a cluster,
+//! the store is divided into partitions, each owned by one coordinator at a time.
+//!
 //! A *load* is one start of a coordinator on the store, or one new owner of a partition. The count only grows, so a
 //! client that sees it decrease knows that the store was rolled back.
 
@@ -61,7 +64,7 @@ impl StoreId {
         })
     }
 
-    /// Returns the store's identity.
+    /// Returns the store's UUID, without the load counts.
     pub const fn cluster_id(&self) -> Uuid {
         self.cluster_id
     }

@@ -6,6 +6,9 @@
 //! 1. the owner of its client's partition, if an earlier response has identified it;
 //! 2. the configured URLs, starting after the one that failed last;
 //! 3. the configured URLs that are being avoided because they were recently unreachable.
+//!
+//! An *endpoint* is one such URL. A *client name* identifies a writer, like Kafka's `transactional.id`. The SDK does
+//! not compute its partition, but learns it from the first response.
 
 use std::{
     collections::BTreeMap,
@@ -238,6 +241,8 @@ impl Endpoints {
     ) {
         let mut routing = self.lock();
         routing.unreachable.remove(responder.base.as_str());
+        // The `Ratified-Store` header identifies the coordinator's database, and names the partitions that have
+        // responded.
         let Some(partition) = response.store.as_deref().and_then(StoreIdentity::single_partition) else { return };
         if let Some(client) = client
             && routing.partitions.get(client) != Some(&partition)
@@ -370,7 +375,8 @@ mod tests {
             self.candidates(Some(client)).endpoints.iter().map(|endpoint| endpoint.base.to_string()).collect()
         }
 
-        /// Records a response from the client's first candidate. An empty `owner` omits the `Ratified-Owner` header.
+        /// Records a response from the client's first candidate, which reports that the client is in `partition` and
+        /// that `owner` owns it. An empty `owner` omits the `Ratified-Owner` header.
         fn first_responds(&self, client: &ClientName, partition: u16, owner: &str) {
             let store: StoreIdentity = format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{partition}:5").parse().unwrap();
             let owner = Some(owner).filter(|owner| !owner.is_empty()).map(|owner| Arc::new(owner.parse().unwrap()));

@@ -210,7 +210,8 @@ impl CoordinatorApi {
         self.options.tracer.as_ref().and_then(Tracer::current)
     }
 
-    /// Returns the store's identity with the greatest load counts observed so far, or `None` if no store is known yet.
+    /// Returns the identity of the coordinator's store (its database), or `None` if none is known yet. It has the
+    /// greatest load counts observed so far, where a load is one start of the store or of a partition.
     pub fn known_store(&self) -> Option<StoreIdentity> {
         self.store_tracker.known()
     }

@@ -16,7 +16,7 @@ pub struct ApiOptions {
     pub call_deadline: Duration,
     /// The delays between attempts.
     pub delays: RetryDelays,
-    /// Whether to batch this process's concurrent calls to a coordinator. See [`Self::batching`].
+    /// Whether to batch ("gather") this process's concurrent calls to a coordinator. [`Self::batching`] sets this.
     pub gather: bool,
     /// The bearer token to authenticate with.
     pub credential: Option<Credential>,

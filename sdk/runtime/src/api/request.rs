@@ -32,7 +32,8 @@ pub(super) struct Request<'a, T> {
     pub(super) call: &'static str,
     pub(super) method: Method,
     pub(super) path: RequestPath<'a>,
-    /// The client whose partition the request is routed to. `None` sends it to the configured URLs.
+    /// The client (a named writer) that the request is about. In a cluster, the request goes to the node that owns this
+    /// client's partition. `None` sends it to the configured URLs.
     pub(super) client: Option<&'a ClientName>,
     pub(super) query: Vec<(&'static str, String)>,
     pub(super) body: Option<Vec<u8>>,
@@ -42,7 +43,8 @@ pub(super) struct Request<'a, T> {
     /// Set for commit, abort and ack, which must eventually take effect. They are retried even after a proxy's 4xx or
     /// an authorization error, which fail other calls at once.
     pub(super) must_complete: bool,
-    /// Whether a successful response must carry `Ratified-Store`. Only calls that work without a loaded store unset it.
+    /// Whether a successful response must carry `Ratified-Store`, the header that identifies the coordinator's
+    /// database. It is `false` only for status calls, which work before the coordinator has opened its database.
     pub(super) requires_store_header: bool,
     /// The call as an item of a batch. `None` if it must be sent alone.
     pub(super) batch_operation: Option<Operation<'a>>,

@@ -1,4 +1,5 @@
-//! Retries a request, such as a commit, until the coordinator responds or the request's deadline passes.
+//! The retry loop for all requests to the coordinator, including commits. It retries a request until the coordinator
+//! responds or the request's deadline passes. Callers such as `client/end_txn.rs` only interpret the final result.
 //!
 //! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
 //! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay.
@@ -7,6 +8,11 @@
 //!
 //! A retry is safe because every request is idempotent: the coordinator returns the existing outcome of a decided
 //! transaction.
+//!
+//! In a cluster, each client name belongs to a *partition*, which one node owns at a time. To detect a rollback, a
+//! request reports the last state of the store that this process has seen (the `Ratified-Known` header), and the
+//! response reports the current one. `store_tracker.rs` compares them. Its `StoreExpectation` is what was known when
+//! the request was sent.
 
 use std::sync::Arc;
 

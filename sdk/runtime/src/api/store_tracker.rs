@@ -1,9 +1,16 @@
 //! Detects that the coordinator's store has been replaced or rolled back, for example to a backup.
 //!
-//! Such a store may have lost commits, so acting on its responses could duplicate or lose output. Each start of a store
-//! is a *load*, identified by a count and a random nonce (see [`StoreIdentity`]). For each attempt:
+//! The *store* is the coordinator's database. One that was replaced or rolled back may have lost commits, so acting on
+//! its responses could duplicate or lose output. Each response identifies the store (see [`StoreIdentity`]) by:
 //!
-//! 1. `expectation_for` takes a snapshot of the known loads, and picks one for the `Ratified-Known` header.
+//! * its *cluster id*, a UUID that even a single node has. A store that is restored from a backup gets a new one.
+//! * its current *load*, meaning one start of the store. Each load has a count, one above the previous load's, and a
+//!   random *nonce*. In a cluster, each partition has its own loads. A `KnownStore` is one load, with its cluster id.
+//!
+//! For example, after load 5, a response from load 4 reveals a rollback. So does load 5 with another nonce: the store
+//! was rolled back and then started again. For each attempt:
+//!
+//! 1. `expectation_for` takes a snapshot of the known loads, and picks one for the request's `Ratified-Known` header.
 //! 2. The coordinator returns `STORE_CHANGED` if its history lacks that load.
 //! 3. `observe` checks the store in the response against the snapshot, and records it.
 //!
@@ -77,6 +84,8 @@ impl State {
     ///
     /// An unconfirmed load takes precedence over the newest one, so that the coordinator checks it once.
     fn header(&mut self, partition: PartitionKey) -> Option<Arc<KnownStoreHeader>> {
+        // A load applies if it is of this partition or of an unpartitioned store (`key` is `None`), or if the request's
+        // partition is not known.
         let applies = |load: &&KnownStore| {
             partition.is_none() || load.store.parts().all(|(key, _)| key.is_none() || key == partition)
         };
@@ -153,6 +162,7 @@ impl StoreTracker {
             state.unconfirmed_loads.clear();
         }
         state.has_observed_response = true;
+        // Each other expected store must be either the source of an accepted restore, or the observed store itself.
         let other_expected = std::mem::take(&mut state.other_expected);
         let (predecessors, remaining): (Vec<_>, Vec<_>) = other_expected.into_iter().partition(is_predecessor);
         state.restored_from.extend(predecessors.iter().map(StoreIdentity::cluster_id));
@@ -235,7 +245,8 @@ impl StoreTracker {
 mod tests {
     use super::*;
 
-    /// Builds an identity. `loads` is a count such as `"5"`, or counts by partition such as `"0:5,3:2"`.
+    /// Builds an identity: `identity(1, "5", Some(7))` is store 1, at load count 5, with nonce 7. `loads` can also have
+    /// counts by partition, such as `"0:5,3:2"`.
     fn identity(cluster: u8, loads: &str, nonce: Option<u8>) -> StoreIdentity {
         let nonce = nonce.map_or(String::new(), |n| format!(".6ba7b8109dad41d180b400c04fd430{n:02x}"));
         format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e{cluster:02x}.{loads}{nonce}").parse().unwrap()
@@ -351,6 +362,7 @@ mod tests {
         assert!(observe(&tracker, &identity(1, "3:3", None)).is_err());
     }
 
+    /// A migration converts a single node's store (`"5"`) to a partitioned one (`"0:6"`), or the reverse.
     #[test]
     fn migrated_store_must_exceed_every_known_load_count() {
         for (before, after, is_valid) in

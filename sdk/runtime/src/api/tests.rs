@@ -1,4 +1,11 @@
 //! Tests of retries, response validation and failover, against local HTTP servers that return scripted responses.
+//!
+//! A coordinator identifies its store (its database) in the `Ratified-Store` header, as `<uuid>.<loads>`, or as
+//! `<uuid>.<partition>:<loads>` in a cluster. The *load count* is the number of times that the store was started, and
+//! `Ratified-Load` has a random *nonce* of the latest start. The client sends both back in `Ratified-Known`. A lower
+//! count, or another nonce for the same count, reveals a rollback.
+//!
+//! In `coordinator_response(200, 1, body)`, 200 is the HTTP status and 1 is the load count.
 
 use std::{
     collections::VecDeque,
@@ -115,6 +122,7 @@ async fn commit(api: &CoordinatorApi) -> Result<ratified_protocol::Txn, ApiError
 #[tokio::test]
 async fn commit_is_retried_after_every_kind_of_invalid_response() {
     let html = "<html><body>Welcome to our hotel</body></html>";
+    // Changing the last digits of `ID` makes this a response for another transaction.
     let other_id = txn("COMMITTED").replace("2e3f", "2e40");
     let script = vec![
         String::new(),

@@ -2,6 +2,9 @@
 //!
 //! `open` validates the options, locks the pending file, and takes a new epoch, which fences all other copies. It then
 //! checks that the coordinator has lost no commit (`journal.rs`), and starts the background tasks.
+//!
+//! The *pending file* is the client's local record of its unfinished ids and its last commit, and `Journal` wraps it. A
+//! *standby* is a copy that waits for the active one to stop. The coordinator's *store* is its database.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -153,7 +156,8 @@ impl ClientBuilder {
             reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.map_api_error(error))?
         };
         let resumed = reported(journal.resume(&opened, api.known_store(), &accepted_losses)).await;
-        // Record the loss at the coordinator, so that a copy with another pending directory stops too.
+        // Record the loss at the coordinator, so that a copy with another pending directory stops too. `release_client`
+        // does so by writing the lost id to the client's `owner` field, which the next `open` returns.
         if let Err(TxnError::CommitsLost { newest, .. }) = resumed {
             let released = reported(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch)).await;
             released.map_err(|error| journal.map_api_error(error))?;
@@ -208,6 +212,7 @@ async fn send_open(
     journal: &Journal,
     if_epoch: Option<Epoch>,
 ) -> Result<OpenAnswer, ApiError> {
+    // The incarnation is an idempotency key, so that a retry of this request does not take yet another epoch.
     let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
     request.owner = this_process().try_into().ok();
     // Only a first run may create the client. Later, an unknown client means that the coordinator has lost its store.

@@ -1,7 +1,13 @@
 //! The requests with which a [`Client`](super::Client) ends a transaction: commit or abort, and then the
-//! acknowledgement. `api/retry.rs` retries each of them until the client's deadline.
+//! acknowledgement, which reports that the program has published or discarded the transaction's work.
 //!
-//! Each function takes the transaction's `Lease`. An error drops it, which leaves the transaction to `Client::recover`.
+//! This file has no retry loop. Each `client.api()` call below is retried in `api/retry.rs`, until the coordinator
+//! responds or the client's deadline passes. This file interprets the final result, such as a commit whose outcome is
+//! still unknown.
+//!
+//! Each function takes the transaction's `Lease`, the exclusive right within this process to act on it. An error drops
+//! the lease, which leaves the transaction to `Client::recover`. `client.journal` is the local file of unfinished
+//! (*pending*) ids. `reported` only makes a call's warnings go to stderr if the program has no log subscriber.
 
 use ratified_protocol::{Code, CommitRequest, EpochRequest, Outcome, Payload};
 

@@ -1,4 +1,7 @@
 //! The errors of a [`Client`](super::Client). A *copy* is one of the processes that open the same client name.
+//!
+//! An id is *pending* from `begin` until `finish`, and is kept in a file in the local *pending directory* for that
+//! time. The coordinator's *store* is its database. *Staged* work is written but not yet visible.
 
 use std::{fmt, path::PathBuf};
 

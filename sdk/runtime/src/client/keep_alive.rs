@@ -1,5 +1,7 @@
 //! Sends keep-alives for a [`Client`](super::Client)'s open transactions, so that the coordinator does not time them
 //! out. A dedicated thread sends them, because a program may block its own runtime while it stages its work.
+//!
+//! The tasks hold the client as a `Weak`, so a failed `upgrade` means that the program has dropped the client.
 
 use std::{
     future::pending,
@@ -30,6 +32,7 @@ pub(super) fn background_runtime() -> io::Result<Handle> {
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
+    // The thread waits for a future that never completes, and meanwhile runs the tasks that are spawned on `handle`.
     thread::Builder::new().name("ratified-alive".to_owned()).spawn(move || runtime.block_on(pending::<()>()))?;
     Ok(started.insert(handle).clone())
 }
@@ -56,7 +59,7 @@ impl Drop for KeepAliveGuard {
 /// Sends a keep-alive for each open transaction three times per `timeout`, until the client is dropped.
 ///
 /// No strong reference to the client is held during a request or a sleep. Dropping the client therefore unlocks its
-/// pending file at once.
+/// local file of unfinished ids at once.
 pub(super) async fn send_keep_alives(client: Weak<Shared>, api: CoordinatorApi, timeout: Duration) {
     // This runtime needs its own connections, but only once a transaction is open at the start of a round.
     let api = LazyLock::new(move || api.with_own_connections());

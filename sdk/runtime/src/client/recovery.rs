@@ -7,6 +7,10 @@
 //! 3. It aborts an open transaction, and returns any other to the program to publish, discard or decide.
 //!
 //! A `Lease` is the exclusive right to act on one transaction. A *copy* is any process that opens the same client name.
+//!
+//! `client.journal` is the local file of unfinished (*pending*) ids. An id *predates a restore* if it was pending when
+//! the coordinator was restored from a backup, which may lack its commit. An outcome *expires* when the coordinator
+//! stops retaining it, some time after the transaction has finished.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! The coordinator has no call for this. The process instead opens the client once more, and writes a marker to the
 //! `owner` field, which normally holds a host and process id.
+//!
+//! Opening a client (a named writer) advances its epoch, which fences the previous process. A standby polls `owner`,
+//! and treats either marker as a sign that the client is free.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, TxnId};
 use uuid::Uuid;
@@ -41,6 +44,8 @@ impl ReleaseReason {
             Self::Closed => CLOSED_MARKER.to_owned(),
             Self::CommitsLost(id) => format!("{COMMITS_LOST_PREFIX}{id}"),
         };
+        // The incarnation is the request's idempotency key. With `if_epoch`, the request is rejected as fenced if
+        // another process has opened the client since. There is then nothing to release.
         let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(Some(epoch)));
         request.owner = owner.try_into().ok();
         match api.open(name, &request).await {

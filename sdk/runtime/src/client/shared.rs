@@ -2,6 +2,9 @@
 //!
 //! Each unfinished transaction is either held through one [`Lease`], or is in the `dropped` map. Dropping a lease moves
 //! its transaction to the map, and recovery takes it out again. So two tasks never act on the same transaction.
+//!
+//! *Dropped* thus means that no task holds the transaction, not that it was aborted. `Journal` wraps the *pending
+//! file*, the local record of the unfinished ids and the last commit, from which a later process recovers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -138,7 +141,8 @@ impl Shared {
             *last = Some(commit);
         }
         let latest_id = || self.state().last_commit.as_ref().map_or(id, LastCommit::id);
-        // The commit has happened, so it must not be reported as failed. The next write returns the same error.
+        // The commit has happened, so a failure to write the file must not be reported as a failed commit. The error is
+        // not lost: the file keeps it, and returns it from the next write.
         let _ = self.journal.record_latest_commit(latest_id).await;
     }
 

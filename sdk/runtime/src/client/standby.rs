@@ -5,6 +5,10 @@
 //! 2. Each standby polls the client's epoch, last commit and open transactions.
 //! 3. If nothing new appears for the standby timeout, or the active copy has released the client, a standby opens it.
 //!    That request is conditional on the epoch that was polled, so only one standby succeeds.
+//!
+//! `Signs` is the failure detector that jobs use too. It compares each poll's `Reading` with the earlier ones, and
+//! `is_free` once nothing new has appeared for the timeout. `Journal` is this copy's local file, in which it remembers
+//! the coordinator's store (its database) and the last commit, in order to notice if they are lost.
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
@@ -44,7 +48,9 @@ impl<'a> Candidate<'a> {
     pub(super) async fn wait_until_free(&mut self, journal: &Journal) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
-            // Only `open` can distinguish an accepted restore from a wrong store, so a poll accepts any store.
+            // The coordinator may be restored from a backup while this copy waits, which changes its store's identity.
+            // Only the response to `open` shows whether an operator has approved that. So each poll uses a new tracker,
+            // which has seen no store and therefore rejects none.
             let api = self.api.with_own_store_tracker();
             let api = if self.has_polled { api.with_deadline(Instant::now() + self.timing.period()) } else { api };
             match poll_client(&api, self.name).await {
@@ -104,6 +110,8 @@ async fn poll_client(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(
         keys.extend(page.items.iter().map(|txn| txn.txn_id.to_string()));
         query.page_token = page.next_page_token;
         if query.page_token.is_none() {
+            // `Reading` is made for jobs, which read records and heartbeat values from their destination. A client has
+            // neither, so it passes its keys as heartbeats with empty values.
             let heartbeats = keys.into_iter().map(|key| (key, Vec::new())).collect();
             return Ok(Some((item, Reading { records: Vec::new(), heartbeats })));
         }

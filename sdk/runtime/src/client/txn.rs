@@ -3,6 +3,11 @@
 //!
 //! Each value holds a `Lease`, the exclusive right to act on its transaction. If the value is dropped before `finish`,
 //! `Client::recover` returns the transaction again.
+//!
+//! To *stage* work is to write it durably but invisibly. To *publish* it is to make it visible, after the commit.
+//! `finish` then acknowledges the outcome to the coordinator, and removes the id from the local *pending file* of
+//! unfinished transactions (`client.journal`). The *payload* is the program's own data, which the coordinator stores
+//! with the transaction and returns during recovery.
 
 use std::fmt;
 
@@ -107,7 +112,8 @@ impl OpenTxn {
         let request = BeginRequest {
             epoch: Some(client.epoch),
             timeout_ms: client.timeout,
-            // The coordinator lists the transaction as unfinished until its participant has acknowledged the outcome.
+            // The client is its own participant: the party that must acknowledge the outcome. Until it has done so in
+            // `finish`, the coordinator lists the transaction as unfinished.
             participants: ParticipantName::from(&client.name).into(),
             ..BeginRequest::default()
         };

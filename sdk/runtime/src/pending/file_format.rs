@@ -12,6 +12,10 @@
 //! `syncedLength` is how much of the file was known to be on disk when the header or record was written. A crash can
 //! only tear data that was not synced. An invalid record is therefore corruption if any `syncedLength` reaches past its
 //! start. Otherwise it begins a torn tail, which is discarded.
+//!
+//! A *handle* is the bytes with which a sink finds a transaction's staged data. A STORE record identifies the
+//! coordinator's database, by its UUID (the *cluster id*) and the number of times it was started (the *load count*), so
+//! that a later run notices a rollback. An at-least-once transaction is one that the coordinator never sees.
 
 use ratified_protocol::{ClientName, StoreId, TxnId};
 use uuid::Uuid;

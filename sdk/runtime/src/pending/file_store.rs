@@ -2,6 +2,10 @@
 //! transaction ids, which `synced_file.rs` writes.
 //!
 //! The log is `<client>.pending`. The lock is on a separate file, `<client>.lock`, because compaction replaces the log.
+//!
+//! A *client* is a named writer, like Kafka's `transactional.id`. With an id, the log can keep a *handle*: the bytes
+//! with which a sink finds that transaction's staged data. `StoreIdentity` and `note_store` refer to another store than
+//! this one: the coordinator's database, whose identity the log keeps so that a later run notices a rollback.
 
 use std::{
     collections::BTreeMap,
@@ -241,6 +245,7 @@ mod tests {
         drop(log);
         let path = dir.path().join("job.0.pending");
         let intact = fs::read(&path).unwrap();
+        // Append the first five bytes of a record, as a crash during a write would leave them.
         fs::write(&path, [&intact[..], &[45, 0, 0, 0, 210]].concat()).unwrap();
         let next = ids.draw().unwrap();
         let log = open(dir.path()).await.unwrap();
@@ -261,6 +266,7 @@ mod tests {
         drop(log);
         let path = dir.path().join("job.0.pending");
         let mut bytes = fs::read(&path).unwrap();
+        // Flip a bit in the first record, which starts after the header of 27 bytes.
         bytes[50] ^= 0x10;
         fs::write(&path, bytes).unwrap();
         let Err(PendingError::Damaged { path: reported_path, offset, .. }) = open(dir.path()).await else {
@@ -339,6 +345,7 @@ mod tests {
         let next = ids.draw().unwrap();
         let log = FileLog::open_shared(dir.path(), &client()).unwrap();
         log.begin(kept).await.unwrap();
+        // Swapping in a read-only descriptor makes one write fail. The error must persist after it is swapped back.
         let read_only = File::open(dir.path().join("job.0.pending")).unwrap();
         let writable = std::mem::replace(&mut log.lock().file, read_only);
         assert!(matches!(log.begin(next).await, Err(PendingError::Io { .. })));

@@ -1,7 +1,10 @@
 //! A client's local record of its unfinished transaction ids. After a crash, it shows which outcomes to look up.
 //!
+//! The *pending store* holds one log for each client. It is distinct from the *coordinator's store*, which is the
+//! coordinator's database.
+//!
 //! The pending store is a hint. The coordinator lists every transaction that its sink has not acknowledged, so losing
-//! the store loses only the ids that never reached the coordinator.
+//! the pending store loses only the ids that never reached the coordinator.
 //!
 //! The default [`MemoryStore`] is lost on exit. An exactly-once job survives that, because the coordinator's `open`
 //! returns the unacknowledged transactions and the sink's `list_staged` finds the rest. A [`FileStore`] also remembers

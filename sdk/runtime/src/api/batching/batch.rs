@@ -169,7 +169,8 @@ impl Batch {
         };
         match response.status {
             200 => self.distribute_results(&response),
-            // A changed store (409) and the retryable statuses apply to every call alike.
+            // These apply to every call alike: the retryable statuses, and 409, which for a whole batch means that the
+            // coordinator's database was replaced or rolled back.
             409 | 408 | 425 | 429 | 500.. => self.notify_all(|| CallResult::Response(Ok(response.clone()))),
             // Any other rejection, such as 413, may not apply to a single call. Each call must get its own response.
             _ => self.send_individually(),
@@ -210,7 +211,8 @@ struct OperationResult {
 }
 
 impl OperationResult {
-    /// Builds the response that the call would have had alone, with the store and owner headers of `batch_response`.
+    /// Builds the response that the call would have had alone. It gets the headers of `batch_response`, which identify
+    /// the coordinator's database (`store`) and the node that serves the client (`owner`).
     fn into_call_result(self, batch_response: &RawResponse) -> CallResult {
         // The coordinator omits payloads to keep a batch response small. A single request returns the payload.
         let reported_txn = self.txn.as_deref().or_else(|| self.problem.as_ref()?.txn.as_deref());

@@ -1,6 +1,7 @@
 //! Batches a process's concurrent calls to one coordinator into `POST /v1/batch` requests.
 //!
-//! There is no linger timer. Calls accumulate only while another request is in flight:
+//! A *call* is one operation, such as a commit, and a *request* is one HTTP exchange. There is no linger timer. Calls
+//! accumulate only while another request is in flight:
 //!
 //! 1. If no request is in flight, a call takes a *slot*, the permit for one request, and is sent alone at once.
 //! 2. Otherwise the call is encoded and queued. `queue.rs` decides when the queued calls are sent: normally when a slot
@@ -71,7 +72,7 @@ struct BatchTarget {
 /// The queues for one coordinator URL.
 #[derive(Default)]
 struct CallQueues {
-    /// A request has only one token, trace context and `Ratified-Known` header, so each combination has its own queue.
+    /// A request has only one set of headers, such as the token and the trace context, so each set has its own queue.
     by_headers: Mutex<BTreeMap<Arc<CallerHeaders>, CallQueue>>,
     /// Set once `/v1/batch` has returned 404 or 405. All later calls are sent alone.
     is_batching_unsupported: AtomicBool,

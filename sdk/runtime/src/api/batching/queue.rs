@@ -4,6 +4,9 @@
 //! after that. A new request may start in a free slot if no request is active, or if one is active and at least 16
 //! calls are waiting. A call never starts while an active request awaits a response for the same client name, because
 //! the two calls could be reordered.
+//!
+//! A *call* is one operation, such as a commit, for one client name. A *request* is one HTTP exchange, which carries a
+//! single call or a batch of them.
 
 use std::{
     collections::VecDeque,

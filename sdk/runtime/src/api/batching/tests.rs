@@ -1,4 +1,10 @@
 //! Tests of batching, with a paused clock and a transport that holds each request until the test responds to it.
+//!
+//! A *call* is one operation, such as a commit. A *request* is one HTTP exchange, with a single call or a batch, and
+//! occupies one of four *slots* while it is in flight. Calls are batched only if they queue behind such a request.
+//!
+//! In `respond(200, 1, body)` and `commit_all(1)`, 1 is the *load count*: the number of times that the coordinator's
+//! store (its database) was started. A count that decreases means that the store was rolled back.
 
 use std::{sync::Arc, time::Duration};
 
@@ -235,6 +241,7 @@ async fn cancelled_call_is_not_sent() {
 async fn batch_status_and_store_header_apply_to_every_call() {
     let mut fixture = Fixture::new(options());
     let (held, calls) = fixture.queue_behind_first(&["a", "b"]).await;
+    // The client sees the load count 7. The batch then fails, and its retries get the lower count 6.
     held.respond(200, 7, &txn("first", "COMMITTED"));
     fixture.one_sent().await.respond(503, 7, &problem(Code::CoordinatorLoading));
     let mut store_changed_errors = 0;

@@ -40,7 +40,7 @@ pub enum BackupError {
     /// The backup request failed.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The connection failed or the coordinator ended the stream early.
+    /// The stream was cut off: the connection failed, or the coordinator ended it early.
     #[error("the backup was interrupted: {0}; check the coordinator's log and try again")]
     Cut(Cause),
     /// The received data is corrupt or truncated.
@@ -140,6 +140,7 @@ impl TemporaryFile {
         // A backup contains the jobs' payloads, so only its owner may read it.
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        // `at` adds the failed action and the path to an I/O error.
         let file = options.open(&path).map_err(at("make", &path))?;
         Ok(Self { destination: destination.to_owned(), path, file: Some(file) })
     }

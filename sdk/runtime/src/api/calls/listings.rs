@@ -1,5 +1,8 @@
 //! Read-only calls that list clients and transactions, or read the preserver: the coordinator's table of the outcomes
 //! of finished transactions.
+//!
+//! A *client* is a named writer, like Kafka's `transactional.id`. Each `is_matching` checks that a response belongs to
+//! its request, which is otherwise retried.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! Each call checks that its response shows the action's effect, or that it is marked as a dry run. The retry loop
 //! (`../retry.rs`) treats any other response as lost.
+//!
+//! A *client* is a named writer, like Kafka's `transactional.id`. A *participant* is a party, such as a sink, that must
+//! apply a transaction's outcome and acknowledge it. After a restore from a backup, a client is frozen (`unaccepted`)
+//! until an operator calls `accept`.
 
 use std::time::Duration;
 
@@ -20,6 +24,13 @@ use crate::{
     error::ApiError,
 };
 
+/// Whether an action takes effect, or is only previewed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Apply,
+    DryRun,
+}
+
 impl CoordinatorApi {
     /// Commits or aborts a transaction as an operator, when its job cannot be restarted.
     ///
@@ -32,7 +43,7 @@ impl CoordinatorApi {
             let is_decided = txn.state.known().is_none_or(|state| state.outcome() == Some(outcome));
             is_same_txn(txn, client, id) && is_decided && txn.dry_run.is_none()
         };
-        self.send_action("resolve", &txn_path(client, id), false, request, &is_matching).await
+        self.send_action("resolve", &txn_path(client, id), Mode::Apply, request, &is_matching).await
     }
 
     /// Permanently deletes the outcomes and last commit of a decommissioned client.
@@ -41,7 +52,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
         let is_matching = |item: &ClientItem| item.client_name == *client && item.forgotten && item.dry_run.is_none();
-        self.send_action("forget", &client_path(client), false, request, &is_matching).await
+        self.send_action("forget", &client_path(client), Mode::Apply, request, &is_matching).await
     }
 
     /// Lets a client resume from the state in a restored backup. The coordinator has no record of later commits, so
@@ -51,7 +62,7 @@ impl CoordinatorApi {
     /// See [`ApiError`].
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
         let is_matching = |item: &ClientItem| item.client_name == *client && !item.unaccepted && item.dry_run.is_none();
-        self.send_action("accept", &client_path(client), false, request, &is_matching).await
+        self.send_action("accept", &client_path(client), Mode::Apply, request, &is_matching).await
     }
 
     /// Retires a participant, so that transactions stop waiting for its acknowledgements.
@@ -64,7 +75,7 @@ impl CoordinatorApi {
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.retired;
-        self.send_action("retire", &participant_path(participant), false, request, &is_matching).await
+        self.send_action("retire", &participant_path(participant), Mode::Apply, request, &is_matching).await
     }
 
     /// Allows a retired participant to join transactions again.
@@ -77,7 +88,7 @@ impl CoordinatorApi {
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_matching = |response: &ParticipantAnswer| response.name == *participant && !response.retired;
-        self.send_action("reinstate", &participant_path(participant), false, request, &is_matching).await
+        self.send_action("reinstate", &participant_path(participant), Mode::Apply, request, &is_matching).await
     }
 
     /// Previews operator actions. Each is validated as usual and returns the unchanged state, with its effect described
@@ -91,7 +102,7 @@ impl CoordinatorApi {
         &self,
         call: &'static str,
         resource_path: &str,
-        is_dry_run: bool,
+        mode: Mode,
         request: &impl Serialize,
         is_matching: &(dyn Fn(&T) -> bool + Send + Sync),
     ) -> Result<T, ApiError> {
@@ -100,7 +111,7 @@ impl CoordinatorApi {
             method: Method::POST,
             path: format!("{resource_path}/{call}").into(),
             client: None,
-            query: if is_dry_run { vec![("dryRun", "true".to_owned())] } else { Vec::new() },
+            query: if mode == Mode::DryRun { vec![("dryRun", "true".to_owned())] } else { Vec::new() },
             body: Some(encode_body(request)?),
             wait: Duration::ZERO,
             retry_limit: self.call_limit(),
@@ -125,7 +136,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn resolve(&self, client: &ClientName, id: TxnId, request: &ResolveRequest) -> Result<Txn, ApiError> {
         let is_matching = |txn: &Txn| is_same_txn(txn, client, id) && txn.dry_run.is_some();
-        self.0.send_action("resolve", &txn_path(client, id), true, request, &is_matching).await
+        self.0.send_action("resolve", &txn_path(client, id), Mode::DryRun, request, &is_matching).await
     }
 
     /// Previews `forget`.
@@ -134,7 +145,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn forget(&self, client: &ClientName, request: &ForgetRequest) -> Result<ClientItem, ApiError> {
         let is_matching = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.send_action("forget", &client_path(client), true, request, &is_matching).await
+        self.0.send_action("forget", &client_path(client), Mode::DryRun, request, &is_matching).await
     }
 
     /// Previews `accept`.
@@ -143,7 +154,7 @@ impl DryRun<'_> {
     /// The same errors as the real action.
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
         let is_matching = |item: &ClientItem| item.client_name == *client && item.dry_run.is_some();
-        self.0.send_action("accept", &client_path(client), true, request, &is_matching).await
+        self.0.send_action("accept", &client_path(client), Mode::DryRun, request, &is_matching).await
     }
 
     /// Previews `retire`.
@@ -156,7 +167,7 @@ impl DryRun<'_> {
         request: &RetireRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
-        self.0.send_action("retire", &participant_path(participant), true, request, &is_matching).await
+        self.0.send_action("retire", &participant_path(participant), Mode::DryRun, request, &is_matching).await
     }
 
     /// Previews `reinstate`.
@@ -169,7 +180,7 @@ impl DryRun<'_> {
         request: &ReinstateRequest,
     ) -> Result<ParticipantAnswer, ApiError> {
         let is_matching = |response: &ParticipantAnswer| response.name == *participant && response.dry_run.is_some();
-        self.0.send_action("reinstate", &participant_path(participant), true, request, &is_matching).await
+        self.0.send_action("reinstate", &participant_path(participant), Mode::DryRun, request, &is_matching).await
     }
 }
 

@@ -1,7 +1,13 @@
 //! The two long polls through which the coordinator hands out work.
 //!
-//! A *participant* has joined another client's transactions, and polls for the outcomes that it must apply. A
-//! *check-back group* polls for undecided half messages, and reports whether their local transactions have committed.
+//! A *participant* has joined another client's transactions, and polls for the outcomes that it must apply.
+//!
+//! A *half message*, as in RocketMQ, stays invisible until its sender's local database transaction has committed. If
+//! the sender dies before it reports that, the coordinator issues a *check*. The sender's *check-back group* polls for
+//! checks, and reports whether each local transaction has committed.
+//!
+//! Each request has a predicate that checks whether a response belongs to it, and is retried if not. `&|_| true`
+//! accepts any response that decodes.
 
 use std::time::Duration;
 

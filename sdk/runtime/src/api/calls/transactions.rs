@@ -3,6 +3,10 @@
 //! Each call lists the states that a valid response can have. The retry loop (`../retry.rs`) treats a response with
 //! another state, or for another transaction, as lost. A *participant* is a party that must apply the outcome and
 //! acknowledge it. Until all have done so, a decided transaction stays COMMITTING or ABORTING.
+//!
+//! A *client* is a named writer, like Kafka's `transactional.id`, and its *epoch* fences earlier processes. A call that
+//! passes `self.call_limit()` is retried until the call deadline. One that passes `self.retry_limit` (commit, abort and
+//! ack) is retried indefinitely, unless the caller has set a limit.
 
 use std::time::Duration;
 
@@ -207,7 +211,8 @@ impl CoordinatorApi {
     }
 
     /// Responds to a check-back, in which the coordinator requests the outcome of the local database transaction behind
-    /// a half message. If this call fails, the check is redelivered.
+    /// a half message (one that stays invisible until that transaction has committed). If this call fails, the check is
+    /// redelivered.
     ///
     /// # Errors
     /// See [`ApiError`]. OUTCOME_COMMITTED and OUTCOME_ABORTED mean that the opposite decision was already made.

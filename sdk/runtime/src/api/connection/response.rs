@@ -19,7 +19,8 @@ const EXCERPT_BYTES: usize = 100;
 #[derive(Clone)]
 pub(in crate::api) struct RawResponse {
     pub(in crate::api) status: u16,
-    /// `Ratified-Store` and `Ratified-Load`: the identity of the coordinator's durable state.
+    /// The identity of the coordinator's database, which reveals a rollback. `Ratified-Store` has its id and the number
+    /// of times it was started, and `Ratified-Load` has a random nonce of the latest start.
     pub(in crate::api) store: Option<Arc<StoreIdentity>>,
     /// `Ratified-Owner`: the URL of the cluster node that owns the client's partition.
     pub(in crate::api) owner: Option<Arc<reqwest::Url>>,
@@ -42,13 +43,15 @@ impl Body {
     /// Decodes the body of a 2xx response. Raw bytes stay available afterwards. An already decoded value is moved out,
     /// which leaves an empty body.
     pub(in crate::api) fn decode<T: DeserializeOwned + 'static>(&mut self) -> Result<T, Cause> {
+        // The body is taken out so that a decoded value can be moved. Raw bytes are put in again below.
         match std::mem::replace(self, Self::Bytes(Vec::new())) {
             Self::Bytes(bytes) => {
                 let decoded = serde_json::from_slice(&bytes).map_err(Cause::new);
                 *self = Self::Bytes(bytes);
                 decoded
             }
-            // Every call that can be batched expects a `Txn`.
+            // Every call that can be batched expects a `Txn`, so `T` is `Txn` here. The downcast proves that to the
+            // compiler.
             Self::Txn(txn) => (txn as Box<dyn Any>)
                 .downcast()
                 .map(|txn| *txn)

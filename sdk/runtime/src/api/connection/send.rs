@@ -15,7 +15,8 @@ use crate::error::Cause;
 /// The request headers that depend on the caller. Only calls with equal values can be batched together.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::api) struct CallerHeaders {
-    /// `Ratified-Known`: the store that the caller has observed, so that the coordinator can detect a rollback.
+    /// `Ratified-Known`: the identity of the coordinator's store (its database) as the caller last saw it, so that the
+    /// coordinator can detect that it was rolled back since.
     pub(in crate::api) known_store: Option<Arc<str>>,
     /// `Authorization`: the bearer token.
     pub(in crate::api) authorization: Option<HeaderValue>,
