@@ -19,9 +19,11 @@ pub(crate) fn write_contents(
     contents: StoreContents,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
-    // A claim fences other writers. The directory lock already excludes them, so a placeholder is enough.
+    // A claim is the fencing token of a write. The directory lock already excludes other writers, so a placeholder is
+    // enough.
     let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
-    write_contents_after(store, claim, 0, contents, on_progress)
+    let last_batch = 0;
+    write_contents_after(store, claim, last_batch, contents, on_progress)
 }
 
 /// Works like [`write_contents`], but writes under `claim`, and continues the batch numbers after `last_batch`.
@@ -42,6 +44,7 @@ pub(crate) fn write_contents_after(
         for meta in [Meta::Batch(number), Meta::Uptime(uptime)] {
             changes.push(codec::encode_meta(&meta)?);
         }
+        // `rewritten_since` is set only by a batch that completes a compaction.
         store.write(claim, Batch { number, changes, rewritten_since: None })?;
         store.sync()?;
         on_progress(records_written);

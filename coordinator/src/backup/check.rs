@@ -93,7 +93,8 @@ fn trial_load(records: RecordMap) -> Result<StoreId, Finding> {
         LoadError::Recovery(error) => Finding { problem: error.to_string(), remedy: REPORT_BUG },
     })?;
     check_invariants(loaded.pipeline.machine()).map_err(|problem| Finding { problem, remedy: REPORT_BUG })?;
-    // A store id includes the number of loads. The trial load was not stored, so it must not count.
+    // A store id is the store's UUID and its number of loads (starts). The trial load has incremented that number in
+    // memory only, so subtract 1 to report the stored one.
     let id_after_load = loaded.history.store_id();
     Ok(StoreId::new(id_after_load.cluster_id(), id_after_load.max_load_count().saturating_sub(1)))
 }

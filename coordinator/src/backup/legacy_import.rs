@@ -28,23 +28,27 @@ pub fn import_legacy(
     dir: &Path,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<StoreId, StoreError> {
-    // The current format has a load history: the number and a random nonce of each recent start of the store. The
-    // legacy format has none, so an empty one is added for the decoder.
+    // The current format has a load history: the number and a random nonce of each recent start of the store. Clients
+    // send the last pair that they saw, which reveals a rollback. The legacy format has no history, so an empty one is
+    // added for the decoder.
     let history = codec::encode_meta(&Meta::History(Vec::new()))?;
     records.insert(history.key.clone(), history.value.unwrap_or_default());
     let mut contents = StoreContents::decode(&records)?;
     let id = contents.store.clone();
-    // The legacy release generated no nonces, so no client can know one that contradicts the new nonce.
+    // The history begins with the store's latest start. The legacy release generated no nonces, so no client can know
+    // one that contradicts the new nonce.
     contents.history = vec![(id.max_load_count(), LoadNonce::new(Uuid::new_v4()))];
 
     let options = EmbeddedOptions { cluster_id: Some(id.cluster_id()), ..EmbeddedOptions::new(dir) };
     let mut store = EmbeddedStore::open(options)?;
+    // `load` creates the empty store and opens it for writing. There are no records to visit.
     store.load(&mut |_, _| Ok(()))?;
     write_contents(&mut store, contents, on_progress)?;
     drop(store);
 
     let written = read_records(dir)?;
     // Only the load history and the batch number may differ from the original.
+    // `Meta::Batch(0)` is encoded only to get the key of that record.
     let exempt_keys = [history.key, codec::encode_meta(&Meta::Batch(0))?.key];
     let differs = |key: &&Vec<u8>| !exempt_keys.contains(key) && records.get(*key) != written.get(*key);
     if let Some(key) = records.keys().chain(written.keys()).find(differs) {

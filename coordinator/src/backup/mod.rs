@@ -9,10 +9,11 @@
 //!
 //! The original store may have decided transactions after the backup was taken. The restored store therefore:
 //!
-//! - has a new cluster id and key, and records the stores that it came from (its *lineage*);
+//! - has a new UUID (its *cluster id*) and a new secret key for its log, and records the stores that it came from (its
+//!   *lineage*);
 //! - advances the clients' epochs, which are fencing tokens, and its load count (the number of starts) by 2^32;
-//! - advances the eviction watermarks to seven days after the clock and the newest id, so that an older transaction id
-//!   without a record is treated as expired rather than new;
+//! - advances each client's *watermark*, the transaction id up to which an id without a record is treated as expired
+//!   rather than new. Ids contain a timestamp, and the watermark moves to seven days after the clock and the newest id;
 //! - drops `OPEN` transactions and removes the timeouts of `PREPARED` ones;
 //! - blocks each client (a named writer of transactions) until an operator accepts it.
 //!

@@ -4,6 +4,10 @@
 //! 2. Write the records to a staging directory, with the changes that the [parent module](super) lists.
 //! 3. Read the new store back and check it.
 //! 4. Move its files into the target directory.
+//!
+//! The original store may have continued after the backup. The new one therefore gets its own UUID (`cluster_id`),
+//! fences every client (a named writer of transactions), and keeps it read-only until an operator accepts it. Its
+//! *lineage* lists the stores that it was restored from.
 
 use std::{
     fs, io,
@@ -68,9 +72,9 @@ impl RestoreError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The store that was backed up.
+    /// The id of the store that was backed up.
     pub from: StoreId,
-    /// The cluster id of the new store.
+    /// The UUID of the new store.
     pub store: Uuid,
     /// The number of clients that are blocked until an operator accepts them.
     pub clients: u64,
@@ -112,10 +116,13 @@ pub(crate) fn new_restoration(backup: &StoreContents) -> Result<Restoration, Lin
 /// Writes the restored records to a new store in `dir`, then reads that store back and checks it.
 fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> Result<Restored, RestoreError> {
     let mut store = EmbeddedStore::open(EmbeddedOptions::new(dir))?;
+    // `load` creates the empty store and opens it for writing. There are no records to visit.
     store.load(&mut |_, _| Ok(()))?;
     let cluster_id =
         store.cluster_id().ok_or_else(|| StoreError::rejected("the restore", "the new store has no cluster id"))?;
     let from = backup.store.clone();
+    // An id is a UUID and a *load count*, the number of starts. `Restoration::loads` skips every count that the
+    // original can have reached. The random nonce distinguishes this start from any other with the same count.
     let new_id = StoreId::new(cluster_id, Restoration::loads(from.max_load_count()));
     let (contents, counts) = backup.into_restored(restoration, new_id, LoadNonce::new(Uuid::new_v4()));
     write_contents(&mut store, contents, &mut |_| {})?;

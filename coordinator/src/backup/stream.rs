@@ -98,6 +98,7 @@ mod tests {
         let change = |key: u8| Change { key: vec![key], value: Some(vec![key; 100_000]) };
         let claim = Claim { loads: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };
         store.write(claim, Batch { number: 1, changes: (1..=9).map(change).collect(), ..Batch::default() }).unwrap();
+        // `freeze` takes a snapshot.
         store.freeze().unwrap()
     }
 

@@ -42,6 +42,7 @@ impl NodeContext {
     /// Returns the options for a partition's store.
     pub(super) fn store_options(&self) -> EtcdOptions {
         EtcdOptions {
+            // `patience` is the timeout of a request with its retries. `fold` means compaction of the partition's log.
             patience: Duration::from_millis(self.config.storage_timeout_ms),
             max_entry_bytes: self.config.etcd.max_entry_bytes,
             fold: CompactionThresholds {

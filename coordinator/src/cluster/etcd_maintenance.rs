@@ -94,6 +94,7 @@ impl MemberStatuses {
     }
 
     fn quota_problem(&self, quota: u64) -> Option<String> {
+        // This tests for 90% of the quota, with divisions so that it cannot overflow.
         let (endpoint, _) = self.largest().filter(|(_, size)| size.total / 9 >= quota / 10)?;
         Some(format!(
             "the database file of etcd member {endpoint} has reached 90% of etcd_quota_bytes ({quota}), so new \

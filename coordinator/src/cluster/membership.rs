@@ -38,7 +38,8 @@ impl Membership {
     /// # Errors
     /// etcd did not respond, or rejected a request. The next call retries.
     pub(super) async fn renew(&mut self, context: &NodeContext, member: Member) -> Result<(), PollError> {
-        // If only etcd's responses are lost, further renewals would keep the lease alive and prevent a takeover.
+        // Renewals may reach etcd while its responses are lost. This node could then serve nothing, yet further
+        // renewals would keep its lease alive and prevent a takeover.
         if self.lease.is_some_and(|(_, renewed_at)| renewed_at.elapsed() >= context.lease_ttl()) {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
             self.forget_lease();

@@ -67,7 +67,7 @@ pub(crate) struct Node {
     members: BTreeSet<NodeId>,
     /// When `members` last changed. Rebalancing waits until the membership is stable.
     members_changed_at: Instant,
-    /// The ID of the store that this node joined.
+    /// The UUID of the store that this node joined. It is unrelated to etcd's own cluster ID.
     cluster_id: Uuid,
     /// Each partition's thread reports its exit on this channel.
     exit_sender: mpsc::UnboundedSender<PartitionExit>,
@@ -221,6 +221,7 @@ impl Node {
     async fn poll(&mut self) -> Result<bool, ClusterError> {
         let view = match self.renew_and_read_view().await {
             Ok(view) => Arc::new(view),
+            // `Restored` means that etcd has lost acknowledged writes.
             Err(PollError::Txn(MachineError::Restored(problem))) => return Err(self.halt(problem).await),
             Err(error) => {
                 let is_first_failure = self.context.health.record_failure(&error);
@@ -266,6 +267,7 @@ impl Node {
             url: self.context.url.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             is_leaving: self.is_leaving,
+            // Announce the partitions that this node declines, so that other nodes claim them.
             refuses: self.backoff_until.keys().copied().collect(),
         };
         self.membership.renew(&self.context, member).await?;
@@ -285,6 +287,7 @@ impl Node {
             self.members_changed_at = Instant::now();
         }
         let rebalance_delay = Duration::from_secs(self.context.config.etcd.rebalance_delay_seconds);
+        // `busy` lists the partitions that have a thread here. `is_calm` allows rebalancing.
         let local = LocalNode {
             node: self.context.node,
             busy: &self.owned.keys().copied().collect(),
@@ -319,6 +322,7 @@ impl Node {
     /// a claim is lost, or a release does not reach etcd.
     async fn release_stray_claim(&self, partition: Partition, view: &View) {
         let Some(claim) = view.claims.get(&partition).cloned() else { return };
+        // A release rewrites the claim. The random nonce makes the new value unique.
         let nonce = LoadNonce::new(Uuid::new_v4());
         let release = ReleasePartition::from_view(self.context.keys.clone(), partition, claim, nonce);
         // If this fails, the next poll sees the claim again and retries.

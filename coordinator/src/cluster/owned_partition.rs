@@ -77,6 +77,7 @@ impl OwnedPartition {
             url: context.url.clone(),
         };
         let store = EtcdStore::new(context.gateway.clone(), Handle::current(), context.store_options(), claim_request);
+        // `hold` returns the slot in which the store will put its fencing token, a copy of the successful claim.
         let owned = Self { fencing_token: store.hold(), is_serving: Arc::default(), status: store.status() };
         let fencing_token = owned.fencing_token.clone();
         let is_serving = owned.is_serving.clone();
@@ -124,6 +125,7 @@ pub(super) fn stop_serving(context: &NodeContext, partition: Partition) {
 /// Releases the claim, so that another node can take the partition without waiting for this node's lease to expire.
 async fn release(context: &NodeContext, token: FencingToken) {
     let partition = token.partition();
+    // A release rewrites the claim. The random nonce makes the new value unique.
     let release = ReleasePartition::new(token, LoadNonce::new(Uuid::new_v4()));
     if let Err(error) = context.gateway.drive(release, context.poll_timeout()).await {
         tracing::warn!(target: LOG_TARGET, %partition, %error, "the partition could not be released");

@@ -159,7 +159,8 @@ impl PeerClient {
         // The hops header stops the peer from forwarding the request again.
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, store_id.to_string());
         let response = request.body(forwarded.body.clone()).send().await.map_err(|error| {
-            // After any other error, the peer may have applied the request.
+            // `Unreached` means that the request was not sent. After any other error (`Cut`), the peer may have applied
+            // it.
             let was_never_sent = error.is_connect() || error.is_builder();
             self.record_failure(&owner.url, error);
             if was_never_sent { ForwardFailure::Unreached } else { ForwardFailure::Cut }

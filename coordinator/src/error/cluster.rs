@@ -47,9 +47,9 @@ pub enum ClusterError {
         "etcd now holds store {found} instead of {expected}; check etcd_endpoints and etcd_prefix before restarting"
     )]
     Replaced {
-        /// The store that was joined.
+        /// The UUID of the store that was joined.
         expected: Uuid,
-        /// The store that etcd holds.
+        /// The UUID of the store that etcd holds.
         found: Uuid,
     },
 }

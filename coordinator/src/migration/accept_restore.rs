@@ -1,11 +1,27 @@
 //! Resumes a cluster whose etcd was restored from an older snapshot. This implements `ratifyd accept-restore`.
 //!
-//! 1. Wait until no coordinator is running. Give the cluster a new id, and the state `Accepting`, which blocks serving.
-//! 2. Claim every partition, to fence other writers.
-//! 3. Change each partition's records as [restoring a backup](crate::backup) does.
+//! 1. Wait until no coordinator is running. Give the store a new UUID (`cluster_id`), and the state `Accepting`, which
+//!    blocks serving.
+//! 2. Claim every partition. A *claim* is the etcd value that names a partition's owner. Every write compares it, so a
+//!    new claim fences other writers.
+//! 3. Restore each partition's records, as described below.
 //! 4. Mark the cluster as ready.
 //!
 //! After an interruption, the next attempt keeps the new id and skips the partitions that already carry it.
+//!
+//! The lost writes may have issued epochs and decided transactions, and jobs may remember them. *Restoring* the records
+//! makes the older data safe to serve:
+//!
+//! - Each client's epoch jumps ahead, which fences all its earlier owners. A client is a named writer of transactions.
+//! - Each client's *watermark* rises. It is the transaction id up to which an id without a record is reported as
+//!   expired, so the id of a lost transaction cannot be taken for a new one.
+//! - OPEN transactions are dropped, because the lost writes may have committed them.
+//! - Each client is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this
+//!   command accepts only the loss of data.
+//!
+//! Each claim has a *load number* (the field `loads`), which grows whenever the partition gets a new owner, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a rollback. The number is a counter, and
+//! unrelated to `etcd.load`, which reads a partition's records.
 
 use ratified_cluster::{
     log::Loaded,
@@ -22,13 +38,13 @@ use super::{
 };
 use crate::{backup::new_restoration, config::Config, error::check_cluster_state, store::StoreContents};
 
-/// The result of [`accept_restore`].
+/// The result of [`accept_restore`], which has accepted the loss of data but none of the clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Accepted {
-    /// The store's new cluster id.
+    /// The store's new UUID, which is called `cluster_id` elsewhere.
     pub store: Uuid,
-    /// The number of clients that are blocked until an operator accepts them.
+    /// The number of clients that are still blocked. An operator must accept each of them separately.
     pub clients: u64,
     /// The number of OPEN transactions that this attempt dropped.
     pub dropped: u64,
@@ -51,92 +67,100 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
         }
         let cluster_id = Uuid::new_v4();
         let accepting = Meta { cluster_id, state: ClusterState::Accepting, ..view.meta.record };
+        // No partition is claimed yet, so the list of fencing tokens to compare is empty.
         etcd.set_meta(&view.meta, accepting, Vec::new()).await?;
         view = etcd.read_view().await?;
     }
     let meta = view.meta.record;
-    // A load number grows with each takeover. Skip every number that the lost writes can have used.
-    let max_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
-    let tokens = etcd.claim_all(&view, Restoration::loads(max_loads), "ratifyd accept-restore").await?;
+    // The lost writes may have contained claims with higher load numbers, which clients have seen. `Restoration::loads`
+    // therefore jumps far beyond the highest number in the snapshot.
+    let highest_load_number = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
+    let new_load_number = Restoration::loads(highest_load_number);
+    let tokens = etcd.claim_all(&view, new_load_number, "ratifyd accept-restore").await?;
     let mut restorer = PartitionRestorer {
         etcd: &etcd,
         max_entry_bytes: config.etcd.max_entry_bytes,
         lineage: None,
-        accepted: Accepted { store: meta.cluster_id, clients: 0, dropped: 0 },
+        result: Accepted { store: meta.cluster_id, clients: 0, dropped: 0 },
     };
     let total = tokens.len() as u64;
     let mut empty_partitions = Vec::new();
     for (done, token) in (0..).zip(&tokens) {
         on_progress(Progress { step: Step::Accept, done, all: total });
-        let loaded = etcd.load(token, &meta).await?;
-        if loaded.records.is_empty() {
-            empty_partitions.push((token, loaded));
+        let partition = etcd.load(token, &meta).await?;
+        if partition.records.is_empty() {
+            empty_partitions.push((token, partition));
         } else {
-            restorer.restore(token, loaded).await?;
+            restorer.restore(token, partition).await?;
         }
     }
     // Empty partitions come last, because they copy the lineage of a restored one.
-    for (token, loaded) in empty_partitions {
-        restorer.initialize_empty(token, loaded).await?;
+    for (token, partition) in empty_partitions {
+        restorer.initialize_empty(token, partition).await?;
     }
-    let accepted = restorer.accepted;
+    let result = restorer.result;
     on_progress(Step::Enable.started(total));
     etcd.set_meta(&view.meta, Meta { state: ClusterState::Ready, ..meta }, tokens).await?;
-    Ok(accepted)
+    Ok(result)
 }
 
 /// Restores the partitions one at a time, and adds up the result.
 struct PartitionRestorer<'a> {
     etcd: &'a EtcdSession,
     max_entry_bytes: usize,
-    /// The lineage (the list of earlier stores) of the partition that was restored last; `None` before the first one.
+    /// The *lineage* of the partition that was restored last; `None` before the first one. A lineage lists the stores
+    /// that this one was restored from, and bounds the epochs and transaction ids that they may have used.
     lineage: Option<Lineage>,
-    accepted: Accepted,
+    /// The store's new UUID, and the totals so far.
+    result: Accepted,
 }
 
 impl PartitionRestorer<'_> {
     /// Restores a partition, unless an earlier attempt did. All changes form one batch, so they apply exactly once.
-    async fn restore(&mut self, token: &FencingToken, loaded: Loaded) -> Result<(), MoveError> {
-        let contents = StoreContents::decode(&loaded.records)?;
-        let is_already_restored = contents.store.cluster_id() == self.accepted.store;
+    async fn restore(&mut self, token: &FencingToken, partition: Loaded) -> Result<(), MoveError> {
+        let contents = StoreContents::decode(&partition.records)?;
+        let is_already_restored = contents.store.cluster_id() == self.result.store;
         if is_already_restored {
-            self.accepted.clients += contents.blocked_clients();
+            self.result.clients += contents.blocked_clients();
             self.lineage = Some(contents.lineage);
             return Ok(());
         }
         let restoration = new_restoration(&contents)?;
-        let new_id = StoreId::new(self.accepted.store, token.claim().loads);
+        let new_id = StoreId::new(self.result.store, token.claim().loads);
         let (mut restored, counts) = contents.into_restored(&restoration, new_id, self.etcd.nonce);
+        // `batch` is the number of the partition's last write. The restore is the next one.
         restored.batch += 1;
-        self.accepted.clients += counts.clients;
-        self.accepted.dropped += counts.dropped;
+        self.result.clients += counts.clients;
+        self.result.dropped += counts.dropped;
         self.lineage = Some(restored.lineage.clone());
-        self.replace_contents(token, loaded, restored).await
+        self.replace_contents(token, partition, restored).await
     }
 
-    /// Records the restore in a partition that is empty in the snapshot, because it may have served clients since then.
+    /// Records the restore in a partition that is empty in the snapshot. It may have served clients since then, so it
+    /// needs the lineage to avoid reusing their epochs and transaction ids.
     ///
     /// Does nothing if all partitions are empty.
-    async fn initialize_empty(&mut self, token: &FencingToken, loaded: Loaded) -> Result<(), MoveError> {
+    async fn initialize_empty(&mut self, token: &FencingToken, partition: Loaded) -> Result<(), MoveError> {
         let Some(lineage) = self.lineage.clone() else { return Ok(()) };
-        let store = StoreId::new(self.accepted.store, token.claim().loads);
-        let history = vec![(store.max_load_count(), self.etcd.nonce)];
-        let contents = StoreContents { store, batch: 1, history, lineage, part: StorePart::default() };
-        self.replace_contents(token, loaded, contents).await
+        let new_id = StoreId::new(self.result.store, token.claim().loads);
+        // The partition's history of loads starts with this command's claim, and `part` holds no records.
+        let history = vec![(token.claim().loads, self.etcd.nonce)];
+        let contents = StoreContents { store: new_id, batch: 1, history, lineage, part: StorePart::default() };
+        self.replace_contents(token, partition, contents).await
     }
 
-    /// Checks that a coordinator could load `contents`, then appends the batch that makes the partition hold them.
+    /// Checks that a coordinator could start on `contents`, then appends the batch that makes the partition hold them.
     async fn replace_contents(
         &self,
         token: &FencingToken,
-        loaded: Loaded,
+        partition: Loaded,
         contents: StoreContents,
     ) -> Result<(), MoveError> {
         let number = contents.batch;
         let records = contents.into_records()?;
         MoveError::check_loadable(records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
-        let batch = Batch { number, changes: diff_records(&loaded.records, records) };
-        self.etcd.drive(loaded.log.append(token.clone(), batch, self.max_entry_bytes)?).await?;
+        let batch = Batch { number, changes: diff_records(&partition.records, records) };
+        self.etcd.drive(partition.log.append(token.clone(), batch, self.max_entry_bytes)?).await?;
         Ok(())
     }
 }

@@ -2,6 +2,10 @@
 //!
 //! The migrations from etcd and from PostgreSQL to a data directory share these steps. The migration to PostgreSQL uses
 //! only [`verify`].
+//!
+//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. The list of
+//! recent loads is the *load history*. A copy must keep it, so that clients recognize the store.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +23,8 @@ use crate::{
 /// The number of records that every batch writes in addition to the contents: the batch number and the store's clock.
 const BATCH_META_RECORDS: usize = 2;
 
-/// Locks the destination directory for the store `cluster_id`. Also returns what the directory currently holds.
+/// Locks the destination directory. `cluster_id` is the UUID of the store that is being migrated, which the copy keeps.
+/// Also returns what the directory currently holds.
 pub(super) fn open_target(config: &Config, cluster_id: Uuid) -> Result<(EmbeddedStore, TargetState), StoreError> {
     let mut options = EmbeddedOptions::new(&config.data_dir);
     options.segment_bytes = config.log_segment_bytes;
@@ -32,7 +37,7 @@ pub(super) fn check_vacant(config: &Config, target_state: &TargetState, cluster_
     match target_state {
         TargetState::Empty => Ok(()),
         // The unfinished import of another store must be kept, because it may be the only usable copy of that store.
-        // `None` means that the import was interrupted before it wrote a store id.
+        // `imported_id` is `None` if the import was interrupted before it wrote the store's UUID.
         TargetState::UnfinishedImport(_, imported_id) if imported_id.is_none_or(|id| id == cluster_id) => Ok(()),
         TargetState::UnfinishedImport(..) | TargetState::Store(_) => {
             let dir = config.data_dir.display();
@@ -41,40 +46,49 @@ pub(super) fn check_vacant(config: &Config, target_state: &TargetState, cluster_
     }
 }
 
-/// Merges the contents of all partitions into those of one store, with the id `store`.
+/// Merges the contents of all partitions into those of one unpartitioned store.
 ///
-/// The migration counts as a load (a start) of the store, so it is added to the load history with its `nonce`.
-pub(super) fn merge_partitions(parts: Vec<StoreContents>, store: StoreId, nonce: LoadNonce) -> StoreContents {
-    let histories: Vec<_> = parts.iter().map(|part| part.history.clone()).collect();
+/// The migration itself counts as a load. `new_id` holds the store's UUID and the number of that load, and `nonce` is
+/// the migration's random value.
+pub(super) fn merge_partitions(partitions: Vec<StoreContents>, new_id: StoreId, nonce: LoadNonce) -> StoreContents {
+    let histories: Vec<_> = partitions.iter().map(|partition| partition.history.clone()).collect();
     let mut history = LoadHistory::join(&histories);
-    history.push((store.max_load_count(), nonce));
-    let lineage = parts.iter().map(|part| part.lineage.clone()).reduce(Lineage::join).unwrap_or_default();
-    let part = StorePart::join(parts.into_iter().map(|part| part.part).collect());
-    StoreContents { store, batch: 0, history, lineage, part }
+    // An id can hold one load number per partition. This one is unpartitioned, so the maximum is its only number.
+    let load_number = new_id.max_load_count();
+    history.push((load_number, nonce));
+
+    // A lineage lists the earlier stores from whose backups this one was restored.
+    let lineages = partitions.iter().map(|partition| partition.lineage.clone());
+    let lineage = lineages.reduce(Lineage::join).unwrap_or_default();
+
+    // The field `part` holds the data itself: the records of clients and transactions, and their clock.
+    let merged_data = StorePart::join(partitions.into_iter().map(|partition| partition.part).collect());
+    // `batch` is the number of the last write, and the copy has had none yet.
+    StoreContents { store: new_id, batch: 0, history, lineage, part: merged_data }
 }
 
-/// Writes `contents` to an empty store, then reads the store back and verifies it. `total` is the number of records.
+/// Writes `contents` to the empty `target`, then reads it back and verifies it. `total` is the number of records.
 pub(super) fn write_and_verify(
-    store: &mut EmbeddedStore,
+    target: &mut EmbeddedStore,
     contents: StoreContents,
     total: u64,
     on_progress: &mut ProgressCallback<'_>,
 ) -> Result<(), MoveError> {
     on_progress(Step::Write.started(total));
     // `done` includes the store's metadata records, which `total` does not.
-    write_contents(store, contents.clone(), &mut |done| {
+    write_contents(target, contents.clone(), &mut |done| {
         on_progress(Progress { step: Step::Write, done: done.min(total), all: total })
     })?;
     on_progress(Step::Compare.started(total));
     let mut copy = BTreeMap::new();
-    store.read(&mut |key, value| {
+    target.read(&mut |key, value| {
         copy.insert(key.to_vec(), value.to_vec());
         Ok(())
     })?;
     verify(contents, copy)
 }
 
-/// Checks that `copy` holds exactly the expected records, and that a coordinator can load it.
+/// Checks that `copy` holds exactly the expected records, and that a coordinator can start on it.
 pub(super) fn verify(expected: StoreContents, copy: BTreeMap<Vec<u8>, Vec<u8>>) -> Result<(), MoveError> {
     let mismatch = |key: &[u8]| {
         StoreError::damaged(codec::describe_key(key), "verification failed: the copy differs from the source")
@@ -87,6 +101,7 @@ pub(super) fn verify(expected: StoreContents, copy: BTreeMap<Vec<u8>, Vec<u8>>) 
         }
         expected_count += 1;
     }
+    // `into_changes` omits the two records that each batch adds, so the copy must have exactly those in addition.
     if copy.len() != expected_count + BATCH_META_RECORDS {
         return Err(StoreError::damaged("the new store", "it has records that were never written").into());
     }

@@ -1,4 +1,6 @@
 //! The errors of migrating a store, and of accepting a restore of etcd or PostgreSQL.
+//!
+//! The command for a migration is `ratifyd move`, hence the name `MoveError`.
 
 use ratified_cluster::{
     machine::MachineError,
@@ -38,7 +40,7 @@ pub enum MoveError {
     /// The destination prefix is in use.
     #[error("etcd_prefix: {0}; choose another prefix")]
     Occupied(#[from] Occupied),
-    /// A client's outcomes exceed the size of an etcd value.
+    /// The results of one client's finished transactions, which share one etcd value, exceed that value's size limit.
     #[error(
         "{0}; start the coordinator once with max_outcomes_per_client = 10000, which drops the oldest, and try again"
     )]
@@ -46,7 +48,8 @@ pub enum MoveError {
     /// A record exceeds `etcd_max_entry_bytes`.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// The store has reached its limit of restores.
+    /// The store's *lineage*, the list of stores that it was successively restored from, has reached its maximum
+    /// length.
     #[error(transparent)]
     Lineage(#[from] LineageFull),
     /// The records are inconsistent, so no coordinator could load them.

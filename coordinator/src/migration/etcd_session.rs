@@ -5,6 +5,10 @@
 //! migration then takes one over, the session's next write fails.
 //!
 //! `ratified_cluster` describes each operation as a [`Machine`], a state machine that produces etcd transactions.
+//!
+//! A claim's *load number* (`loads`) grows with each new owner, and is unrelated to the method `load`, which reads
+//! records. A `FencingToken` holds the claim that writes compare. A `View` is one read of the cluster's metadata,
+//! members and claims.
 
 use std::{
     collections::BTreeMap,
@@ -153,12 +157,14 @@ impl EtcdSession {
                 loads: min_loads,
                 node: self.node,
                 url: owner_label.to_owned(),
-                // Any coordinator may take the partition as soon as the cluster is ready.
+                // `tenure` says whether the owner still holds the partition. This claim is free from the start: it
+                // fences earlier owners, but any coordinator may take over as soon as the cluster is ready.
                 tenure: ClaimState::Free,
                 nonce: self.nonce,
             };
             match self.drive(ClaimPartition::for_maintenance(self.keys.clone(), view, partition, claim)).await? {
                 ClaimResult::Ours(token) => tokens.push(*token),
+                // Another process changed the cluster first.
                 ClaimResult::Missed => return Err(MoveError::rejected(STORE_IN_USE)),
             }
         }

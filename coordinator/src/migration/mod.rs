@@ -1,12 +1,14 @@
 //! Migrates a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
 //!
-//! A *store* is all of a coordinator's durable data. A migration (`ratifyd move`) rebuilds the store from its records.
-//! It keeps the cluster id, the ages of the records and the *load history*, which lists the store's recent starts. Jobs
-//! therefore recognize the migrated store as the one that they used before.
+//! A *store* is all of a coordinator's durable data. A migration rebuilds the store from its records. The command is
+//! `ratifyd move`, so "move" in names means migration. It keeps the store's UUID (its *cluster id*), the ages of the
+//! records and the *load history*, which lists the store's recent starts. Jobs therefore recognize the migrated store
+//! as the one that they used before.
 //!
 //! At most one copy can be served at any time, because the destination is enabled only after the source is retired. A
 //! retired directory contains a `MOVED` file, and a retired store in a database is marked there. Both copies carry the
-//! migration's random nonce. On etcd, it is in the claim (the ownership record) of every partition.
+//! migration's random id (its *nonce*), by which a repeated command recognizes its own copy. On etcd, it is in the
+//! claim (the ownership record) of every partition.
 //!
 //! An interrupted operation is safe to repeat. The source can be served until the copy is verified and the source is
 //! retired. After an interruption in the last step, neither copy can be served until the migration is repeated.
@@ -19,8 +21,8 @@
 //
 // 1. Read. Lock or claim the source, and read all its records.
 // 2. Write. Mark the destination as importing, and write the records.
-// 3. Verify. Read the destination back and compare it.
-// 4. Retire. Mark the source as moved. From here on, it cannot be served.
+// 3. Verify (`Compare`). Read the destination back and compare it.
+// 4. Retire (`GiveUp`). Mark the source as moved. From here on, it cannot be served.
 // 5. Enable. Mark the destination as ready.
 //
 // `etcd_session.rs` and `copy.rs` contain the shared code. `accept_restore.rs` resumes a restored etcd.

@@ -5,6 +5,17 @@
 //! 3. Read the directory back and compare it.
 //! 4. Retire the cluster by marking it as moved.
 //! 5. Remove the directory's importing mark.
+//!
+//! A *claim* is the etcd value that names a partition's owner. Every write compares it.
+//!
+//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
+//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
+//! (`max_load_count`). The migration's nonce is also in its claims and in the importing mark, so a repeated command can
+//! recognize its own copy. `etcd.load` and `target.load` merely read records.
+//!
+//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
+//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use ratified_cluster::{
     View,
@@ -48,7 +59,8 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
         ));
     }
     on_progress(Step::Read.started(0));
-    // Like a coordinator, the migration uses etcd's revision as its load number, which must grow with each takeover.
+    // A load number must grow with each takeover, and etcd's revision does, so it serves as the number, as it does for
+    // a coordinator. The directory's path labels the claims, in place of a coordinator's URL.
     let tokens = etcd.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
     let mut parts = Vec::new();
     for token in &tokens {
@@ -64,7 +76,7 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
     let total = contents.part.records.len() as u64;
 
     target.begin_import(etcd.nonce)?;
-    // A store must be loaded before it is written, even if it is empty.
+    // `load` creates the empty store and opens it for writing. There are no records to visit.
     target.load(&mut |_, _| Ok(()))?;
     write_and_verify(&mut target, contents, total, on_progress)?;
     on_progress(Step::GiveUp.started(total));

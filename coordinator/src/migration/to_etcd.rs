@@ -5,6 +5,17 @@
 //! 3. Read the partitions back and compare them.
 //! 4. Retire the directory with a `MOVED` file.
 //! 5. Mark the cluster as ready.
+//!
+//! A *claim* is the etcd value that names a partition's owner. Every write compares it.
+//!
+//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
+//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
+//! (`max_load_count`). The migration's nonce is also in its claims and in the `MOVED` file, so a repeated command can
+//! recognize its own copy.
+//!
+//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
+//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use ratified_cluster::{
     Partitions,
@@ -45,7 +56,7 @@ pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) ->
     let contents = StoreContents::decode(records)?;
     let source_id = contents.store.clone();
     let partitions = config.etcd.partitions;
-    // A store id includes the number of loads (starts) of the store. The migration counts as one.
+    // The store keeps its UUID, and the migration takes the next load number.
     let new_id = StoreId::new(source_id.cluster_id(), source_id.max_load_count().saturating_add(1));
     let parts = split_into_partitions(contents, &new_id, partitions, etcd.nonce)?;
     let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
@@ -60,6 +71,7 @@ pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) ->
         return Err(MoveError::rejected("another move to this etcd_prefix is running; the source is unchanged"));
     }
     let view = etcd.read_view().await?;
+    // The directory's path labels the claims, in place of a coordinator's URL.
     let tokens = etcd.claim_all(&view, new_id.max_load_count(), &config.data_dir.display().to_string()).await?;
     write_partitions(&etcd, &tokens, &parts, total, on_progress).await?;
     verify_partitions(&etcd, &tokens, &parts, &importing, total, on_progress).await?;
@@ -112,9 +124,10 @@ fn split_into_partitions(
     nonce: LoadNonce,
 ) -> Result<Vec<Records>, MoveError> {
     let StoreContents { history, lineage, part: whole_store, .. } = contents;
-    // Joining a single history trims it, so that the migration's own load fits.
+    // The history of loads has a maximum length. `join` is called only because it leaves space for one more load.
     let mut history = LoadHistory::join(&[history]);
     history.push((new_id.max_load_count(), nonce));
+    // A `part` is the data of one partition: the records of the clients that hash to it.
     let parts = whole_store.split(partitions.count().into(), |client| partitions.of(client).number().into());
     let encode = |part| -> Result<Records, MoveError> {
         let contents =

@@ -1,5 +1,8 @@
 //! Runs one partition on the calling thread: loads its store, starts its writer, publishes the writer's inbox in the
 //! partition table, and waits until the writer ends.
+//!
+//! The *writer* applies the partition's requests and makes them durable, and its *inbox* is their queue. The *partition
+//! table* routes each request to an inbox, and a `RouteRegistration` is the permission to set this partition's entry.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -55,6 +58,7 @@ fn load_and_serve(
         cluster_metrics.record_load(registration.partition(), started.elapsed(), &store.status());
     }
 
+    // The store's id and its recent starts, by which a client's request reveals a store that was rolled back.
     let history = loaded.history.clone();
     let records = loaded.records;
     let is_shared = store.is_shared();

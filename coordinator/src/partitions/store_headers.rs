@@ -1,5 +1,8 @@
 //! The response headers that identify a store and its current *load*, which is one start of a coordinator on it.
 //! Clients use them to notice that a store was replaced or restored from an older copy.
+//!
+//! `STORE` carries the store's UUID and the number of the load. `LOAD` carries the load's random *nonce*. A restored
+//! store uses load numbers again, and the nonce distinguishes those loads from the lost ones.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use ratified_core::LoadHistory;

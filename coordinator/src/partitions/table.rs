@@ -36,7 +36,8 @@ const LOST_CONTACT_GRACE: Duration = Duration::from_millis(250);
 pub(crate) struct ServingPartition {
     /// The queue of the partition's writer.
     pub(crate) inbox: Arc<Inbox>,
-    /// The store's id and its loads: this start on the store, and the earlier ones.
+    /// The store's id and its *loads*: this start on the store, and the earlier ones. A request names the last load
+    /// that its client saw, which reveals a store that was rolled back.
     pub(crate) history: LoadHistory,
     /// The store's id and current load, as response headers.
     pub(crate) store_headers: Option<StoreHeaders>,
@@ -262,6 +263,7 @@ impl PartitionTable {
 
     /// Wakes the requests that wait for a route to change.
     fn notify_subscribers(&self) {
+        // This changes nothing. It is called only because it notifies the channel's subscribers.
         self.observation.send_modify(|_| {});
     }
 

@@ -13,8 +13,17 @@
 //!
 //! A client's stored newest id may lag. Loading raises it to the greatest id that has a record.
 //!
-//! A *load* is one start of a coordinator on the store. A *check-back* is the coordinator's request to a producer group
-//! for the outcome of an undecided transaction. The record types of `ratified_core` explain the other fields.
+//! A *load* is one start of a coordinator on the store, and has a number and a random *nonce*. A *check-back* is the
+//! coordinator's request to a producer group for the outcome of an undecided transaction. In a client's record:
+//!
+//! - An *incarnation* is the random id of one `open` call, by which a retry of that call is recognized.
+//! - The *generation* is an optional number from the job's deployment, which keeps an older deployment from reopening
+//!   the client.
+//! - The *eviction watermark* is the transaction id up to which an id without a record counts as expired.
+//! - The *restore state* (`origin`) says whether the client came from a backup, and whether an operator has accepted it
+//!   since.
+//!
+//! The record types of `ratified_core` explain the other fields.
 //!
 //! # Keys
 //!
@@ -175,6 +184,7 @@ pub fn encode_key(key: &Key) -> Vec<u8> {
         Key::Payload(client, id) => (PAYLOAD, client.as_str(), Some(id), ""),
         Key::Audit(number) => return [&[AUDIT], number.to_be_bytes().as_slice()].concat(),
     };
+    // The tag takes 1 byte. The zero byte and the id take 17.
     let mut bytes = Vec::with_capacity(1 + name.len() + 17 + participant.len());
     bytes.push(tag);
     bytes.extend_from_slice(name.as_bytes());

@@ -1,4 +1,10 @@
 //! Pins the stored bytes of every record in every version, and the errors for invalid ones.
+//!
+//! A value starts with its version byte. Later versions add optional fields, so there is one sample for each of them: a
+//! client's `generation`, its opener, its `origin` (whether it was restored from a backup), and *check-backs*, the
+//! coordinator's requests to a producer group for a transaction's outcome. `codec.rs` has the layouts. Spaces in the
+//! hexadecimal strings are only for reading. A client's *cell* is the one etcd value that holds its record and its
+//! outcomes.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
 //! The decoded contents of a whole store. Restores and migrations read a store into this form, change it, and write it
 //! to another store.
 //!
-//! A *load* is one start of a coordinator on a store, and has a number and a random nonce.
+//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. The store's
+//! UUID is called `cluster_id`. *Meta records* hold such facts about the store itself.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ use super::{
 /// All records of a store, or of one partition.
 #[derive(Debug, Clone)]
 pub(crate) struct StoreContents {
-    /// The store's ID and its latest load number.
+    /// The store's UUID and its latest load number, which `max_load_count` returns.
     pub(crate) store: StoreId,
     /// The number of the last batch.
     pub(crate) batch: u64,
@@ -25,7 +27,7 @@ pub(crate) struct StoreContents {
     pub(crate) history: Vec<(u64, LoadNonce)>,
     /// The stores that this one was restored from.
     pub(crate) lineage: Lineage,
-    /// The state machine's records, and the uptime by which their deadlines are measured.
+    /// The data itself: the state machine's records, and the uptime by which their deadlines are measured.
     pub(crate) part: StorePart,
 }
 

@@ -46,7 +46,8 @@ pub enum StoreError {
         /// An unexpected entry in it.
         found: PathBuf,
     },
-    /// The store was migrated elsewhere, or a migration into this directory is unfinished.
+    /// The store was migrated elsewhere, a migration into this directory is unfinished, or the directory has a legacy
+    /// format.
     #[error("{} must not be served: {notice}", path.display())]
     Moved {
         /// The data directory.

@@ -28,6 +28,7 @@ impl Store for MemoryStore {
         self.records.iter().try_for_each(|(key, value)| visit(key, value))
     }
 
+    // The claim is a fencing token. No other process can reach this store, so it is ignored.
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         self.last_batch = batch.number;
         for change in batch.changes {
@@ -43,6 +44,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
+    // Takes a snapshot for a backup.
     fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         Ok(Box::new(self.clone()))
     }

@@ -5,7 +5,9 @@
 //! independently.
 //!
 //! A *load* is one start of a coordinator on a store. Each load has a number and a random nonce, which together form
-//! its [`Claim`]. The claim is a fencing token: a store accepts writes only from its newest load.
+//! its [`Claim`]. The claim is a fencing token: a store accepts writes only from its newest load. The nonce
+//! distinguishes two loads with the same number, as after a restore from an older copy. The method `Store::load` is the
+//! step of a load that reads the records.
 //!
 //! Errors distinguish lost ownership, a definite rejection and an unknown result.
 

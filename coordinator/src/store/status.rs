@@ -42,7 +42,8 @@ impl StoreStatus {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the bytes by which the log may exceed four times the live data, or 0 if the writer need not compact it.
+    /// Returns the log's *slack*. The writer compacts the log to keep it below four times the live data plus this many
+    /// bytes. 0 means that the writer need not compact it.
     pub fn slack_bytes(&self) -> u64 {
         self.slack_bytes.load(Ordering::Relaxed)
     }

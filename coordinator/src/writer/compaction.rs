@@ -27,10 +27,10 @@ struct Round {
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
     status: Arc<StoreStatus>,
-    /// The size of the live keys and values, as measured by the load or the last round.
+    /// The size of the live keys and values, as measured at startup or by the last round.
     live_bytes: u64,
-    /// The meta records that only the first batch after a load writes. The state machine does not hold them, so each
-    /// round copies them from here.
+    /// The records about the store itself, such as its id, that only the first batch after a start writes. The state
+    /// machine does not hold them, so each round copies them from here.
     load_meta: Vec<Meta>,
     round: Option<Round>,
 }
@@ -102,6 +102,7 @@ impl Compaction {
 mod tests {
     use super::*;
 
+    /// Returns a schedule with a slack of 1000 bytes, for a log of which a round would free all but 100 bytes.
     fn compaction(log_bytes: u64, live_bytes: u64) -> Compaction {
         let status = Arc::new(StoreStatus::default());
         status.set_log_bytes(log_bytes, log_bytes - 100);

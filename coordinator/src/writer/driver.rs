@@ -6,6 +6,11 @@
 //! 2. It applies the requests to the state machine.
 //! 3. If no write is in flight, it seals the batch and gets a [`StoreJob`], which it runs without the lock.
 //! 4. It locks the writer again, and sends the responses that waited for the job ([`Writer::on_job_done`]).
+//!
+//! To *seal* a batch is to close it and encode its changes. A *shared* store (etcd or PostgreSQL) can be taken over by
+//! another coordinator, so reads wait for a write or an *ownership check* to prove that it has not been. There, a batch
+//! may also *linger*: wait briefly for more requests. The *uptime* is the store's own clock, by which timeouts are
+//! measured.
 
 use std::{
     collections::HashMap,
@@ -218,6 +223,7 @@ impl Writer {
         self.respond_and_log();
         let capacity = self.pipeline.remaining_capacity();
         let turn = self.inbox.take(capacity);
+        // A probe requests statistics, and a freeze requests a snapshot for a backup.
         for probe in turn.probes {
             let gauges = self.pipeline.machine().gauges(self.clock.now().uptime);
             let _ = probe.send((*self.pipeline.machine().stats(), gauges));
@@ -291,6 +297,7 @@ impl Writer {
     fn run_due_sweeps(&mut self, at: Now) -> Result<(), StoreError> {
         let deadline = self.pipeline.machine().next_deadline();
         for sweep in self.sweeps.take_due(at.uptime, deadline) {
+            // A sweep has no request body, so its size is 0.
             self.pipeline.step(at, Input::Sweep(sweep), 0)?;
         }
         Ok(())
@@ -365,7 +372,8 @@ impl Writer {
 
     /// Begins the check that [`Inbox::request_ownership_check`] requested, if any. Returns whether it began.
     fn begin_requested_ownership_check(&mut self) -> bool {
-        // Only a shared store needs the check. Testing that first saves other stores a lock of the inbox.
+        // Only a shared store needs the check, and only a shared store has a `linger`. Testing that first saves other
+        // stores a lock of the inbox.
         let is_shared_store = self.linger.is_some();
         let may_begin = self.phase == Phase::Serving && is_shared_store && self.store.is_some();
         may_begin && self.inbox.take_ownership_check_request() && self.pipeline.begin_idle_ownership_check()
@@ -402,6 +410,7 @@ impl Writer {
             match release {
                 Release::Reply(ticket, response) => self.reply(ticket, Ok(response)),
                 Release::Transition(transition, trace) => log::transition(&transition, trace, self.is_quiet),
+                // A check-back asks a producer group for the outcome of an undecided transaction.
                 Release::Checked(check_back) => log::check_result(&check_back),
                 Release::Ownership(ownership) => log::ownership_change(&ownership, self.is_quiet),
                 Release::Audit(number, record) => {

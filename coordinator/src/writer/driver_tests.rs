@@ -1,4 +1,7 @@
 //! Tests of the writer's turns. Each test plays both writer threads by calling the [`Writer`] in a fixed order.
+//!
+//! In a *turn*, a thread applies the queued requests. It may get a `StoreJob`, which writes one batch, and it passes
+//! the job's result to `on_job_done`. A batch *lingers* if it waits briefly for callers that have just got a response.
 
 use ratified_core::{Limits, Request};
 use ratified_protocol::{Incarnation, OpenRequest};
@@ -72,6 +75,7 @@ fn batch_lingers_for_callers_that_just_got_a_response() {
     assert!(matches!(writer.on_job_done(job.run()), NextAction::Sleep(..)));
     let hour = Duration::from_secs(3600);
     let linger = writer.linger.as_mut().unwrap();
+    // The next batch waits for three fifths of the 16 callers.
     assert_eq!(linger.expected_callers, 9);
     // Repeat that delay with a deadline an hour away, so that a slow test cannot reach it.
     linger.on_request_staged(16);

@@ -182,6 +182,7 @@ mod tests {
         let (feed, _) = events.read(7, &unfiltered(None));
         assert_eq!(summary(&feed), (3, "7.3", false));
         events.push(WallTime::default(), changes("b", 2));
+        // The current load is 7. Each case has a cursor (load, change number) and the expected summary.
         for (after, expected) in [
             ((7, 3), (2, "7.5", false)),
             ((7, 5), (0, "7.5", false)),

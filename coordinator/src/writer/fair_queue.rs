@@ -34,6 +34,7 @@ impl Flow {
                 let first = items.iter().find_map(|item| item.as_ref().ok());
                 first.map_or(Self::Other, |item| Self::Client(item.client_name.clone()))
             }
+            // These poll for a participant's decided transactions, or for those that a producer group must resolve.
             Request::Decisions { participant, .. } | Request::Checks { group: participant, .. } => {
                 Self::Participant(participant.clone())
             }
@@ -111,7 +112,8 @@ impl FairQueue {
         self.virtual_time = position.start;
         if let Entry::Occupied(mut state) = self.flows.entry(flow) {
             state.get_mut().queued -= 1;
-            // Forgetting a flow any earlier would let its next request start at the current virtual time.
+            // Keep a flow's state while it has queued requests. Without `finish`, its next request would start at the
+            // current virtual time, and overtake them.
             if state.get().queued == 0 {
                 state.remove();
             }

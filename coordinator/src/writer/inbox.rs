@@ -5,6 +5,10 @@
 //!
 //! The writer's two threads sleep on the inbox. Waking one costs a system call, so a new request wakes a thread only if
 //! no thread is about to check the queue anyway.
+//!
+//! One pass of a writer thread over the inbox is a *turn*. A *sweep* is a periodic scan of the state machine, for
+//! example for timeouts. In names, a *probe* requests statistics and a *freeze* requests a snapshot for a backup. A
+//! *client* is a named writer of transactions, whereas a *caller* is the authenticated identity that sent a request.
 
 use std::{
     collections::HashMap,
@@ -215,6 +219,7 @@ impl Inbox {
     /// Applies the limits to the sum of all inboxes that share `total`. Call it before any request is queued.
     #[must_use]
     pub fn with_shared_usage(self, total: Arc<QueueUsage>) -> Self {
+        // Replace the still empty state with one whose counts are also added to `total`.
         Self { state: Mutex::new(State { usage: InboxUsage::within(total), ..State::default() }), ..self }
     }
 

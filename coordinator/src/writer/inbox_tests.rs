@@ -1,4 +1,11 @@
 //! Tests of the inbox's limits, its fair order, and when it wakes a writer thread.
+//!
+//! The inbox is the request queue of a partition's writer, whose two threads sleep on it. `Inbox::new` takes a clock,
+//! the maximum number of requests and their maximum total bytes. A thread calls `hand_off` before it blocks on the
+//! store. A *probe* is a request for statistics. `sweep_at` is the time at which timeouts are evaluated.
+//!
+//! No request is ever applied, so their kinds are arbitrary: `Txns` is a listing that names no client, and `Preserver`
+//! is a listing for one client.
 
 use ratified_core::Page;
 
@@ -62,6 +69,7 @@ fn wake_pending(inbox: &Inbox) -> bool {
 #[test]
 fn request_wakes_no_thread_while_one_is_awake() {
     let inbox = inbox();
+    // A sleep that ends at once leaves the inbox believing that a thread is awake.
     inbox.sleep(CAPACITY, Duration::ZERO);
     submit(&inbox);
     assert!(!wake_pending(&inbox));
@@ -73,6 +81,7 @@ fn request_wakes_no_thread_while_one_is_awake() {
 #[test]
 fn requests_queued_before_or_after_a_hand_off_wake_the_other_thread() {
     let inbox = inbox();
+    // A sleep that ends at once leaves the inbox believing that a thread is awake.
     inbox.sleep(CAPACITY, Duration::ZERO);
     inbox.hand_off();
     assert!(!wake_pending(&inbox), "the queue is empty");

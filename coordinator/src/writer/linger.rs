@@ -41,8 +41,8 @@ impl Linger {
     pub(super) fn on_batch_synced(&mut self, took: Duration, now: Instant) {
         let responded = std::mem::take(&mut self.in_flight_callers);
         if responded >= MIN_CALLERS {
-            // More than half, because callers that share batch requests return in two halves, and both should join.
-            // Fewer than all, because some wait for another response before they send again.
+            // More than half: callers whose calls the SDK combines into shared requests come back in two halves, and
+            // the second half should join too. Fewer than all: some wait for another response before they send again.
             self.expected_callers = responded * 3 / 5;
             self.deadline = now.checked_add(took.min(MAX_DELAY));
         }

@@ -1,8 +1,9 @@
 //! Rebuilds the state machine from the store, before the writer serves its first request.
 //!
 //! Each start on a store is a *load*, with an increasing number and a random nonce. The store keeps a history of its
-//! loads, by which clients detect that it was restored from an older copy. *Meta records* hold this history and other
-//! facts about the store as a whole.
+//! loads. Clients send the last pair that they saw, which reveals a store that was restored from an older copy. *Meta
+//! records* hold this history and other facts about the store as a whole. A `StoreId` is the store's UUID
+//! (`cluster_id`) and the current load number (`max_load_count`). The method `Store::load` only reads the records.
 //!
 //! 1. Claim the store, which fences earlier owners.
 //! 2. Read every record, and rebuild the state machine.
@@ -93,7 +94,7 @@ struct StoredMeta {
     last_batch: Option<u64>,
     uptime: Option<Uptime>,
     history: Option<Vec<(u64, LoadNonce)>>,
-    /// The restores that the store has gone through.
+    /// The earlier stores from whose backups this one was restored. It is empty if there was no restore.
     lineage: Lineage,
     /// The number of records other than meta records.
     record_count: u64,
@@ -113,6 +114,7 @@ pub fn load(
     clock: &dyn Clock,
     random_ids: RandomIds,
 ) -> Result<Loaded, LoadError> {
+    // etcd and PostgreSQL assign the load number as part of the claim. Other stores return `None`.
     let assigned_load = store.claim(random_ids.nonce)?;
     let (mut stored, recovery) = read_store(store, limits, assigned_load)?;
 
@@ -126,6 +128,7 @@ pub fn load(
     let store_id = history.store_id();
     let claim = Claim { loads: store_id.max_load_count(), nonce: random_ids.nonce };
 
+    // Timeouts are measured in the store's cumulative uptime, so the clock continues from the stored value.
     clock.resume(stored.uptime.unwrap_or_default());
     let recovery = recovery.unwrap_or_else(|| Recovery::new(limits, store_id.max_load_count()));
     let (machine, effects) = recovery.restored_from(stored.lineage.clone()).finish(clock.now())?;
@@ -141,6 +144,7 @@ pub fn load(
     if stored.lineage != Lineage::default() {
         load_meta.push(Meta::Lineage(stored.lineage));
     }
+    // Close the first batch with these records added, and write it here, because the writer is not running yet.
     if let Some(batch) = pipeline.seal_with(&load_meta)? {
         store.write(claim, batch)?;
         store.sync()?;

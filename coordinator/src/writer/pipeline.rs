@@ -9,6 +9,11 @@
 //!
 //! Another coordinator can take over a *shared* store (etcd or PostgreSQL) unnoticed, which makes this one's memory
 //! stale. There, a response that can still change also waits for a later write or ownership check to succeed.
+//!
+//! The state machine's *revision* is a counter that grows with its changes. Comparing revisions shows whether the state
+//! that a response depends on is durable. A *ticket* links a request to its response. An *effect* is any output of the
+//! state machine: a write, a response or a log event. *Meta records* describe the store itself, such as its batch
+//! number and its clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,7 +46,7 @@ pub enum Release {
     Reply(Ticket, Answer),
     /// A transaction's state change to log, with the trace of the request that caused it.
     Transition(Transition, Option<TraceId>),
-    /// The result of a check-back to log.
+    /// The result of a check-back to log. A check-back asks a producer group for a transaction's outcome.
     Checked(Box<CheckBackEvent>),
     /// A client's new owner, or the fencing of an old one, to log.
     Ownership(Ownership),
@@ -320,7 +325,8 @@ impl Pipeline {
         loop {
             let changes_before = self.staged.batch.changes.len();
             let now = Now { uptime: self.machine.uptime(), ..Now::default() };
-            // This sweep marks the next page of live records as changed, so that `seal` writes them again.
+            // `Rewrite` is the compaction's sweep. It marks the next page of live records as changed, so that `seal`
+            // writes them again.
             self.machine.step(now, Input::Sweep(Sweep::Rewrite), &mut self.effects);
             let has_more_pages = self.effects.contains(&Effect::SweepAgain(Sweep::Rewrite));
             // Batches drive the compaction, so its `SweepAgain` must not reach the timetable of the other sweeps.
@@ -366,7 +372,8 @@ impl Pipeline {
     /// any more inputs.
     ///
     /// A commit or abort that is already durable waits only for its participants to acknowledge. Its decision stands,
-    /// so it gets `TransactionPreserverClosed`, as in PIP-255. The result of every other request is unknown.
+    /// so it gets `TransactionPreserverClosed`. That error of Pulsar's PIP-255 means that the transaction is decided,
+    /// but its outcome cannot be reported now. The result of every other request is unknown.
     pub fn fail(&mut self) -> Vec<(Ticket, Code)> {
         let pending_batches = self.in_flight.iter().chain([&self.staged]);
         let held_replies: BTreeSet<Ticket> =
@@ -405,7 +412,8 @@ impl Pipeline {
     /// Returns the rejection of a request that alone exceeds the store's batch limits; `None` if it fits.
     fn too_large_problem(&self, request: &Request, bytes: usize) -> Option<Problem> {
         let BatchLimits { changes: max_changes, bytes: max_bytes } = self.store_limits;
-        // Only a batch request makes more changes with each item. The state machine pages all other large work.
+        // A `Request::Batch` is a client's list of operations, not a batch of the store. Only it makes more changes
+        // with each item. The state machine splits all other large work into several steps.
         let operations = if let Request::Batch { items, .. } = request { items.len() } else { 0 };
         let detail = if bytes > max_bytes {
             format!("body: {bytes} bytes exceed the store's limit of {max_bytes}; send a smaller request")

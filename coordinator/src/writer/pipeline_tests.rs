@@ -1,4 +1,9 @@
 //! Tests of group commit: a batch's limits, and when each response is released. The tests play the store's part.
+//!
+//! `seal` closes a batch for writing, and `synced` reports that it is durable. A *ticket* is the number that links a
+//! request to its response: `apply(&mut pipeline, 3, commit(1, 0))` applies, under ticket 3, a commit of transaction 1
+//! that waits 0 ms for its participants. Another coordinator can take over a *shared* store, so reads there wait for a
+//! write or an *ownership check*.
 
 use ratified_core::{Limits, OwnershipEvent, Recovery, Uptime};
 use ratified_protocol::{
@@ -279,6 +284,7 @@ fn store_failure_distinguishes_a_durable_decision_from_an_unknown_result() {
     assert_eq!(
         pipeline.fail(),
         [
+            // This code means that the decision is durable. Only the wait for the participant has ended.
             (Ticket(3), Code::TransactionPreserverClosed),
             (Ticket(4), Code::StorageUnavailable),
             (Ticket(5), Code::StorageUnavailable),

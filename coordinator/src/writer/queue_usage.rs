@@ -1,5 +1,8 @@
 //! Counts the queued requests of the whole process. All inboxes check their limits against these totals, so memory is
 //! bounded however many partitions the process serves.
+//!
+//! An *inbox* is the request queue of one partition. Each inbox has an `InboxUsage` with its own counts, and applies
+//! every change to the shared `QueueUsage` too.
 
 use std::sync::{
     Arc,
@@ -28,17 +31,20 @@ impl QueueUsage {
 /// One inbox's part of the totals. Dropping it subtracts that part.
 #[derive(Debug, Default)]
 pub(super) struct InboxUsage {
+    /// The totals of all inboxes, including this one.
     pub(super) total: Arc<QueueUsage>,
     requests: usize,
     bytes: usize,
 }
 
 impl InboxUsage {
-    /// Creates the usage of an empty inbox that counts towards `total`.
+    /// Creates the counts of an empty inbox. They lie *within* `total`: each later change is also applied to it. This
+    /// is a constructor, and checks no limit.
     pub(super) fn within(total: Arc<QueueUsage>) -> Self {
         Self { total, requests: 0, bytes: 0 }
     }
 
+    /// Counts one more queued request, whose body has `bytes` bytes.
     pub(super) fn add(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
@@ -46,6 +52,7 @@ impl InboxUsage {
         self.total.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Reverses `add` for a request that has left the queue.
     pub(super) fn remove(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
@@ -53,6 +60,7 @@ impl InboxUsage {
         self.total.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Resets this inbox's counts, and subtracts them from the totals.
     pub(super) fn clear(&mut self) {
         self.total.requests.fetch_sub(std::mem::take(&mut self.requests), Ordering::Relaxed);
         self.total.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);

@@ -1,5 +1,5 @@
 //! Schedules the *sweeps*: the state machine's periodic scans for timeouts, expired outcomes and idle clients. The
-//! writer runs the due sweeps at the start of each turn, before the requests that it took from the inbox.
+//! writer works in *turns*, in each of which it applies the queued requests. It runs the due sweeps first.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ fn period_ms(periods: &Periods, sweep: Sweep) -> u64 {
         // interrupted. The others schedule their own next step.
         Sweep::Timeouts | Sweep::Calls => periods.timeouts_ms,
         Sweep::Expiry => periods.expiry_ms,
-        // `Rewrite` is never in the timetable, because writes drive the compaction.
+        // `Rewrite`, the log compaction, is not in `Sweep::ALL` and so never in the timetable, because writes drive it.
         Sweep::Gc | Sweep::IdleClients | Sweep::Rewrite => periods.gc_ms,
     }
 }

@@ -3,6 +3,9 @@
 //! One thread applies requests until it has a batch, and then writes and syncs that batch itself, without the lock.
 //! Meanwhile the other thread applies new requests. A batch never passes between threads, so a lone request does not
 //! wait for a thread switch.
+//!
+//! A *turn* is one call of the writer under its lock, and returns the thread's next action. The *inbox* is the queue of
+//! requests, on which an idle thread sleeps.
 
 use std::{
     any::Any,

@@ -2,8 +2,23 @@
 //!
 //! 1. Replace the owner row, which names the only process that may write. The new row has a new store id, and the state
 //!    `Accepting`, which blocks serving.
-//! 2. Change the records as [restoring a backup](crate::backup) does.
+//! 2. Restore the records, as described below.
 //! 3. Mark the store as ready.
+//!
+//! The lost writes may have issued epochs and decided transactions, and jobs may remember them. *Restoring* the records
+//! makes the older data safe to serve:
+//!
+//! - Each client's epoch jumps ahead, which fences all its earlier owners. A client is a named writer of transactions.
+//! - Each client's *watermark* rises. It is the transaction id up to which an id without a record is reported as
+//!   expired, so the id of a lost transaction cannot be taken for a new one.
+//! - OPEN transactions are dropped, because the lost writes may have committed them.
+//! - Each client is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this
+//!   command accepts only the loss of data.
+//!
+//! The owner row also has a *load number* (`loads`), which grows with each new owner, and that owner's random *nonce*.
+//! Clients send the last pair that they saw, which reveals a rollback. The row's `store_id` is the same UUID as
+//! `cluster_id` in the records. `Accepted` reports it as `store`, and counts the blocked `clients` and the `dropped`
+//! transactions.
 
 use ratified_core::Restoration;
 use ratified_protocol::{LoadNonce, StoreId};
@@ -28,6 +43,7 @@ use crate::{
 pub fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Accepted, MoveError> {
     let mut store = open_postgres(config)?;
     let location = store.location();
+    // Check first that a store exists, because `take_ownership` would create missing tables.
     require_owner(store.read_owner()?, &location)?;
     let nonce = new_nonce();
     let owner = store.take_ownership(|previous| next_owner(require_owner(previous, &location)?, nonce))?;
@@ -53,6 +69,7 @@ fn next_owner(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
     Ok(Owner {
         store_id: Uuid::new_v4(),
         state: StoreState::Accepting,
+        // Jump far beyond every load number that the lost writes can have used.
         loads: Restoration::loads(previous.loads),
         nonce,
     })
@@ -68,6 +85,7 @@ fn restore_records(store: &mut PostgresStore, owner: &Owner, records: &Records) 
     let restoration = new_restoration(&contents)?;
     let new_id = StoreId::new(owner.store_id, owner.loads);
     let (mut restored, counts) = contents.into_restored(&restoration, new_id, owner.nonce);
+    // `batch` is the number of the last write. The restore is the next one.
     restored.batch += 1;
     let number = restored.batch;
     let new_records = restored.into_records()?;

@@ -5,6 +5,15 @@
 //! 3. Read the records back and compare them.
 //! 4. Retire the directory with a `MOVED` file.
 //! 5. Mark the schema as ready.
+//!
+//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
+//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
+//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
+//! (`max_load_count`). The owner row holds the same values as `store_id` and `loads`. The migration's nonce is in that
+//! row and in the `MOVED` file, so a repeated command can recognize its own copy.
+//!
+//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
+//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use std::collections::BTreeMap;
 
@@ -50,12 +59,13 @@ pub fn from_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Resu
     })?;
     let new_id = StoreId::new(owner.store_id, owner.loads);
     contents.store = new_id.clone();
-    // Joining a single load history trims it, so that the migration's own load fits.
+    // The history of loads has a maximum length. `join` is called only because it leaves space for one more load.
     contents.history = LoadHistory::join(&[contents.history]);
     contents.history.push((owner.loads, nonce));
 
     let total = contents.part.records.len() as u64;
     on_progress(Step::Write.started(total));
+    // An earlier copy may have left batches. The new ones continue their numbers, and make them obsolete.
     let last_batch = target.discard_log()?;
     // `done` includes the store's metadata records, which `total` does not.
     let mut on_written = |done: u64| on_progress(Progress { step: Step::Write, done: done.min(total), all: total });

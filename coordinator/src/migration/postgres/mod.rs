@@ -24,6 +24,7 @@ fn open_postgres(config: &Config) -> Result<PostgresStore, MoveError> {
     Ok(PostgresStore::new(PostgresOptions::new(config)?)?)
 }
 
+/// Returns a random value for the owner row, which distinguishes this command from every other owner.
 fn new_nonce() -> LoadNonce {
     LoadNonce::new(Uuid::new_v4())
 }

@@ -5,6 +5,14 @@
 //! 3. Read the directory back and compare it.
 //! 4. Retire the schema by marking it as moved.
 //! 5. Remove the directory's importing mark.
+//!
+//! The *owner row* holds the store's UUID and state, a *load number* (`loads`) that grows with each new owner, and that
+//! owner's random *nonce*. Clients send the last number and nonce that they saw, which reveals a store that was rolled
+//! back. The migration becomes the owner, and also writes its nonce to the importing mark, so a repeated command can
+//! recognize its own copy.
+//!
+//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
+//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use ratified_protocol::StoreId;
 
@@ -48,11 +56,12 @@ pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result
     // A store whose first start was interrupted has no records.
     let parts = if records.is_empty() { Vec::new() } else { vec![StoreContents::decode(records)?] };
     let new_id = StoreId::new(owner.store_id, owner.loads);
+    // PostgreSQL has at most one partition. The merge still adds the migration to the store's history of owners.
     let contents = merge_partitions(parts, new_id.clone(), nonce);
     let total = contents.part.records.len() as u64;
 
     target.begin_import(nonce)?;
-    // A store must be loaded before it is written, even if it is empty.
+    // `load` creates the empty store and opens it for writing. There are no records to visit.
     target.load(&mut |_, _| Ok(()))?;
     write_and_verify(&mut target, contents, total, on_progress)?;
     on_progress(Step::GiveUp.started(total));

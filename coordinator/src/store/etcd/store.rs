@@ -3,6 +3,10 @@
 //! The owner first *claims* the partition, which gives it a fencing token that etcd compares on every write. It then
 //! appends each batch to the partition's log. A background task compacts that log. Each of these steps is a state
 //! machine of `ratified-cluster`, which the [`Gateway`] runs against etcd.
+//!
+//! A claim consists of a *load number* (`loads`), which grows with each new owner, and the owner's random *nonce*. The
+//! method `load` reads the partition's records. In option names and error messages, "fold" means compaction and
+//! "patience" means timeout.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -81,8 +85,8 @@ impl EtcdStore {
         }
     }
 
-    /// Returns the cell that receives the fencing token when the claim succeeds. It outlives the store, so that the
-    /// caller can release the partition.
+    /// Returns the shared slot that receives the fencing token when the claim succeeds. It outlives the store, so that
+    /// the caller can release the partition.
     pub fn hold(&self) -> Arc<OnceLock<FencingToken>> {
         self.token.clone()
     }
@@ -157,6 +161,7 @@ impl EtcdStore {
         let appended = self.drive("write", machine)?;
         log.finish_append(appended);
         self.start_compaction_if_due(log, token);
+        // The 0 is the space that a compaction by the writer would free: none, because this store compacts itself.
         self.status.set_log_bytes(log.uncompacted_bytes() as u64, 0);
         Ok(())
     }

@@ -2,6 +2,9 @@
 //!
 //! Keys and values are in base64, and 64-bit numbers are strings. A response omits fields that are `false`, 0 or empty.
 //! The names of the deserialized types appear in error messages, so renaming one changes the output.
+//!
+//! Types with `Answer` in their name are responses. A `Txn`'s `then` and `otherwise` are etcd's `success` and
+//! `failure`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;

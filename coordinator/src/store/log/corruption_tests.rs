@@ -81,11 +81,12 @@ impl Fixtures {
     fn new() -> Self {
         let [intact, one_batch_earlier, before_compaction, other_store] =
             std::array::from_fn(|_| tempfile::tempdir().unwrap());
+        // The two numbers are the seed and the number of batches.
         fill(intact.path(), 1, 60);
         fill(other_store.path(), 2, 60);
         copy_tree(intact.path(), before_compaction.path());
 
-        // Compact the store in two batches.
+        // Compact the store in two batches. `Some(61)` declares that the batches from 61 on contain every live record.
         let (mut store, entries) = load(intact.path()).unwrap();
         let puts: Vec<_> = entries.into_iter().map(|(key, value)| put(key, value)).collect();
         let (first_half, second_half) = puts.split_at(puts.len() / 2);

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | 4 | `RSEG` |
 //! | 4 | Version |
-//! | 16 | Cluster id |
+//! | 16 | The store's UUID (`cluster_id`) |
 //! | 8 | Number of the first batch |
 //! | 8 | Size of the segment |
 //! | 16 | Chain before the first batch |
@@ -36,6 +36,10 @@
 //!
 //! Each change follows as the key's length (4 bytes), the value's length (4 bytes), the key and the value. A value
 //! length of `u32::MAX` marks a deletion.
+//!
+//! A batch is a set of puts and deletions that is written atomically. The *end record* is an empty batch that closes a
+//! segment once its successor exists. The type `Chain` holds any 16-byte hash, a check as well as a chain. `Key` is the
+//! secret key, whereas a change's key is that of a stored record.
 
 use uuid::Uuid;
 

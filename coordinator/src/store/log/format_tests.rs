@@ -1,4 +1,7 @@
 //! Pins the bytes of segment headers and batches, and checks that altered bytes are rejected.
+//!
+//! Each string of an `expected` value is one field or one change, in the order of the tables in `format.rs`. A batch
+//! has a hash of its own bytes (`check`), and a running hash of all batches so far (`chain`).
 
 use super::*;
 
@@ -17,6 +20,7 @@ fn position() -> BatchPosition {
 }
 
 fn encoded_batch() -> Vec<u8> {
+    // The encoder must discard the buffer's previous contents.
     let mut out = vec![1, 2, 3];
     encode_batch(&KEY, &position(), &changes(), &mut out);
     out

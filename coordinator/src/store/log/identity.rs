@@ -1,7 +1,15 @@
-//! The `STORE` file, which holds a store's ID and secret key. It is written once, when the store is created.
+//! The `STORE` file, which holds a store's UUID and secret key. It is written once, when the store is created.
 //!
-//! It has 44 bytes: `RSTO`, the format version (4), the cluster id (16), the key (16), and a CRC-32 of all these (4).
-//! Numbers are little-endian.
+//! The code calls the UUID `cluster_id`, even if the store has a single coordinator. The file has 44 bytes, and its
+//! numbers are little-endian:
+//!
+//! | Size in bytes | Field |
+//! |---|---|
+//! | 4 | `RSTO` |
+//! | 4 | The format version, which is 1 |
+//! | 16 | The store's UUID |
+//! | 16 | The secret key |
+//! | 4 | A CRC-32 of all the above |
 
 use uuid::Uuid;
 
@@ -18,9 +26,10 @@ const LENGTH: usize = 44;
 /// The contents of the `STORE` file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
-    /// The store's ID.
+    /// The store's UUID. Each segment of the log repeats it, which reveals a segment of another store.
     pub(super) cluster_id: Uuid,
-    /// The secret key for the hashes of segment headers and batches.
+    /// The secret key for the hashes of the log's segment headers and batches. Without it, a client cannot craft a
+    /// payload that recovery would mistake for a batch.
     pub(super) key: Key,
 }
 
@@ -70,6 +79,7 @@ mod tests {
     fn identity_is_forty_four_checksummed_bytes() {
         let identity = Identity { cluster_id: Uuid::from_bytes([7; 16]), key: Key::new([9; 16]) };
         let bytes = identity.encode();
+        // The last four bytes are a placeholder. The checksum is compared separately.
         let golden = [&b"RSTO\x01\0\0\0"[..], &[7; 16], &[9; 16], &[0xd0, 0xd0, 0xd0, 0xd0]].concat();
         assert_eq!(bytes[..40], golden[..40]);
         assert_eq!(bytes[40..], crc32fast::hash(&golden[..40]).to_le_bytes());
@@ -86,6 +96,7 @@ mod tests {
     #[test]
     fn newer_format_is_reported_with_its_version() {
         let mut bytes = Identity::random().encode();
+        // The format version starts at offset 4.
         bytes[4] = 2;
         let text = "format 2 is not supported (this build reads 1); upgrade ratifyd";
         assert_eq!(Identity::decode(&bytes), Err(text.to_owned()));

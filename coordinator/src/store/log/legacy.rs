@@ -1,6 +1,7 @@
 //! Recognizes data directories of release 8c024a7, which used another storage engine and must be converted before use.
 //!
-//! The converter, `ratifyd-migrate`, shares this module. It is not part of the documented API.
+//! The converter, `ratifyd-migrate`, shares this module. It is not part of the documented API. "Migration" here means
+//! that conversion.
 
 use std::path::Path;
 
@@ -60,6 +61,7 @@ pub fn ensure_migrated(dir: &Path) -> Result<(), StoreError> {
         Stage::Old => "the store has the older format of release 8c024a7; convert it",
         Stage::Archived | Stage::Installed => "the migration from release 8c024a7 is unfinished; complete it",
     };
+    // `Moved` is the error for any directory that must not be served, although this store has not moved.
     let notice = format!("{problem} with `{}`", command(dir));
     Err(StoreError::Moved { path: dir.to_owned(), notice })
 }

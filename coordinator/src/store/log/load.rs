@@ -8,6 +8,9 @@
 //! Step 4 is needed because the last segment may be partly in the page cache only, and the coordinator must not serve
 //! such data. Syncing it in place is not enough: after a failed sync, unwritten pages may be marked as clean
 //! (KAFKA-21349). Each earlier segment was synced before its successor was started.
+//!
+//! The `MARK` file records a batch that is known to have been synced. Each batch carries a hash that is chained to the
+//! previous batch. A segment's *end record* says that another segment follows. `cluster_id` is the store's UUID.
 
 use std::{
     cmp::Ordering,
@@ -138,6 +141,7 @@ fn create_store(options: &EmbeddedOptions) -> Result<(Identity, Vec<(u64, PathBu
     let next_path = log_dir.join(NEXT);
     let segment_path = log_dir.join(segment::file_name(FIRST_BATCH));
     let bytes = FIRST_SEGMENT_BYTES.min(options.segment_bytes);
+    // `|| false` means that the allocation is never cancelled.
     let allocated = files::create(&next_path).and_then(|file| segment::allocate(file, bytes, || false));
     let file = allocated.map_err(file_error("allocate", &next_path))?;
     let header = SegmentHeader { cluster_id: identity.cluster_id, first: FIRST_BATCH, bytes, chain: Chain::default() };

@@ -8,6 +8,9 @@
 //!
 //! A notice's first line is a message for the operator, and its last line is the migration's ID. The lines between them
 //! are ignored, except `version=N`.
+//!
+//! The migration's ID is a random value, called `nonce` in the code. The other copy of the store carries it too, so a
+//! repeated command can recognize its own work. The store's ID is its UUID, called `cluster_id`.
 
 use std::{fs, io, path::Path};
 

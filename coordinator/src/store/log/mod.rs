@@ -7,7 +7,7 @@
 //!
 //! | File | Purpose |
 //! |---|---|
-//! | `STORE` | Format, cluster id and a 16-byte secret key. Written once |
+//! | `STORE` | Format, the store's UUID (`cluster_id`) and a 16-byte secret key. Written once |
 //! | `LOCK` | Locked while a process uses the directory |
 //! | `MARK` | Last synced batch. Written at most every `mark_interval_ms` and not synced, so it can only lag |
 //! | `log/<first batch>.seg` | Segments |
@@ -229,6 +229,7 @@ impl Log {
         if self.current.free_bytes() < (batch_bytes + SECTOR) as u64 {
             self.roll_segment(batch.number, batch_bytes)?;
         }
+        // This batch completes a compaction: the batches from `since` on contain every live record.
         if let Some(since) = batch.rewritten_since {
             self.oldest_needed_batch = self.segment_of(since);
         }
@@ -342,16 +343,18 @@ impl Store for EmbeddedStore {
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let log = load::load(&self.options, &self.locked_dir, self.status.clone(), visit)?;
         log.report_size(&self.status);
+        // The slack is the extra space that the log may use before it is compacted: one segment.
         self.status.set_slack_bytes(self.options.segment_bytes);
         self.log = Some(log);
         Ok(())
     }
 
-    // The directory's lock excludes other writers, so there is no need to check the claim.
+    // The directory's lock excludes other writers, so there is no need to check the fencing token (the claim).
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         self.loaded_log("write")?.append(&batch)
     }
 
+    // Takes a snapshot for a backup.
     fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         Ok(Box::new(self.loaded_log("a backup")?.snapshot()?))
     }

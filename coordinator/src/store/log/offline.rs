@@ -1,4 +1,7 @@
 //! Operations on a data directory that no coordinator is using: reading a copy, and installing a restored store.
+//!
+//! A store consists of the directory `log/`, the file `MARK` with the number of a synced batch, and the file `STORE`
+//! with its identity. A directory without `STORE` holds no store.
 
 use std::{
     fs::{self, File, TryLockError},

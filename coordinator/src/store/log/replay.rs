@@ -4,6 +4,10 @@
 //! sectors reach the disk in any order. Unreadable bytes are therefore a *torn tail* only if no valid batch follows
 //! them. The caller checks that they are in the last segment, and uses `MARK` to check that the batch was not
 //! acknowledged.
+//!
+//! `MARK` is the file that records a batch known to have been synced. The *hash chain* is a running hash, under the
+//! store's secret `key`, of each batch's own hash (its `check`). An *end record* is an empty batch that closes a
+//! segment.
 
 use super::{
     chain::{Chain, Key},

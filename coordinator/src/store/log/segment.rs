@@ -124,7 +124,8 @@ fn write_zeros(file: &File, zeros: &[u8], offset: u64, end: u64) -> io::Result<u
     Ok(offset.saturating_add(length as u64))
 }
 
-/// Returns the size of the smallest segment that holds the header, a batch of `batch_bytes` and the end record.
+/// Returns the size of the smallest segment that holds the header, a batch of `batch_bytes`, and the one-sector record
+/// that closes a segment.
 pub(super) fn min_bytes_for(batch_bytes: usize) -> u64 {
     (HEADER_BLOCK as u64).saturating_add(batch_bytes as u64).saturating_add(super::format::SECTOR as u64)
 }

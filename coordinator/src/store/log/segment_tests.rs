@@ -1,4 +1,10 @@
 //! Tests of a log with several segments: rolling to a new one, and deleting old ones after a compaction.
+//!
+//! A segment is named after its first batch. `three_segment_store` has the segments 1, 4 and 7, and each of its batches
+//! takes 19,456 bytes with its header and padding. An *end record* closes a segment once its successor exists. The
+//! `MARK` file records a batch known to have been synced, so a test lowers it to get past that check. The last argument
+//! of `commit` is `Some(n)` for a batch that completes a compaction which began with batch `n`. The helpers are in
+//! `tests.rs`.
 
 use std::{
     fs,
@@ -102,6 +108,7 @@ fn swapped_foreign_or_truncated_segments_are_rejected() {
     swap();
     let other = three_segment_store();
     fs::copy(segment_path(other.path(), 4), &second_segment).unwrap();
+    // This only checks that the other store has a valid `MARK` file.
     let Mark::Batch(_) = mark::read(&other.path().join("MARK")) else { panic!("no mark") };
     assert!(load_error(dir.path()).contains("at byte 0: the segment belongs to store "));
     fs::copy(other.path().join("STORE"), dir.path().join("STORE")).unwrap();

@@ -127,6 +127,8 @@ impl Snapshot for LogSnapshot {
 
     fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         // First pass: map the hash of each live key to the sequence number of its last put.
+        // `Chain` is used here as a plain 16-byte hash. `identity.key` is the store's secret hash key, not a record's
+        // key.
         let mut last_puts: HashMap<Chain, u64> = HashMap::new();
         let mut sequence = 0;
         self.replay(throttle, &mut |key, value| {

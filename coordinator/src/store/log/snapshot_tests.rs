@@ -1,4 +1,7 @@
 //! Tests of the two ways to read a log for a backup: a snapshot of a running store, and a copy of a data directory.
+//!
+//! `freeze` takes the snapshot. The last argument of `commit` is `Some(n)` for a batch that completes a compaction
+//! which began with batch `n`. The helpers are in `tests.rs`.
 
 use std::fs;
 

@@ -18,6 +18,7 @@ use crate::store::Change;
 /// A mark interval so long that only the first sync and the shutdown write `MARK`.
 pub(super) const WEEK: Duration = Duration::from_secs(604_800);
 pub(super) const SEGMENT_BYTES: u64 = 65_536;
+/// A fencing token, which every write must pass but this store ignores.
 pub(super) const CLAIM: Claim = Claim { loads: 1, nonce: LoadNonce::new(Uuid::nil()) };
 
 pub(super) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
@@ -45,7 +46,7 @@ pub(super) fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Change 
     Change { key: key.into(), value: Some(value.into()) }
 }
 
-/// Writes and syncs a batch.
+/// Writes and syncs a batch. `rewritten_since` is `Some(n)` if it completes a compaction that began with batch `n`.
 pub(super) fn commit(store: &mut EmbeddedStore, number: u64, changes: Vec<Change>, rewritten_since: Option<u64>) {
     store.write(CLAIM, Batch { number, changes, rewritten_since }).unwrap();
     store.sync().unwrap();
@@ -142,6 +143,7 @@ fn synced_batches_are_reloaded_from_owner_only_files() {
     drop(store);
     let (store, entries) = load(&dir).unwrap();
     assert_eq!(stored_batches(&entries), [1, 2, 3, 4, 5, 6]);
+    // Wait until the background thread has allocated `log/next`, so that the listing below is stable.
     let _ = store.log.as_ref().unwrap().preallocator.take().unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let names = |dir: &Path| files::list_names(dir).unwrap();
@@ -180,6 +182,7 @@ fn load_continues_in_a_synced_copy_of_the_last_segment() {
     let after = inodes();
     assert_eq!(after[..2], before[..2], "closed segments are already durable and must not be copied");
     assert_ne!(after[2], before[2]);
+    // The old file has no name any more, so read it through its descriptor. A new batch must not change it.
     let old = fs::read(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&old_file))).unwrap();
     commit_small(&mut store, 8);
     assert_eq!(fs::read(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&old_file))).unwrap(), old);
@@ -227,6 +230,7 @@ fn second_open_is_rejected_until_the_first_store_is_dropped() {
 fn torn_tail_is_discarded_and_earlier_batches_are_kept() {
     let dir = one_segment_store();
     let path = segment_path(dir.path(), 1);
+    // Simulate a torn write: put a fragment of batch 1 where batch 7 would go.
     edit_file(&path, |bytes| bytes.copy_within(batch_offset(1)..batch_offset(1) + 300, batch_offset(7) + 100));
     let (mut store, entries) = load(dir.path()).unwrap();
     assert_eq!(stored_batches(&entries), [1, 2, 3, 4, 5, 6]);
@@ -261,6 +265,7 @@ fn damage_in_the_middle_is_rejected_with_its_offset_and_changes_nothing() {
     let path = segment_path(dir.path(), 1);
     let original = fs::read(&path).unwrap();
     for (offset, text) in [
+        // Byte 90 of a batch is in its changes, and byte 56 is in the hash that chains it to the previous batch.
         (batch_offset(3) + 90, "at byte 5120: batch 3 cannot be read, but batch 4 follows at byte 5632"),
         (batch_offset(3) + 56, "at byte 5120: batch 3 lies where batch 3 is expected"),
         (3, "at byte 0: the segment header is corrupt"),
@@ -394,6 +399,7 @@ fn damaged_or_newer_identity_file_is_rejected() {
     let path = dir.path().join("STORE");
     let original = fs::read(&path).unwrap();
     for (offset, problem) in [
+        // Byte 30 is in the secret key, and byte 4 is in the format version.
         (30, "the file is corrupt; restore a backup"),
         (4, "format 5 is not supported (this build reads 1); upgrade ratifyd"),
     ] {

@@ -1,8 +1,9 @@
 //! The PostgreSQL store: an owner row, and a log with one row per batch.
 //!
-//! At startup, a coordinator *claims* the store by writing the next load number and a random nonce to the owner row. A
-//! write is one statement that inserts its batch only if the row still holds that claim and the log ends at the
-//! previous batch. The first condition fences older processes, and the second reveals lost writes.
+//! At startup, a coordinator *claims* the store by writing two values to the owner row: the next *load number*, which
+//! counts the starts, and a random *nonce*, which distinguishes two starts with the same number. A write is one
+//! statement that inserts its batch only if the row still holds that claim and the log ends at the previous batch. The
+//! first condition fences older processes, and the second reveals lost writes.
 //!
 //! Every statement is its own transaction and leaves no session state, so a transaction pooler works. Every statement
 //! is also safe to repeat, even if an abandoned attempt arrives much later.

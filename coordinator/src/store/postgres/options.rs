@@ -25,7 +25,8 @@ pub struct PostgresOptions {
     pub request_timeout: Duration,
     /// How long a failed operation is retried.
     pub retry_timeout: Duration,
-    /// The bytes by which the log may exceed four times the live data. A larger value makes compaction less frequent.
+    /// Compaction keeps the log below four times the live data plus this many bytes. A larger value makes it less
+    /// frequent.
     pub slack_bytes: u64,
 }
 

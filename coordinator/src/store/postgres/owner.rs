@@ -3,6 +3,9 @@
 //! Each start of a coordinator is a *load*. It writes its *claim*, the next load number and a random nonce, to the
 //! owner row, and the nonce to each of its batches. A newer claim means a takeover. An older claim or a missing batch
 //! means that PostgreSQL was restored, or failed over to a lagging standby.
+//!
+//! The nonce is needed because load numbers and batch numbers are used again after such a loss. The error for lost
+//! writes is `StoreError::Restored`. The operator accepts the loss with `ratifyd accept-restore`.
 
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -159,6 +162,7 @@ mod tests {
 
     #[test]
     fn takeover_is_distinguished_from_lost_writes() {
+        // The arguments are the store's ID, the load number and the nonce.
         let ours = owner(1, 5, 50);
         let ownership = Ownership { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
         // Each case has the stored owner, the end of the stored log, and the nonce of batch 10 if that row exists.

@@ -55,6 +55,7 @@ impl Attempts<'_> {
         }
         let is_exhausted =
             matches!(self.policy, RetryPolicy::Once) || self.deadline.is_some_and(|deadline| now >= deadline);
+        // The second failure is the first with a pause, so its exponent is 0.
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.failures - 2));
         (!is_exhausted).then_some(pause.min(LONGEST_PAUSE))
     }

@@ -14,7 +14,8 @@ pub(super) struct LogSnapshot {
     pub(super) tables: Tables,
     /// The owner and the end of the log when the snapshot was taken.
     pub(super) ownership: Ownership,
-    /// The store deletes no batches while this exists.
+    /// Never read. The store checks this `Arc`'s reference count, and deletes no batches while a snapshot holds a
+    /// clone.
     pub(super) _pin: Arc<()>,
 }
 
@@ -26,6 +27,7 @@ impl Snapshot for LogSnapshot {
     /// Reads the newest batch first. The first change to each key is then its latest, so only keys stay in memory.
     fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         let mut seen_keys: HashSet<Box<[u8]>> = HashSet::new();
+        // "a backup" names the operation in errors. The callback gets each batch's number, size and changes.
         self.tables.read_log("a backup", &self.ownership, Order::NewestFirst, &mut |_, bytes, changes| {
             throttle(bytes)?;
             for (key, value) in changes {

@@ -2,6 +2,10 @@
 //!
 //! `ratifyd_owner` has one row, which fences writers. `ratifyd_log` has one row per batch, whose `needs_from` is the
 //! oldest batch that a load must replay. Every statement is its own transaction, and is safe to repeat.
+//!
+//! A *load* is one start of a coordinator. It *claims* the store by writing the next load number (`loads`) and a random
+//! *nonce* to the owner row. Its batches carry the nonce too, which distinguishes them from batches that another load
+//! wrote under the same numbers after PostgreSQL lost writes. A *halted* store has lost writes, and must not be served.
 
 use ratified_postgres_connect::{identifier, qualified};
 

@@ -2,6 +2,10 @@
 //!
 //! The owner row holds the *claim* of the coordinator that started last, which fences earlier ones. Migrations and
 //! `accept-restore` use the crate-private methods. The [parent module](super) describes the protocol.
+//!
+//! A claim is a *load number* (`loads`), which grows with each start, and a random *nonce*. The method `load` reads the
+//! records. A batch's `needs_from` is the oldest batch that is still needed: compaction has made earlier ones obsolete.
+//! `StoreError::Restored` means that PostgreSQL has lost acknowledged writes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -20,6 +24,9 @@ use super::{
     tables::{Order, Tables},
 };
 use crate::store::{Batch, Claim, Snapshot, Store, StoreError, StoreStatus, Visit};
+
+/// The argument of `Tables::observe` if no particular batch is of interest. Batch numbers start at 1.
+const NO_BATCH: u64 = 0;
 
 /// A store in a PostgreSQL schema. Its methods block, so do not call them in an async task.
 #[derive(Debug)]
@@ -71,7 +78,8 @@ impl PostgresStore {
 
     /// Reads the owner row without changing anything. Returns `None` if the tables or the row do not exist.
     pub(crate) fn read_owner(&mut self) -> Result<Option<Owner>, StoreError> {
-        let observation = self.tables.with_retries("reading the owner", &self.retry, |tables| tables.observe(0))?;
+        let observation =
+            self.tables.with_retries("reading the owner", &self.retry, |tables| tables.observe(NO_BATCH))?;
         Ok(observation.and_then(|observation| observation.owner))
     }
 
@@ -98,11 +106,11 @@ impl PostgresStore {
     /// Creates missing tables, and reads the owner row.
     fn prepare_claim(&mut self) -> Result<Option<Owner>, StoreError> {
         let observation = self.tables.with_retries("claim", &self.retry, |tables| {
-            if let Some(observation) = tables.observe(0)? {
+            if let Some(observation) = tables.observe(NO_BATCH)? {
                 return Ok(observation);
             }
             tables.create()?;
-            tables.observe(0)?.ok_or(AttemptError::NoTables)
+            tables.observe(NO_BATCH)?.ok_or(AttemptError::NoTables)
         })?;
         if observation.owner.is_none() && observation.end.is_some() {
             return Err(StoreError::damaged(self.location(), "the row of ratifyd_owner is missing; restore a backup"));
@@ -168,6 +176,7 @@ impl PostgresStore {
 
     /// Stores the new end and size of the log, and publishes the size, by which the writer schedules compaction.
     fn record_progress(&mut self, ownership: Ownership, log_size: LogSize) {
+        // The second argument is the space that a compaction would free, which is every existing row.
         self.tables.status.set_log_bytes(log_size.bytes(), log_size.bytes());
         self.ownership = Some(ownership);
         self.log_size = Some(log_size);
@@ -242,6 +251,7 @@ impl Store for PostgresStore {
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let ownership = self.ownership_for(claim)?;
+        // `log_size` is put back only on success, so a failed write makes all later ones fail here.
         let mut log_size =
             self.log_size.take().ok_or_else(|| StoreError::rejected("write", "the store is not loaded"))?;
         if batch.number != ownership.last_batch() + 1 {
@@ -272,6 +282,7 @@ impl Store for PostgresStore {
         Ok(())
     }
 
+    // Takes a snapshot for a backup, with its own connection.
     fn freeze(&mut self) -> Result<Box<dyn Snapshot>, StoreError> {
         let tables = Tables::new(self.tables.options.clone())?;
         Ok(Box::new(LogSnapshot { tables, ownership: self.current_ownership()?, _pin: self.backup_pin.clone() }))

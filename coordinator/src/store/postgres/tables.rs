@@ -2,6 +2,14 @@
 //! batch.
 //!
 //! An operation that returns [`AttemptError`] makes one attempt. The caller wraps it in [`Tables::with_retries`].
+//!
+//! A *load* is one start of a coordinator. It *claims* the store by writing the next load number (`loads`) and a random
+//! *nonce* to the owner row. Its batches carry the nonce too, which distinguishes them from batches that another load
+//! wrote under the same numbers after PostgreSQL lost writes.
+//!
+//! An `Ownership` is the owner row and the last batch that this process knows to be committed. An `Observation` is what
+//! the database holds. A batch's `needs_from` is the oldest batch that is still needed: compaction has made earlier
+//! ones obsolete.
 
 use std::{ops::RangeInclusive, sync::Arc, thread, time::Instant};
 

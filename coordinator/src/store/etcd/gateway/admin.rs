@@ -1,4 +1,7 @@
 //! The etcd calls other than transactions: leases, history compaction and member status. None of them is retried here.
+//!
+//! A *cursor* selects the etcd member that a request goes to. `pin` holds the ID of the etcd cluster in use, and
+//! rejects responses from any other.
 
 use std::time::Duration;
 
@@ -71,6 +74,7 @@ impl Gateway {
             ttl: Int64,
         }
         let renewed: Renewed = self.call("lease/keepalive", json!({"ID": Int64(lease.0)})).await?;
+        // etcd returns the seconds that are left on the lease, and none for an expired lease.
         Ok(renewed.result.ttl.0 > 0)
     }
 

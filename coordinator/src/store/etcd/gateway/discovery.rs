@@ -2,6 +2,9 @@
 //!
 //! The configured endpoints may belong to different clusters: a member that was reinstalled and did not rejoin is a
 //! healthy, empty cluster. The client therefore *pins* one cluster ID, and checks every response against it.
+//!
+//! Here, a cluster ID is always etcd's own. The *store* is the coordinators' data under one prefix, and its *meta key*
+//! exists once it has been created.
 
 use std::{
     sync::{

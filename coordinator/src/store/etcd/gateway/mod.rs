@@ -3,6 +3,8 @@
 //! A *machine* is one step of the cluster protocol, such as a claim or an append. It produces etcd transactions and
 //! consumes their responses, and [`Gateway::drive`] sends them. A *rollback* means that etcd has lost writes, as after
 //! a restore from a snapshot. It shows as a revision that is lower than one seen before.
+//!
+//! A *member* is one etcd server. The client *pins* the ID of one etcd cluster, and skips members of any other.
 
 mod admin;
 mod blockers;
@@ -127,7 +129,8 @@ impl Gateway {
         let transport = Arc::new(Transport::new(options)?);
         let member = |endpoint: &Endpoint| Arc::new(Member::new(endpoint.clone(), transport.clone()));
         let members = transport.options.endpoints.iter().map(member).collect();
-        Ok(Self::from_parts(transport, members, Arc::default(), 0))
+        let first_cursor = 0;
+        Ok(Self::from_parts(transport, members, Arc::default(), first_cursor))
     }
 
     fn from_parts(transport: Arc<Transport>, members: Vec<Arc<Member>>, pin: Arc<ClusterPin>, cursor: usize) -> Self {
@@ -186,6 +189,7 @@ impl Gateway {
             let next = driver
                 .handle_response(started.elapsed(), response)
                 .inspect_err(|error| self.record_error(cursor, error))?;
+            // The driver is *confirming* while it checks whether an old revision means a rollback or only a stale read.
             if driver.is_confirming() {
                 if rollback_check.is_none() {
                     rollback_check = Some(self.rollback_checks.add(ROLLBACK_CHECK_MESSAGE.to_owned()));
@@ -199,6 +203,7 @@ impl Gateway {
 
             match next {
                 NextAction::Done(done) => return Ok(done),
+                // Send the machine's next transaction at once.
                 NextAction::Ask => {}
                 // `Member::request` has already tried a new login, so a login failure also moves to the next member.
                 NextAction::AskAnother(pause) | NextAction::Login(pause) => {
