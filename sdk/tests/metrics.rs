@@ -1,4 +1,4 @@
-//! What the runtime counts, under which names.
+//! The names and values of the metrics that the runtime records.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 mod support;
@@ -21,17 +21,17 @@ type Values = Arc<Mutex<BTreeMap<String, f64>>>;
 
 /// Keeps the sum of every counter and histogram and the last value of every gauge.
 #[derive(Clone, Default)]
-struct Book(Values);
+struct TestRecorder(Values);
 
 struct Entry(Values, String);
 
 impl Entry {
-    fn of(book: &Book, key: &Key) -> Arc<Self> {
+    fn of(recorder: &TestRecorder, key: &Key) -> Arc<Self> {
         for label in key.labels() {
             assert_eq!(label.key(), "call", "{key}");
         }
         assert!(!key.to_string().contains("job.sink"), "{key} names a client");
-        Arc::new(Self(book.0.clone(), key.name().to_owned()))
+        Arc::new(Self(recorder.0.clone(), key.name().to_owned()))
     }
 
     fn change(&self, change: impl FnOnce(&mut f64)) {
@@ -66,7 +66,7 @@ impl HistogramFn for Entry {
     }
 }
 
-impl Recorder for Book {
+impl Recorder for TestRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -81,39 +81,39 @@ impl Recorder for Book {
     }
 }
 
-impl Book {
+impl TestRecorder {
     fn value(&self, name: &str) -> f64 {
         self.0.lock().unwrap().get(&format!("ratified_sdk_{name}")).copied().unwrap_or(f64::NAN)
     }
 }
 
 #[tokio::test]
-async fn a_life_is_counted_without_naming_a_client() {
-    let book = Book::default();
-    metrics::set_global_recorder(book.clone()).unwrap();
+async fn metrics_cover_a_whole_run_without_naming_a_client() {
+    let recorder = TestRecorder::default();
+    metrics::set_global_recorder(recorder.clone()).unwrap();
     let world = World::start().await;
     let mut runtime = world.first().await;
     for record in ["1", "2"] {
         runtime.write(record.into()).await.unwrap();
     }
     let first = runtime.pre_commit(checkpoint(1)).await.unwrap();
-    assert_eq!(book.value("pending"), 1.0);
+    assert_eq!(recorder.value("pending"), 1.0);
     world.sink.fail("commit", SinkError::indeterminate("busy"));
     runtime.checkpoint_completed(completed(1)).unwrap();
     runtime.flush_commits().await.unwrap();
-    assert_eq!((book.value("records_total"), book.value("committed_total")), (2.0, 1.0));
-    assert_eq!((book.value("retries_total"), book.value("commit_seconds")), (1.0, 1.0));
+    assert_eq!((recorder.value("records_total"), recorder.value("committed_total")), (2.0, 1.0));
+    assert_eq!((recorder.value("retries_total"), recorder.value("commit_seconds")), (1.0, 1.0));
 
     runtime.write("3".into()).await.unwrap();
     let second = runtime.pre_commit(checkpoint(2)).await.unwrap();
     world.sink.fail("write", SinkError::indeterminate("disk full"));
     runtime.write("4".into()).await.unwrap_err();
-    assert_eq!((book.value("send_errors_total"), book.value("failed_total")), (1.0, 1.0));
+    assert_eq!((recorder.value("send_errors_total"), recorder.value("failed_total")), (1.0, 1.0));
     drop(runtime);
-    assert_eq!((book.value("pending"), book.value("oldest_pending_age_seconds")), (0.0, 0.0));
+    assert_eq!((recorder.value("pending"), recorder.value("oldest_pending_age_seconds")), (0.0, 0.0));
 
     drop(world.restore(1, first).await.unwrap());
-    assert_eq!((book.value("already_committed_total"), book.value("aborted_total")), (1.0, 2.0));
+    assert_eq!((recorder.value("already_committed_total"), recorder.value("aborted_total")), (1.0, 2.0));
 
     let reason = "test".to_owned().try_into().unwrap();
     let id = second.elements()[0].txn_id();
@@ -123,5 +123,5 @@ async fn a_life_is_counted_without_naming_a_client() {
     let skipping = world.builder().on_lost(Lost::Aborted, LostPolicy::Skip);
     let snapshots: [Snapshot; 1] = [second];
     drop(skipping.open(name(), Some(completed(2)), snapshots).await.unwrap());
-    assert_eq!((book.value("skipped_total"), book.value("dropped_total")), (1.0, 1.0));
+    assert_eq!((recorder.value("skipped_total"), recorder.value("dropped_total")), (1.0, 1.0));
 }

@@ -37,7 +37,7 @@ pub struct TestProcess {
 
 impl TestProcess {
     fn new(url: &str, delays: RetryDelays, pending_dir: PathBuf) -> Self {
-        let options = ApiOptions::default().delays(delays).gather(false).request_timeout(TIMEOUT);
+        let options = ApiOptions::default().delays(delays).batching(false).request_timeout(TIMEOUT);
         Self { api: CoordinatorApi::with_options(url, options).expect("the URL is valid"), pending_dir }
     }
 

@@ -68,7 +68,7 @@ impl Network {
         }
     }
 
-    /// Delivers a request whose response nobody gets.
+    /// Delivers a request and discards its response.
     async fn deliver(&self, request: Message) {
         self.coordinator.forward(request).await.expect("the test coordinator has failed");
     }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::NetworkFault;
 
-/// What a request asks of the coordinator.
+/// The coordinator operation that a request calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {

@@ -1,4 +1,5 @@
-//! A producer in the same process learns what is durable, and sends the rest again after a restart.
+//! The channel source: a producer in the same process learns which position is durable, and resends the later records
+//! after a restart.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -47,13 +48,14 @@ async fn a_position_is_durable_only_when_it_is_visible_and_acknowledged() {
 }
 
 #[tokio::test]
-async fn after_a_crash_the_producer_sends_what_is_not_durable_and_nothing_is_lost_or_doubled() {
+async fn after_a_crash_the_producer_resends_from_the_durable_position_without_loss_or_duplicates() {
     let world = World::start().await;
     let mut attempts = 0;
     loop {
         attempts += 1;
         let (mut sender, source) = channel::<String, u64>(3);
-        // Each attempt survives one commit and dies in the next, with its answer unheard.
+        // Each attempt survives one commit. It crashes in the next, after the decision and before the producer learns
+        // of it.
         let survived = AtomicBool::new(false);
         let hook = move |point| {
             assert!(point != Point::Decided || !survived.swap(true, Ordering::SeqCst), "crash here");
@@ -72,7 +74,7 @@ async fn after_a_crash_the_producer_sends_what_is_not_durable_and_nothing_is_los
         }
         drop(sender);
         let is_done = job.await.is_ok_and(|job| job.is_ok()) && all_sent;
-        // What was called durable is there.
+        // Every position that was reported as durable is visible.
         let visible = world.sink.visible();
         assert_eq!(visible, numbers(0..visible.len() as u64), "attempt {attempts}");
         assert!(durable.borrow().is_none_or(|position| position < visible.len() as u64));
@@ -87,7 +89,7 @@ async fn after_a_crash_the_producer_sends_what_is_not_durable_and_nothing_is_los
 }
 
 #[tokio::test]
-async fn positions_must_ascend_and_begin_behind_the_resumed_one() {
+async fn positions_must_ascend_and_begin_after_the_resumed_one() {
     let world = World::start().await;
     let mut resumed = Vec::new();
     for positions in [[5, 5, 4], [5, 9, 9]] {
@@ -107,14 +109,14 @@ async fn positions_must_ascend_and_begin_behind_the_resumed_one() {
 }
 
 #[tokio::test]
-async fn a_full_channel_holds_the_producer_back() {
+async fn a_full_channel_blocks_the_producer() {
     let world = World::start().await;
     world.sink.close_gate();
     let (mut sender, source) = channel::<String, u64>(2);
     let builder = world.job_builder().first_start(true).max_pending(1);
     let job = Job::new(client(), source, keep, builder).checkpoint_records(1).batch_records(1);
     let job = tokio::spawn(job.run());
-    // One is being committed, one waits for it in the job, two in the channel; the next one has no room.
+    // One record is being committed, one waits in the job and two fill the channel. The fifth send blocks.
     let sent = Arc::new(std::sync::atomic::AtomicU64::new(0));
     let count = sent.clone();
     let producer = tokio::spawn(async move {
@@ -137,7 +139,7 @@ async fn a_full_channel_holds_the_producer_back() {
 }
 
 #[tokio::test]
-async fn what_writes_nothing_becomes_durable_by_itself() {
+async fn a_record_without_output_becomes_durable_without_a_commit_in_the_sink() {
     let world = World::start().await;
     let (mut sender, source) = channel::<String, u64>(10);
     let job =
@@ -159,7 +161,7 @@ async fn what_writes_nothing_becomes_durable_by_itself() {
 }
 
 #[tokio::test]
-async fn a_job_that_cannot_open_says_so_to_its_producer() {
+async fn a_job_that_cannot_open_returns_an_error_to_its_producer() {
     let world = World::start().await;
     let (mut sender, source) = channel::<String, u64>(10);
     let job = Job::new(client(), source, keep, world.job_builder());

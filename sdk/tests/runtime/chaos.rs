@@ -1,5 +1,5 @@
-//! Random lives of a rescaling job on an engine, with crashes, lost and late notifications, declined checkpoints, old
-//! attempts that live on, and a network that loses and garbles. Whatever the order, every record is visible once.
+//! Randomized runs of a rescaling job on an engine, with crashes, lost and late notifications, declined checkpoints,
+//! zombie workers of old attempts, and network faults. In every order of events, each record is visible exactly once.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -7,10 +7,10 @@ use crate::support;
 use ratified::{CheckpointId, EngineSink, SinkName, Snapshot, SnapshotElement, testkit::CoordinatorProxy};
 use support::{QUICK_FAULTS, World, api_at, checkpoint, sink::TestSink, worker};
 
-/// A small generator with a seed of its own: a failing life can be lived again.
-struct Dice(u64);
+/// A small seeded random number generator, so that a failing run can be reproduced.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -24,7 +24,7 @@ impl Dice {
     }
 }
 
-/// What the engine's checkpoint store holds of the newest completed checkpoint.
+/// The newest completed checkpoint, as the engine's checkpoint store holds it.
 #[derive(Clone, Default)]
 struct Completed {
     id: u64,
@@ -32,7 +32,7 @@ struct Completed {
     elements: Vec<SnapshotElement>,
 }
 
-/// How often each rare thing happened: a test that never got there proves nothing.
+/// Counts each rare event. The test proves nothing about an event that never happened.
 #[derive(Debug, Default)]
 struct Reached {
     crashes: u64,
@@ -48,7 +48,7 @@ struct Engine<'a> {
     proxy: &'a CoordinatorProxy,
     name: SinkName,
     sink: TestSink,
-    dice: Dice,
+    rng: Rng,
     workers: Vec<EngineSink<TestSink>>,
     zombies: Vec<EngineSink<TestSink>>,
     completed: Completed,
@@ -59,11 +59,11 @@ struct Engine<'a> {
 
 impl Engine<'_> {
     async fn start_attempt(&mut self) {
-        let parallelism = u32::try_from(1 + self.dice.roll(4)).unwrap();
+        let parallelism = u32::try_from(1 + self.rng.roll(4)).unwrap();
         self.reached.rescaled += u64::from(parallelism as usize != self.workers.len());
         let mut dealt = vec![Vec::new(); parallelism as usize];
         for element in self.completed.elements.clone() {
-            dealt[self.dice.roll(u64::from(parallelism)) as usize].push(element);
+            dealt[self.rng.roll(u64::from(parallelism)) as usize].push(element);
         }
         self.workers.clear();
         for (index, elements) in dealt.into_iter().enumerate() {
@@ -77,8 +77,8 @@ impl Engine<'_> {
     }
 
     async fn write(&mut self) {
-        for _ in 0..self.dice.roll(4) {
-            let worker = self.dice.roll(self.workers.len() as u64) as usize;
+        for _ in 0..self.rng.roll(4) {
+            let worker = self.rng.roll(self.workers.len() as u64) as usize;
             self.workers[worker].write(format!("{:05}", self.offset)).await.unwrap();
             self.offset += 1;
         }
@@ -90,13 +90,13 @@ impl Engine<'_> {
         for worker in &mut self.workers {
             elements.extend(worker.pre_commit(checkpoint(self.newest)).await.unwrap().into_elements());
         }
-        if self.dice.one_in(4) {
+        if self.rng.one_in(4) {
             self.reached.declined += 1;
             return;
         }
         self.completed = Completed { id: self.newest, offset: self.offset, elements };
         for worker in &mut self.workers {
-            if self.dice.one_in(3) {
+            if self.rng.one_in(3) {
                 self.reached.lost += 1;
             } else {
                 worker.checkpoint_completed(CheckpointId::new(self.newest)).unwrap();
@@ -105,7 +105,7 @@ impl Engine<'_> {
     }
 
     fn notify_late(&mut self) {
-        let id = CheckpointId::new(self.completed.id - self.dice.roll(3).min(self.completed.id));
+        let id = CheckpointId::new(self.completed.id - self.rng.roll(3).min(self.completed.id));
         for worker in &mut self.workers {
             worker.checkpoint_completed(id).unwrap();
             self.reached.late += 1;
@@ -114,19 +114,19 @@ impl Engine<'_> {
 
     async fn crash(&mut self) {
         self.reached.crashes += 1;
-        let survives = self.dice.one_in(2);
+        let survives = self.rng.one_in(2);
         if survives {
             self.zombies.append(&mut self.workers);
         }
         self.start_attempt().await;
     }
 
-    /// An attempt that was given up does what it still can.
+    /// Lets a worker of an abandoned attempt make one more call.
     async fn wake_a_zombie(&mut self) {
         let Some(mut zombie) = self.zombies.pop() else { return };
         self.reached.zombies += 1;
-        match self.dice.roll(4) {
-            // It is told, late, of a checkpoint that did complete.
+        match self.rng.roll(4) {
+            // A late notification of a checkpoint that did complete.
             0 => drop(zombie.checkpoint_completed(CheckpointId::new(self.completed.id))),
             1 => drop(zombie.write("stale".to_owned()).await),
             2 => drop(zombie.pre_commit(checkpoint(1_000_000)).await),
@@ -134,14 +134,14 @@ impl Engine<'_> {
         }
     }
 
-    async fn live(mut self, steps: u32) {
+    async fn run(mut self, steps: u32) {
         self.start_attempt().await;
         for _ in 0..steps {
-            if self.dice.one_in(3) {
-                let fault = QUICK_FAULTS[self.dice.roll(QUICK_FAULTS.len() as u64) as usize];
+            if self.rng.one_in(3) {
+                let fault = QUICK_FAULTS[self.rng.roll(QUICK_FAULTS.len() as u64) as usize];
                 self.proxy.inject("/v1/", fault);
             }
-            match self.dice.roll(12) {
+            match self.rng.roll(12) {
                 0..5 => self.write().await,
                 5..8 => self.checkpoint().await,
                 8 => self.notify_late(),
@@ -153,7 +153,7 @@ impl Engine<'_> {
         self.finish().await;
     }
 
-    /// Nothing is visible twice, and nothing but what a completed checkpoint covers.
+    /// Asserts that no record is visible twice, and that a completed checkpoint covers every visible record.
     fn check(&self) {
         let visible = self.sink.visible_sorted();
         assert!(visible.windows(2).all(|pair| pair[0] < pair[1]), "{visible:?}");
@@ -175,13 +175,13 @@ impl Engine<'_> {
     }
 }
 
-/// How many lives are lived: a few in the gate, as many as one likes by hand.
+/// Returns the number of runs. CI uses a few; set `RATIFIED_CHAOS_SEEDS` for more.
 fn seeds() -> u64 {
     std::env::var("RATIFIED_CHAOS_SEEDS").map_or(12, |count| count.parse().unwrap())
 }
 
 #[tokio::test]
-async fn whatever_happens_in_whatever_order_every_record_is_visible_once() {
+async fn every_record_is_visible_once_in_any_order_of_events() {
     let mut world = World::start().await;
     let proxy = CoordinatorProxy::start(world.addr());
     let mut reached = Reached::default();
@@ -193,7 +193,7 @@ async fn whatever_happens_in_whatever_order_every_record_is_visible_once() {
             proxy: &proxy,
             name: format!("job.{seed}").parse().unwrap(),
             sink: world.sink.clone(),
-            dice: Dice(seed),
+            rng: Rng(seed),
             workers: Vec::new(),
             zombies: Vec::new(),
             completed: Completed::default(),
@@ -201,7 +201,7 @@ async fn whatever_happens_in_whatever_order_every_record_is_visible_once() {
             offset: 0,
             reached: &mut reached,
         };
-        engine.live(30).await;
+        engine.run(30).await;
         let left = world.unfinished().await;
         assert_eq!(left, [], "seed {seed}");
     }

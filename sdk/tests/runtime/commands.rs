@@ -29,7 +29,7 @@ fn apply() -> CommandOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_reads_a_running_job_which_other_commands_refuse() {
+async fn status_reads_a_running_job_and_other_commands_are_rejected() {
     let site = Site::new();
     fs::write(site.path("in.csv"), "note,id\nn,1\nn,2\n\n").unwrap();
     let running = Running::start(site.job_with("state", "out", true));
@@ -104,8 +104,8 @@ async fn state_is_never_fed_an_input_twice() {
     site.append([1000, 1, 2]);
     job().execute(at("3"), apply()).await.unwrap();
     job().run().await.unwrap();
-    for refused in [at("2"), Command::Redrive(site.path("in.csv"))] {
-        assert!(job().execute(refused, apply()).await.unwrap_err().to_string().contains("state"));
+    for rejected in [at("2"), Command::Redrive(site.path("in.csv"))] {
+        assert!(job().execute(rejected, apply()).await.unwrap_err().to_string().contains("state"));
     }
     site.append([50, 4]);
     job().execute(at("6"), apply()).await.unwrap();

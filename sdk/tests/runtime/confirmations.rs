@@ -1,4 +1,4 @@
-//! No command holds a healthy job while it waits for a person or for input.
+//! A command that waits for confirmation or for input does not block a healthy job.
 
 use std::{
     fs,
@@ -27,31 +27,31 @@ use crate::{
     support::site::{FileJob, POISON, Row, Running, Site},
 };
 
-/// A command that waits at its question.
+/// A command that is waiting at its confirmation prompt.
 pub(crate) struct Prompt {
     pub(crate) preview: String,
-    answer: mpsc::Sender<bool>,
-    questions: UnboundedReceiver<String>,
+    confirmation: mpsc::Sender<bool>,
+    previews: UnboundedReceiver<String>,
     command: JoinHandle<Result<CommandReport, RunError>>,
 }
 
 impl Prompt {
     pub(crate) async fn open(job: FileJob, command: Command) -> Self {
-        let (answer, answers) = mpsc::channel();
-        let answers = Mutex::new(answers);
-        let (ask, mut questions) = unbounded_channel();
+        let (confirmation, confirmations) = mpsc::channel();
+        let confirmations = Mutex::new(confirmations);
+        let (preview_sender, mut previews) = unbounded_channel();
         let options = CommandOptions::default().confirm(move |preview| {
-            ask.send(preview.to_string()).unwrap();
-            answers.lock().unwrap().recv().unwrap_or(false)
+            preview_sender.send(preview.to_string()).unwrap();
+            confirmations.lock().unwrap().recv().unwrap_or(false)
         });
         let command = tokio::spawn(job.execute(command, options));
-        let Some(preview) = questions.recv().await else { panic!("{:?}", command.await) };
-        Self { preview, answer, questions, command }
+        let Some(preview) = previews.recv().await else { panic!("{:?}", command.await) };
+        Self { preview, confirmation, previews, command }
     }
 
-    pub(crate) async fn answer(mut self, is_confirmed: bool) -> Result<CommandReport, RunError> {
-        self.answer.send(is_confirmed).unwrap();
-        assert_eq!(self.questions.recv().await, None, "it asks only once");
+    pub(crate) async fn respond(mut self, is_confirmed: bool) -> Result<CommandReport, RunError> {
+        self.confirmation.send(is_confirmed).unwrap();
+        assert_eq!(self.previews.recv().await, None, "it asks only once");
         self.command.await.unwrap()
     }
 }
@@ -68,7 +68,7 @@ impl Service {
 }
 
 #[tokio::test]
-async fn an_open_question_does_not_disturb_the_owner() {
+async fn an_open_prompt_does_not_disturb_the_owner() {
     for service in services().await {
         let replica = service.start("first").await;
         service.write_next().await;
@@ -77,7 +77,7 @@ async fn an_open_question_does_not_disturb_the_owner() {
             let prompt = service.prompt(command).await;
             service.write_next().await;
             assert_eq!(state_of(service.replica("operator")).await, "running");
-            assert!(!prompt.answer(false).await.unwrap().is_applied);
+            assert!(!prompt.respond(false).await.unwrap().is_applied);
         }
         assert_eq!(service.status().await, before);
 
@@ -85,7 +85,7 @@ async fn an_open_question_does_not_disturb_the_owner() {
         let prompt = service.prompt(Command::Seek(SeekTarget::Start)).await;
         service.write_next().await;
         service.site.consume();
-        assert!(prompt.answer(true).await.unwrap().is_applied);
+        assert!(prompt.respond(true).await.unwrap().is_applied);
         service.site.until_rows(5).await;
         replica.stop().await.unwrap();
         assert_eq!(service.site.rows("out"), [0, 1, 2, 3, 4]);
@@ -107,13 +107,13 @@ async fn a_preview_works_beside_an_owner_with_a_state_directory() {
     let prompt = Prompt::open(job(), Command::Seek(SeekTarget::Start)).await;
     site.append(1..2);
     site.until_rows(2).await;
-    assert!(!prompt.answer(false).await.unwrap().is_applied);
+    assert!(!prompt.respond(false).await.unwrap().is_applied);
     running.stop().await.unwrap();
     assert_eq!(site.rows("out"), [0, 1]);
 }
 
 #[tokio::test]
-async fn an_open_question_does_not_keep_a_parking_job_from_starting_in_its_state_directory() {
+async fn an_open_prompt_does_not_keep_a_parking_job_from_starting_in_its_state_directory() {
     let site = Site::new();
     let job = || {
         let source = CsvSource::<Row>::new(site.path("in.csv")).follow(true);
@@ -129,7 +129,7 @@ async fn an_open_question_does_not_keep_a_parking_job_from_starting_in_its_state
     site.append(1..2);
     let running = Running::start(job());
     site.until_rows(2).await;
-    let error = prompt.answer(true).await.unwrap_err();
+    let error = prompt.respond(true).await.unwrap_err();
     assert!(error.to_string().contains("nothing was changed; run the command again"), "{error}");
     running.stop().await.unwrap();
     assert_eq!(site.rows("out"), [0, 1]);
@@ -175,7 +175,7 @@ async fn a_forward_seek_that_has_become_a_replay_changes_nothing() {
         service.replica("colleague").execute(Command::Resume, CommandOptions::default()).await.unwrap();
         service.site.until_rows(6).await;
 
-        let error = prompt.answer(true).await.unwrap_err().to_string();
+        let error = prompt.respond(true).await.unwrap_err().to_string();
         assert!(error.contains("nothing was changed") && error.contains("`pause`"), "{error}");
         service.write_next().await;
         replica.stop().await.unwrap();
@@ -189,7 +189,7 @@ async fn a_resume_does_not_end_a_pause_that_began_after_its_preview() {
     pause("first").await.unwrap();
     let prompt = service.prompt(Command::Resume).await;
     pause("a migration").await.unwrap();
-    assert!(prompt.answer(true).await.unwrap_err().to_string().contains("nothing was changed"));
+    assert!(prompt.respond(true).await.unwrap_err().to_string().contains("nothing was changed"));
     assert!(state_of(service.replica("operator")).await.ends_with("a migration"));
 }
 
@@ -208,7 +208,7 @@ async fn a_redrive_sends_the_letters_of_its_preview() {
     let prompt = service.prompt(Command::Redrive(file.clone())).await;
     service.write_next().await;
     fs::remove_file(file).unwrap();
-    assert!(prompt.answer(true).await.unwrap().is_applied);
+    assert!(prompt.respond(true).await.unwrap().is_applied);
     replica.stop().await.unwrap();
     let mut rows = service.site.rows("out");
     rows.sort_unstable();
@@ -216,7 +216,7 @@ async fn a_redrive_sends_the_letters_of_its_preview() {
 }
 
 #[tokio::test]
-async fn a_skip_releases_a_parked_job_for_its_question_and_does_not_rehearse_again() {
+async fn a_skip_releases_a_parked_job_during_its_prompt_and_does_not_rehearse_again() {
     for is_fixed_meanwhile in [false, true] {
         let site = Site::new();
         let calls = Arc::new(AtomicU64::new(0));
@@ -240,9 +240,9 @@ async fn a_skip_releases_a_parked_job_for_its_question_and_does_not_rehearse_aga
         if is_fixed_meanwhile {
             let _fixed = Running::start(job(Arc::default(), true));
             site.until_rows(1).await;
-            assert!(!prompt.answer(true).await.unwrap().is_applied);
+            assert!(!prompt.respond(true).await.unwrap().is_applied);
         } else {
-            assert!(prompt.answer(true).await.unwrap().is_applied);
+            assert!(prompt.respond(true).await.unwrap().is_applied);
             let status = job(calls.clone(), false).execute(Command::Status, CommandOptions::default()).await;
             let status = status.unwrap().to_string();
             assert!(status.contains("poison") && !status.contains("`skip`.") && !status.contains("parked"), "{status}");

@@ -31,9 +31,9 @@ async fn a_mistaken_start_names_the_running_job_and_leaves_it_alone() {
         let error = site.job_with(state, "out", false).run().await.unwrap_err();
         assert!(is_ahead(&error) && error.to_string().contains(&format!(":{}", std::process::id())), "{error}");
         for command in advised(&error) {
-            let refused =
+            let rejected =
                 site.job_with(state, "out", false).execute(command, CommandOptions::default().force(true)).await;
-            assert!(refused.unwrap_err().to_string().contains("is running as"));
+            assert!(rejected.unwrap_err().to_string().contains("is running as"));
         }
     }
     site.append(4..=4);
@@ -244,8 +244,8 @@ async fn accept_never_repeats_input_that_only_the_destination_knows() {
         fs::remove_dir_all(site.path(lost)).unwrap();
     }
     let stop = site.job().run().await.unwrap_err();
-    let refused = site.job().execute(Command::Accept, CommandOptions::default()).await.unwrap_err();
-    for error in [&stop, &refused] {
+    let rejected = site.job().execute(Command::Accept, CommandOptions::default()).await.unwrap_err();
+    for error in [&stop, &rejected] {
         assert_eq!(advised(error)[0], Command::Seek(SeekTarget::End), "{error}");
     }
     site.execute(advised(&stop).remove(0)).await;

@@ -57,9 +57,9 @@ async fn a_corrected_file_is_never_loaded_a_second_time() {
         edit(&mut rows);
         deliver(&site, [rows, ids(101..=102)].concat());
         let stop = site.job().run().await.unwrap_err();
-        let refused = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
+        let rejected = site.job().execute(NEXT, CommandOptions::default()).await.unwrap_err();
         assert_eq!(
-            [advised(&stop).remove(0), advised(&refused).remove(0)],
+            [advised(&stop).remove(0), advised(&rejected).remove(0)],
             [Command::Accept, Command::Accept],
             "{stop}"
         );

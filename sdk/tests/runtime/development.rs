@@ -97,7 +97,7 @@ async fn an_engine_without_a_snapshot_starts_over_only_in_a_new_directory() {
 }
 
 #[tokio::test]
-async fn a_program_without_commands_is_told_what_to_delete() {
+async fn the_error_of_a_program_without_commands_names_the_files_to_delete() {
     let site = Site::new();
     site.append([1]);
     sums(&site, "sums", "out").run().await.unwrap();
@@ -194,7 +194,7 @@ async fn another_input_file_is_not_reported_as_a_change() {
 }
 
 #[tokio::test]
-async fn a_program_without_commands_is_not_told_to_delete_the_output_of_a_replaced_file() {
+async fn a_program_without_commands_gets_no_advice_to_delete_the_output_of_a_replaced_file() {
     let site = Site::new();
     site.append([1, 2]);
     sums(&site, "sums", "out").run().await.unwrap();

@@ -1,4 +1,4 @@
-//! The runtime driven by an engine, without failures: barriers, notifications in every order, bounds.
+//! The runtime driven by an engine, without crashes: barriers, notifications in every order, and limits.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -31,7 +31,7 @@ async fn records_are_visible_when_their_checkpoint_completes_and_not_before() {
 }
 
 #[tokio::test]
-async fn the_pending_store_remembers_what_is_not_finished_and_nothing_else() {
+async fn the_pending_store_holds_only_unfinished_transactions() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     let log = support::log_of(&world.pending, &client(0)).await;
@@ -61,7 +61,7 @@ async fn an_empty_interval_makes_no_transaction() {
 }
 
 #[tokio::test]
-async fn a_lost_notification_is_made_up_for_by_the_next_one_oldest_first() {
+async fn the_notification_after_a_lost_one_commits_both_checkpoints_oldest_first() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     for id in 1..=3 {
@@ -83,7 +83,7 @@ async fn a_lost_notification_is_made_up_for_by_the_next_one_oldest_first() {
 }
 
 #[tokio::test]
-async fn what_a_declined_checkpoint_covers_is_committed_with_the_next_completed_one() {
+async fn a_declined_checkpoints_transaction_is_committed_with_the_next_completed_checkpoint() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
@@ -112,25 +112,25 @@ async fn a_savepoint_without_notification_is_committed_by_the_next_checkpoint() 
 }
 
 #[tokio::test]
-async fn a_failed_write_is_told_by_every_later_call_but_close() {
+async fn a_failed_write_is_returned_by_every_later_call_except_close() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
     runtime.pre_commit(checkpoint(1)).await.unwrap();
     world.sink.fail("write", SinkError::indeterminate("disk full"));
     runtime.write("lost".into()).await.unwrap_err();
-    let is_told = |error| matches!(error, RuntimeError::Sink { call: "sink.write", .. });
-    assert!(is_told(runtime.write("2".into()).await.unwrap_err()));
-    assert!(is_told(runtime.pre_commit(checkpoint(2)).await.unwrap_err()));
-    assert!(is_told(runtime.checkpoint_completed(completed(1)).unwrap_err()));
-    assert!(is_told(runtime.checkpoint_aborted(completed(1)).unwrap_err()));
-    assert!(is_told(runtime.flush_commits().await.unwrap_err()));
+    let is_write_error = |error| matches!(error, RuntimeError::Sink { call: "sink.write", .. });
+    assert!(is_write_error(runtime.write("2".into()).await.unwrap_err()));
+    assert!(is_write_error(runtime.pre_commit(checkpoint(2)).await.unwrap_err()));
+    assert!(is_write_error(runtime.checkpoint_completed(completed(1)).unwrap_err()));
+    assert!(is_write_error(runtime.checkpoint_aborted(completed(1)).unwrap_err()));
+    assert!(is_write_error(runtime.flush_commits().await.unwrap_err()));
     assert!(matches!(runtime.close().await, Err(RuntimeError::Unflushed { records: 1 })));
     assert_eq!(world.sink.visible(), [""; 0]);
 }
 
 #[tokio::test]
-async fn what_stopped_the_runtime_first_is_what_it_tells() {
+async fn a_stopped_runtime_keeps_returning_its_first_error() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
@@ -143,11 +143,11 @@ async fn what_stopped_the_runtime_first_is_what_it_tells() {
     world.sink.fail("write", SinkError::indeterminate("disk full"));
     runtime.write("3".into()).await.unwrap_err();
     world.sink.open_gate();
-    // The background committer ends with its own error while these ask.
+    // The background committer fails with a different error during these calls.
     for _ in 0..50 {
         world.api().version().await.unwrap();
-        let told = runtime.write("4".into()).await.unwrap_err();
-        assert!(matches!(told, RuntimeError::Sink { call: "sink.write", .. }), "{told}");
+        let error = runtime.write("4".into()).await.unwrap_err();
+        assert!(matches!(error, RuntimeError::Sink { call: "sink.write", .. }), "{error}");
     }
 }
 
@@ -167,7 +167,7 @@ async fn a_failed_pre_commit_is_sticky_and_only_a_determinate_one_is_repeated() 
 }
 
 #[tokio::test]
-async fn a_decided_commit_is_repeated_until_the_sink_takes_it() {
+async fn a_decided_commit_is_retried_until_the_sink_accepts_it() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
@@ -226,15 +226,15 @@ async fn write_waits_while_too_many_commits_are_unfinished_and_pre_commit_never_
 }
 
 #[tokio::test]
-async fn so_many_prepared_checkpoints_without_a_completed_one_are_an_error() {
+async fn exceeding_max_prepared_without_a_completed_checkpoint_is_an_error() {
     let world = World::start().await;
     let mut runtime = world.builder().first_start(true).max_prepared(3).open(support::name(), None, []).await.unwrap();
     for id in 1..=3 {
         runtime.write(format!("{id}")).await.unwrap();
         runtime.pre_commit(checkpoint(id)).await.unwrap();
     }
-    let refused = runtime.write("4".into()).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::TooManyPrepared { prepared: 3 }), "{refused}");
+    let rejected = runtime.write("4".into()).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::TooManyPrepared { prepared: 3 }), "{rejected}");
 }
 
 #[tokio::test]
@@ -250,7 +250,7 @@ async fn closing_aborts_the_open_transaction_and_names_its_records() {
 }
 
 #[tokio::test]
-async fn neither_close_nor_drop_nor_panic_aborts_what_is_prepared() {
+async fn close_drop_and_panic_do_not_abort_a_prepared_transaction() {
     let world = World::start().await;
     for how in ["close", "drop", "panic"] {
         let sink: ratified::SinkName = format!("job.{how}").parse().unwrap();
@@ -280,15 +280,15 @@ async fn barriers_only_go_forward_and_nothing_follows_the_final_one() {
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
     runtime.pre_commit(Barrier::last(CheckpointId::new(5))).await.unwrap();
-    let refused = runtime.write("2".into()).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::AfterFinal), "{refused}");
+    let rejected = runtime.write("2".into()).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::AfterFinal), "{rejected}");
     drop(runtime);
 
     let world = World::start().await;
     let mut runtime = world.first().await;
     runtime.pre_commit(checkpoint(5)).await.unwrap();
-    let refused = runtime.pre_commit(checkpoint(5)).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::BarrierOutOfOrder { .. }), "{refused}");
+    let rejected = runtime.pre_commit(checkpoint(5)).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::BarrierOutOfOrder { .. }), "{rejected}");
 }
 
 #[tokio::test]
@@ -306,17 +306,18 @@ async fn a_final_checkpoint_commits_and_closes_cleanly() {
 #[tokio::test]
 async fn a_handle_over_64_kib_stops_before_anything_is_prepared() {
     let world = World::start().await;
-    // What does not fit even without its envelope is refused at once, what does not fit with it at the barrier.
+    // A handle that is too large by itself is rejected at the write. One that is too large only with its envelope is
+    // rejected at the barrier.
     world.sink.pad_handles(70_000);
     let mut runtime = world.first().await;
-    let refused = runtime.write("1".into()).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::PayloadTooLarge { bytes: 70_026 }), "{refused}");
+    let rejected = runtime.write("1".into()).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::PayloadTooLarge { bytes: 70_026 }), "{rejected}");
     drop(runtime);
     world.sink.pad_handles(65_510);
     let mut runtime = world.restore(0, Snapshot::default()).await.unwrap();
     runtime.write("1".into()).await.unwrap();
-    let refused = runtime.pre_commit(checkpoint(1)).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::PayloadTooLarge { bytes: 65_546 }), "{refused}");
+    let rejected = runtime.pre_commit(checkpoint(1)).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::PayloadTooLarge { bytes: 65_546 }), "{rejected}");
     assert_eq!(world.states(&client(0)).await, [TxnState::Aborted, TxnState::Open]);
 }
 
@@ -338,7 +339,7 @@ async fn a_call_that_was_dropped_half_way_stops_the_runtime() {
 }
 
 #[tokio::test]
-async fn an_acknowledgement_of_what_is_forgotten_meanwhile_is_not_an_error() {
+async fn acknowledging_a_transaction_whose_outcome_has_expired_is_not_an_error() {
     let world = World::with(|config| {
         config.limits.persist_count = 1;
         config.limits.max_outcomes_per_client = 1;
@@ -350,13 +351,13 @@ async fn an_acknowledgement_of_what_is_forgotten_meanwhile_is_not_an_error() {
     runtime.pre_commit(checkpoint(1)).await.unwrap();
     runtime.checkpoint_completed(completed(1)).unwrap();
     world.sink.until_called("commit 0").await;
-    // An operator gives the sink up and takes it back: nobody waits for the first commit any more.
+    // An operator retires and reinstates the sink, so the first commit no longer waits for its acknowledgement.
     let (coordinator, sink) = (world.api(), (&client(0)).into());
     coordinator.retire(&sink, &RetireRequest::new(support::reason())).await.unwrap();
     coordinator.reinstate(&sink, &ReinstateRequest::default()).await.unwrap();
     runtime.write("2".into()).await.unwrap();
     runtime.pre_commit(checkpoint(2)).await.unwrap();
-    // The second commit, decided and acknowledged by somebody else, leaves no room for the first one's outcome.
+    // The test decides and acknowledges the second commit itself. Its outcome evicts the first one's.
     let id = world.sink.ids(&client(0))[1];
     coordinator.commit(&client(0), id, &Default::default(), None).await.unwrap();
     coordinator.ack(&client(0), id, &sink, Outcome::Committed).await.unwrap();
@@ -381,6 +382,6 @@ async fn the_pending_store_learns_of_a_restart_of_the_coordinator() {
     runtime.pre_commit(checkpoint(1)).await.unwrap();
     runtime.write("2".into()).await.unwrap();
     let after = log.contents().store.unwrap();
-    assert_eq!((after.cluster_id(), after.newest_loads()), (before.cluster_id(), before.newest_loads() + 1));
+    assert_eq!((after.cluster_id(), after.max_load_count()), (before.cluster_id(), before.max_load_count() + 1));
     drop(runtime);
 }

@@ -1,4 +1,4 @@
-//! Two owners of one client: one wins, the other is told so.
+//! Two owners of one client: the newer one wins, and the older one gets a `Fenced` error that names both.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -28,7 +28,7 @@ async fn write_and_commit(runtime: &mut EngineSink<TestSink>, record: &str, id: 
     runtime.flush_commits().await.unwrap();
 }
 
-fn names_both(error: &RuntimeError) {
+fn assert_names_both_owners(error: &RuntimeError) {
     assert!(matches!(error, RuntimeError::Fenced { .. }), "{error}");
     assert_eq!(
         error.to_string(),
@@ -37,33 +37,33 @@ fn names_both(error: &RuntimeError) {
 }
 
 #[tokio::test]
-async fn an_old_owner_that_wakes_and_begins_is_told_both_names() {
+async fn an_old_owner_that_begins_gets_an_error_naming_both_owners() {
     let world = World::start().await;
     let (mut old, mut new) = old_and_new(&world).await;
-    names_both(&old.write("stale".into()).await.unwrap_err());
-    names_both(&old.pre_commit(checkpoint(1)).await.unwrap_err());
+    assert_names_both_owners(&old.write("stale".into()).await.unwrap_err());
+    assert_names_both_owners(&old.pre_commit(checkpoint(1)).await.unwrap_err());
     write_and_commit(&mut new, "1", 1).await;
     assert_eq!(world.sink.visible(), ["1"]);
 }
 
-/// What the newer owner has removed is missing at the sink; that is no reason to look into the sink.
+/// The staged data is missing because the newer owner removed it. The error must name the fencing, not blame the sink.
 #[tokio::test]
-async fn an_old_owner_whose_sink_misses_what_was_staged_is_told_both_names() {
+async fn an_old_owner_whose_staged_data_is_gone_gets_an_error_naming_both_owners() {
     let world = World::start().await;
     let mut old = world.builder().first_start(true).owner(text("old:1")).open(name(), None, []).await.unwrap();
     old.write("stale".into()).await.unwrap();
     let _new = world.builder().owner(text("new:2")).open(name(), Some(CheckpointId::new(0)), []).await.unwrap();
     world.sink.fail("pre_commit", SinkError::rejected("no such file"));
-    names_both(&old.pre_commit(checkpoint(1)).await.unwrap_err());
+    assert_names_both_owners(&old.pre_commit(checkpoint(1)).await.unwrap_err());
 }
 
 #[tokio::test]
-async fn an_old_owner_that_wakes_and_prepares_is_told_both_names() {
+async fn an_old_owner_that_prepares_gets_an_error_naming_both_owners() {
     let world = World::start().await;
     let mut old = world.builder().first_start(true).owner(text("old:1")).open(name(), None, []).await.unwrap();
     old.write("stale".into()).await.unwrap();
     let mut new = world.builder().owner(text("new:2")).open(name(), Some(CheckpointId::new(0)), []).await.unwrap();
-    names_both(&old.pre_commit(checkpoint(1)).await.unwrap_err());
+    assert_names_both_owners(&old.pre_commit(checkpoint(1)).await.unwrap_err());
     assert!(matches!(old.close().await, Err(RuntimeError::Unflushed { records: 1 })));
     write_and_commit(&mut new, "1", 1).await;
     assert_eq!(world.sink.visible(), ["1"]);
@@ -85,7 +85,7 @@ async fn the_new_owner_is_named_among_more_clients_than_a_page_lists() {
     let mut old = world.builder().first_start(true).owner(text("old:1")).open(name(), None, []).await.unwrap();
     old.write("stale".into()).await.unwrap();
     let new = world.builder().owner(text("new:2")).open(name(), Some(CheckpointId::new(0)), []).await;
-    names_both(&old.pre_commit(checkpoint(1)).await.unwrap_err());
+    assert_names_both_owners(&old.pre_commit(checkpoint(1)).await.unwrap_err());
     drop(new.unwrap());
 }
 
@@ -102,12 +102,13 @@ async fn an_old_owner_that_closes_leaves_the_new_ones_transactions_alone() {
 }
 
 #[tokio::test]
-async fn a_completed_checkpoint_of_an_old_owner_is_committed_all_the_same() {
+async fn a_completed_checkpoint_of_an_old_owner_is_still_committed() {
     let world = World::start().await;
     let mut old = world.first().await;
     old.write("1".into()).await.unwrap();
     let snapshot = old.pre_commit(checkpoint(1)).await.unwrap();
-    // Another worker of the new attempt has it in its snapshots; the notification reaches the old one, late.
+    // Another worker of the new attempt has the transaction in its snapshots. The notification reaches the old owner
+    // late.
     let new = world.builder().worker(support::worker(0, 2)).open(name(), Some(CheckpointId::new(1)), []).await.unwrap();
     assert_eq!(new.report().left_alone, [(client(0), snapshot.elements()[0].txn_id())]);
     old.checkpoint_completed(completed(1)).unwrap();
@@ -116,14 +117,14 @@ async fn a_completed_checkpoint_of_an_old_owner_is_committed_all_the_same() {
 }
 
 #[tokio::test]
-async fn of_two_that_open_at_once_exactly_one_goes_on() {
+async fn exactly_one_of_two_concurrent_opens_can_commit() {
     let world = World::start().await;
     drop(world.first().await);
     let restore = || world.builder().open(name(), Some(CheckpointId::new(0)), []);
     let (a, b) = tokio::join!(restore(), restore());
-    let mut going_on = 0;
+    let mut winners = 0;
     for opened in [a, b] {
-        // The one that is overtaken learns it while it opens, or when it writes.
+        // The fenced owner gets its error either from `open` or from its first write.
         let written = async {
             let mut runtime = opened?;
             runtime.write("1".into()).await?;
@@ -134,16 +135,16 @@ async fn of_two_that_open_at_once_exactly_one_goes_on() {
                 runtime.pre_commit(checkpoint(1)).await.unwrap();
                 runtime.checkpoint_completed(completed(1)).unwrap();
                 runtime.flush_commits().await.unwrap();
-                going_on += 1;
+                winners += 1;
             }
             Err(error) => assert!(matches!(error, RuntimeError::Fenced { .. }), "{error}"),
         }
     }
-    assert_eq!((going_on, world.sink.visible()), (1, vec!["1".to_owned()]));
+    assert_eq!((winners, world.sink.visible()), (1, vec!["1".to_owned()]));
 }
 
 #[tokio::test]
-async fn an_attempt_that_lives_on_in_the_same_process_is_fenced_too() {
+async fn an_old_attempt_in_the_same_process_is_fenced_too() {
     let world = World::start().await;
     let files = FileStore::new(world.dir.path().join("pending"));
     let opened = world.builder().pending(files.clone()).first_start(true).open(name(), None, []).await;
@@ -169,8 +170,8 @@ async fn a_late_duplicate_of_an_old_open_does_not_disturb_the_new_owner() {
     world.api().open(&client(0), &late).await.unwrap();
     let mut new = world.restore(0, Snapshot::default()).await.unwrap();
     new.write("1".into()).await.unwrap();
-    let refused = world.api().open(&client(0), &late).await.unwrap_err();
-    assert_eq!(refused.code(), Some(ratified::Code::Fenced));
+    let rejected = world.api().open(&client(0), &late).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(ratified::Code::Fenced));
     new.pre_commit(checkpoint(1)).await.unwrap();
     new.checkpoint_completed(completed(1)).unwrap();
     new.flush_commits().await.unwrap();
@@ -185,7 +186,7 @@ async fn a_keep_alive_finds_out_that_the_owner_changed() {
     let mut old = builder.batch_records(usize::MAX).open(name(), None, []).await.unwrap();
     old.write("stale".into()).await.unwrap();
     let new = world.builder().owner(text("new:2")).open(name(), Some(CheckpointId::new(0)), []).await.unwrap();
-    // Gathered records call nobody: only the keep-alive can tell.
+    // Buffered records cause no request, so only the keep-alive can detect the new owner.
     let mut fenced = None;
     for _ in 0..20_000 {
         fenced = old.write("stale".into()).await.err();
@@ -194,7 +195,7 @@ async fn a_keep_alive_finds_out_that_the_owner_changed() {
         }
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
-    names_both(&fenced.unwrap());
+    assert_names_both_owners(&fenced.unwrap());
     drop(new);
 }
 
@@ -206,7 +207,7 @@ async fn keep_alives_hold_a_transaction_open_far_beyond_its_timeout() {
     let mut runtime = builder.open(name(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
     let id = world.sink.ids(&client(0))[0];
-    // Renewals show as a deadline that is farther away than it was.
+    // Each renewal moves the deadline further away.
     let mut renewals = 0;
     let mut last = u64::MAX;
     while renewals < 5 {
@@ -221,9 +222,10 @@ async fn keep_alives_hold_a_transaction_open_far_beyond_its_timeout() {
     assert_eq!(world.sink.visible(), ["1"]);
 }
 
-/// A renewal that is lost is asked for again at once, and not after another period: three periods are the timeout.
+/// A lost keep-alive is retried immediately. The timeout is only three periods, so waiting a period each time would
+/// exceed it.
 #[tokio::test]
-async fn keep_alives_that_are_lost_three_times_in_a_row_hold_a_transaction_open() {
+async fn a_transaction_stays_open_after_three_lost_keep_alives_in_a_row() {
     let world = World::start().await;
     let proxy = CoordinatorProxy::start(world.addr());
     proxy.inject_times("/keep-alive ", NetworkFault::LoseRequest, 3);
@@ -235,7 +237,7 @@ async fn keep_alives_that_are_lost_three_times_in_a_row_hold_a_transaction_open(
     assert!(proxy.all_faults_fired());
 }
 
-/// Returns once the deadline of the open transaction is farther away than it was.
+/// Waits until a keep-alive has extended the deadline of the open transaction.
 async fn until_renewed(world: &World) {
     let id = world.sink.ids(&client(0))[0];
     let mut last = u64::MAX;
@@ -251,9 +253,9 @@ async fn until_renewed(world: &World) {
     }
 }
 
-/// One request that hangs takes a period of the three that the timeout has; waiting for another would take the rest.
+/// A request that hangs uses one of the timeout's three periods. Waiting another period would use up the rest.
 #[tokio::test]
-async fn a_keep_alive_that_gets_no_answer_for_a_period_is_asked_for_again_at_once() {
+async fn a_keep_alive_without_a_response_for_one_period_is_retried_immediately() {
     let world = World::start().await;
     let proxy = CoordinatorProxy::start(world.addr());
     proxy.inject("/keep-alive ", NetworkFault::Silence);
@@ -266,7 +268,7 @@ async fn a_keep_alive_that_gets_no_answer_for_a_period_is_asked_for_again_at_onc
 }
 
 #[tokio::test]
-async fn an_overtaken_attempt_that_opens_late_is_refused_and_changes_nothing() {
+async fn a_superseded_attempt_that_opens_late_is_rejected_and_changes_nothing() {
     let world = World::start().await;
     let open = |attempt| {
         let builder = world.builder().first_start(true).generation(Generation::new(attempt));

@@ -9,7 +9,7 @@ use ratified::{
     sinks::file::{FileSink, FileStep, TargetName, read_target},
     testkit::HarnessError,
 };
-use support::contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions};
+use support::contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions};
 
 #[derive(Clone, Copy)]
 enum Files {
@@ -26,7 +26,7 @@ fn target(name: &str) -> TargetName {
 impl Setup for Files {
     type Sink = FileSink<u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> FileSink<u64> {
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> FileSink<u64> {
         let builder = FileSink::json_lines(at.dir.path().join("out"), target("numbers"));
         let builder = match self {
             Self::Json => builder,
@@ -36,7 +36,7 @@ impl Setup for Files {
             }
         };
         let full_disk = move |step: &FileStep<'_>| match step {
-            FileStep::Write { .. } => room.check(),
+            FileStep::Write { .. } => disk_space.check(),
             _ => Ok(()),
         };
         builder.on_step(full_disk).build().unwrap()

@@ -20,39 +20,39 @@ fn target(name: &str) -> TargetName {
     name.parse().unwrap()
 }
 
-/// What a job that keeps its rejects writes of a record, in the ways that make it longest.
+/// The output for one input record, valid or rejected. It uses the longest encodings that a job might choose.
 #[derive(Serialize)]
-struct Judged {
+struct Output {
     line: u64,
     fault: String,
     text: String,
     bytes: Vec<u8>,
 }
 
-/// Runs a job, `runs` times; all but the last time it ends at its third record.
+/// Runs a job `runs` times. Every run but the last fails at its third record.
 async fn run<S: Source>(
     dir: &Path,
     runs: usize,
     new: impl Fn() -> S,
-    judge: fn(S::Record) -> Judged,
+    to_output: fn(S::Record) -> Output,
 ) -> Result<Vec<String>, String> {
     let coordinator = Coordinator::start(Config::local(dir.join("coordinator"))).await.unwrap();
     let out = dir.join("out");
     let mut last = Ok(());
     for round in 1..=runs {
         let sink = FileSink::json_lines(&out, target("good"))
-            .route(|judged: &Judged| target(if judged.fault.is_empty() { "good" } else { "rejects" }))
+            .route(|output: &Output| target(if output.fault.is_empty() { "good" } else { "rejects" }))
             .build()
             .unwrap();
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
         let sink = JobSinkBuilder::new(sink, api).first_start(round == 1);
         let mut seen = 0;
-        let transform = move |record, emit: &mut Vec<Judged>| {
+        let transform = move |record, emit: &mut Vec<Output>| {
             seen += 1;
             if round < runs && seen == 3 {
                 return Err(Cause::new("made up"));
             }
-            emit.push(judge(record));
+            emit.push(to_output(record));
             Ok(())
         };
         let job = Job::new("files".parse().unwrap(), new(), transform, sink).checkpoint_records(1).batch_records(1);
@@ -64,10 +64,10 @@ async fn run<S: Source>(
     Ok(["good", "rejects"].iter().flat_map(|name| text(name).lines().map(str::to_owned).collect::<Vec<_>>()).collect())
 }
 
-fn judged_line(line: Result<Line, BadLine>) -> Judged {
+fn line_output(line: Result<Line, BadLine>) -> Output {
     match line {
-        Ok(Line { number, text }) => Judged { line: number, fault: String::new(), text, bytes: Vec::new() },
-        Err(bad) => Judged {
+        Ok(Line { number, text }) => Output { line: number, fault: String::new(), text, bytes: Vec::new() },
+        Err(bad) => Output {
             line: bad.number,
             fault: bad.to_string(),
             text: String::from_utf8_lossy(&bad.bytes).into_owned(),
@@ -76,12 +76,12 @@ fn judged_line(line: Result<Line, BadLine>) -> Judged {
     }
 }
 
-fn judged_row(row: Result<Row<Vec<String>>, BadRow>) -> Judged {
+fn row_output(row: Result<Row<Vec<String>>, BadRow>) -> Output {
     match row {
-        Ok(row) => Judged { line: row.line, fault: String::new(), text: row.value.concat(), bytes: Vec::new() },
+        Ok(row) => Output { line: row.line, fault: String::new(), text: row.value.concat(), bytes: Vec::new() },
         Err(bad) => {
             let bytes = bad.fields.concat().into_bytes();
-            Judged { line: bad.line, fault: bad.to_string(), text: format!("{:?}", bad.fields), bytes }
+            Output { line: bad.line, fault: bad.to_string(), text: format!("{:?}", bad.fields), bytes }
         }
     }
 }
@@ -93,7 +93,7 @@ async fn long_lines_and_all_bad_records_fit_the_default_sink() {
         let path = dir.path().join("in.txt");
         let lines = [160_000, DEFAULT_MAX_LINE_BYTES + 1, 3 << 20].map(|length| byte.repeat(length));
         std::fs::write(&path, lines.join(&b'\n')).unwrap();
-        let written = run(dir.path(), 1, || LineSource::new(&path), judged_line).await;
+        let written = run(dir.path(), 1, || LineSource::new(&path), line_output).await;
         assert_eq!(written.map(|lines| lines.len()), Ok(3), "{}", byte.escape_ascii());
     }
     for byte in [b"x", b"\x01", b"\\", b"\xff"] {
@@ -101,7 +101,7 @@ async fn long_lines_and_all_bad_records_fit_the_default_sink() {
         let path = dir.path().join("in.csv");
         let rows = [160_000, DEFAULT_MAX_RECORD_BYTES + 1, 3 << 20].map(|length| byte.repeat(length));
         std::fs::write(&path, [b"text\n", &rows.join(&b'\n')[..], b"\n", &b"a,".repeat(60_000)].concat()).unwrap();
-        let written = run(dir.path(), 1, || CsvSource::new(&path), judged_row).await;
+        let written = run(dir.path(), 1, || CsvSource::new(&path), row_output).await;
         assert_eq!(written.map(|rows| rows.len()), Ok(4), "{}", byte.escape_ascii());
     }
 }
@@ -114,9 +114,9 @@ async fn a_job_that_was_restarted_writes_what_an_uninterrupted_one_writes() {
         let dir = TempDir::new().unwrap();
         let path = dir.path().join("in.csv");
         std::fs::write(&path, content).unwrap();
-        let rows = run(dir.path(), runs, || CsvSource::new(&path).require_columns(&["id"]), judged_row).await.unwrap();
+        let rows = run(dir.path(), runs, || CsvSource::new(&path).require_columns(&["id"]), row_output).await.unwrap();
         let lines = TempDir::new().unwrap();
-        outputs.push((rows, run(lines.path(), runs, || LineSource::new(&path), judged_line).await.unwrap()));
+        outputs.push((rows, run(lines.path(), runs, || LineSource::new(&path), line_output).await.unwrap()));
     }
     assert_eq!(outputs[0], outputs[1]);
     assert_eq!((outputs[0].0.len(), outputs[0].1.len()), (6, 9));

@@ -1,4 +1,7 @@
-//! Half messages: sent, decided, and what becomes of those whose instance has gone.
+//! Half messages: sending, committing, rolling back, and resolving the messages of an instance that has died.
+//!
+//! A half message is staged in the sink and stays invisible until it is committed. If its sender reports no outcome,
+//! the coordinator requests one from an instance of the sender's group (a check-back).
 
 use std::{
     future::ready,
@@ -22,7 +25,7 @@ fn builder(world: &World, instance: &str) -> HalfMessagesBuilder<TestSink> {
     builder.checks(SHORT, SHORT).takeover(SHORT)
 }
 
-/// An instance that is never asked, and takes over nothing.
+/// Opens an instance whose messages get no check-back, and which takes over no other instance's messages.
 async fn alone(world: &World, instance: &str) -> HalfMessages<TestSink> {
     let long = Duration::from_secs(3600);
     builder(world, instance).checks(long, long).takeover(long).open().await.unwrap()
@@ -32,16 +35,16 @@ async fn send(messages: &HalfMessages<TestSink>, record: &str) -> Half<TestSink>
     messages.send(vec![record.to_owned()]).await.unwrap()
 }
 
-async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
+async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
         tokio::task::yield_now().await;
     }
 }
 
-/// The state of a message once it is decided.
+/// Waits until the message is decided and returns its state.
 async fn decided(messages: &HalfMessages<TestSink>, id: &HalfId) -> HalfState {
     until(async || Some(messages.state_of(id).await.unwrap()).filter(|state| *state != HalfState::Unknown)).await
 }
@@ -69,11 +72,11 @@ async fn a_message_is_invisible_until_it_is_committed_and_a_rolled_back_one_for_
     assert_eq!(messages.state_of(second.id()).await.unwrap(), rollback(EndReason::Client));
     assert_eq!(world.unfinished().await, []);
     first.commit().await.unwrap();
-    let refused = first.rollback().await.unwrap_err();
-    assert!(matches!(refused, HalfError::Committed { .. }), "{refused}");
-    let refused = second.commit().await.unwrap_err().to_string();
+    let rejected = first.rollback().await.unwrap_err();
+    assert!(matches!(rejected, HalfError::Committed { .. }), "{rejected}");
+    let rejected = second.commit().await.unwrap_err().to_string();
     assert_eq!(
-        refused,
+        rejected,
         format!(
             "the message {} was discarded (CLIENT); if its local transaction committed, send it again",
             second.id()
@@ -85,13 +88,13 @@ async fn a_message_is_invisible_until_it_is_committed_and_a_rolled_back_one_for_
 }
 
 #[tokio::test]
-async fn a_message_that_cannot_be_staged_is_taken_back_and_the_next_one_goes_through() {
+async fn a_message_that_cannot_be_staged_is_aborted_and_the_next_one_succeeds() {
     let world = World::start().await;
     let messages = alone(&world, "a").await;
     for call in ["begin", "write", "pre_commit"] {
         world.sink.fail(call, SinkError::rejected("no such table"));
-        let refused = messages.send(vec!["lost".to_owned()]).await.unwrap_err().to_string();
-        assert_eq!(refused, format!("sink.{call}: {}", SinkError::rejected("no such table")));
+        let error = messages.send(vec!["lost".to_owned()]).await.unwrap_err().to_string();
+        assert_eq!(error, format!("sink.{call}: {}", SinkError::rejected("no such table")));
     }
     world.sink.fail("begin", SinkError::determinate("the connection had died"));
     send(&messages, "sent").await.commit().await.unwrap();
@@ -100,7 +103,7 @@ async fn a_message_that_cannot_be_staged_is_taken_back_and_the_next_one_goes_thr
 }
 
 #[tokio::test]
-async fn a_caller_that_goes_away_while_it_sends_leaves_nothing() {
+async fn a_cancelled_send_leaves_nothing_behind() {
     let world = World::start().await;
     let messages = Arc::new(alone(&world, "a").await);
     let sending = {
@@ -110,7 +113,7 @@ async fn a_caller_that_goes_away_while_it_sends_leaves_nothing() {
     until(async || (!world.unfinished().await.is_empty()).then_some(())).await;
     sending.abort();
     let sent = sending.await;
-    // It may have been faster: then it is a message like any other, of which nobody tells the outcome.
+    // The send may have finished before the abort. Its message then still needs an outcome.
     if let Ok(Ok(half)) = sent {
         half.rollback().await.unwrap();
     }
@@ -119,7 +122,7 @@ async fn a_caller_that_goes_away_while_it_sends_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn the_group_answers_for_an_instance_that_has_gone_and_applies_what_it_sent() {
+async fn the_group_resolves_and_applies_the_messages_of_a_dead_instance() {
     let world = World::start().await;
     let dead = alone(&world, "a").await;
     let long = Duration::from_secs(3600);
@@ -129,11 +132,11 @@ async fn the_group_answers_for_an_instance_that_has_gone_and_applies_what_it_sen
     let (kept, lost) = (kept.id().clone(), lost.id().clone());
     drop(dead);
     let committed = kept.txn_id;
-    let witness = move |check: Check| {
+    let check_handler = move |check: Check| {
         let verdict = if check.txn_id == committed { Verdict::Commit } else { Verdict::Abort };
         ready(Ok::<_, SinkError>(verdict))
     };
-    let other = builder(&world, "b").serve_checks(witness).open().await.unwrap();
+    let other = builder(&world, "b").serve_checks(check_handler).open().await.unwrap();
     assert_eq!(decided(&other, &kept).await, HalfState::Committed);
     assert_eq!(decided(&other, &lost).await, rollback(EndReason::CheckBack));
     until_ended(&world).await;
@@ -141,15 +144,15 @@ async fn the_group_answers_for_an_instance_that_has_gone_and_applies_what_it_sen
 }
 
 #[tokio::test]
-async fn who_does_not_know_fails_or_panics_decides_nothing_and_is_asked_again() {
+async fn a_check_that_returns_unknown_fails_or_panics_decides_nothing_and_is_retried() {
     let world = World::start().await;
-    let answers = Arc::new(Mutex::new(0));
-    let counted = answers.clone();
-    let witness = move |_: Check| {
+    let check_count = Arc::new(Mutex::new(0));
+    let counted = check_count.clone();
+    let check_handler = move |_: Check| {
         let turn = {
-            let mut answers = counted.lock().unwrap();
-            *answers += 1;
-            *answers
+            let mut check_count = counted.lock().unwrap();
+            *check_count += 1;
+            *check_count
         };
         async move {
             match turn {
@@ -160,16 +163,16 @@ async fn who_does_not_know_fails_or_panics_decides_nothing_and_is_asked_again() 
             }
         }
     };
-    let messages = builder(&world, "a").serve_checks(witness).open().await.unwrap();
+    let messages = builder(&world, "a").serve_checks(check_handler).open().await.unwrap();
     let id = send(&messages, "one").await.id().clone();
     assert_eq!(decided(&messages, &id).await, HalfState::Committed);
-    assert!(*answers.lock().unwrap() >= 4);
+    assert!(*check_count.lock().unwrap() >= 4);
     until_ended(&world).await;
     assert_eq!(world.sink.visible(), ["one"]);
 }
 
 #[tokio::test]
-async fn an_instance_that_comes_back_asks_at_once_for_what_it_sent_and_applies_what_is_decided() {
+async fn a_restarted_instance_checks_its_undecided_messages_immediately_and_applies_the_decided_ones() {
     let world = World::start().await;
     let long = Duration::from_secs(3600);
     let dead = alone(&world, "a").await;
@@ -178,16 +181,16 @@ async fn an_instance_that_comes_back_asks_at_once_for_what_it_sent_and_applies_w
     decided_before.commit().await.unwrap();
     drop((decided_before, open, dead));
     world.sink.open_gate();
-    let (asked, number) = (Arc::new(Notify::new()), Arc::new(Mutex::new(None)));
-    let (notify, told) = (asked.clone(), number.clone());
-    let witness = move |check: Check| {
-        *told.lock().unwrap() = Some(check.number);
+    let (checked, number) = (Arc::new(Notify::new()), Arc::new(Mutex::new(None)));
+    let (notify, recorded_number) = (checked.clone(), number.clone());
+    let check_handler = move |check: Check| {
+        *recorded_number.lock().unwrap() = Some(check.number);
         notify.notify_one();
         ready(Ok::<_, SinkError>(Verdict::Commit))
     };
-    let back = builder(&world, "a").checks(long, long).takeover(long).serve_checks(witness).open().await.unwrap();
+    let back = builder(&world, "a").checks(long, long).takeover(long).serve_checks(check_handler).open().await.unwrap();
     assert_eq!((back.report().decided, back.report().unknown), (1, 1));
-    asked.notified().await;
+    checked.notified().await;
     until_ended(&world).await;
     assert_eq!(world.sink.visible_sorted(), ["decided", "open"]);
     assert_eq!(*number.lock().unwrap(), Some(1));
@@ -199,10 +202,10 @@ async fn a_second_process_of_one_name_stops_the_first_one() {
     let first = alone(&world, "a").await;
     let half = send(&first, "of the first").await;
     let second = alone(&world, "a").await;
-    let refused = first.send(vec!["late".to_owned()]).await.unwrap_err();
-    assert!(matches!(refused, HalfError::Fenced { .. }), "{refused}");
+    let rejected = first.send(vec!["late".to_owned()]).await.unwrap_err();
+    assert!(matches!(rejected, HalfError::Fenced { .. }), "{rejected}");
     assert!(matches!(first.failed().await, HalfError::Fenced { .. }));
-    // What it had sent is as good as before.
+    // The fenced instance can still commit a message that it sent earlier.
     half.commit().await.unwrap();
     send(&second, "of the second").await.commit().await.unwrap();
     until_ended(&world).await;
@@ -210,7 +213,7 @@ async fn a_second_process_of_one_name_stops_the_first_one() {
 }
 
 #[tokio::test]
-async fn nobody_tells_in_time_and_the_message_is_discarded() {
+async fn a_message_without_an_outcome_is_discarded_after_max_unknown() {
     let world = World::start().await;
     let messages = builder(&world, "a").max_unknown(SHORT).open().await.unwrap();
     let half = send(&messages, "forgotten").await;
@@ -228,7 +231,7 @@ async fn nobody_tells_in_time_and_the_message_is_discarded() {
 }
 
 #[tokio::test]
-async fn a_decision_that_the_sink_refuses_stops_the_instance_and_is_applied_when_that_is_mended() {
+async fn a_commit_that_the_sink_rejects_stops_the_instance_and_is_applied_after_a_restart() {
     let world = World::start().await;
     let messages = alone(&world, "a").await;
     world.sink.fail("commit", SinkError::indeterminate("reset"));
@@ -248,29 +251,29 @@ async fn a_decision_that_the_sink_refuses_stops_the_instance_and_is_applied_when
 }
 
 #[tokio::test]
-async fn settings_are_taken_up_to_their_bounds() {
+async fn settings_are_accepted_up_to_their_bounds() {
     let world = World::start().await;
-    let refused = async |builder: HalfMessagesBuilder<TestSink>| builder.open().await.unwrap_err().to_string();
+    let open_error = async |builder: HalfMessagesBuilder<TestSink>| builder.open().await.unwrap_err().to_string();
     let (none, week) = (Duration::ZERO, Duration::from_secs(7 * 24 * 3600));
     let build = || builder(&world, "a");
-    assert_eq!(refused(build().writers(0)).await, "writers must be at least 1");
-    assert_eq!(refused(build().takeover(none)).await, "takeover must be 1 ms..=7 days");
-    assert_eq!(refused(build().max_unknown(week + SHORT)).await, "max_unknown must be 1 ms..=7 days");
-    assert_eq!(refused(build().checks(none, SHORT)).await, "first check must be 1 ms..=7 days");
-    assert!(refused(builder(&world, "a/b")).await.starts_with("`pay~a/b` must be 1..=200"));
+    assert_eq!(open_error(build().writers(0)).await, "writers must be at least 1");
+    assert_eq!(open_error(build().takeover(none)).await, "takeover must be 1 ms..=7 days");
+    assert_eq!(open_error(build().max_unknown(week + SHORT)).await, "max_unknown must be 1 ms..=7 days");
+    assert_eq!(open_error(build().checks(none, SHORT)).await, "first check must be 1 ms..=7 days");
+    assert!(open_error(builder(&world, "a/b")).await.starts_with("`pay~a/b` must be 1..=200"));
     assert!(build().writers(1).max_unknown(week).open().await.is_ok());
 }
 
 #[tokio::test]
 async fn a_check_that_hangs_times_out_and_is_repeated() {
     let world = World::start().await;
-    let witness = |check: Check| async move {
+    let check_handler = |check: Check| async move {
         if check.number == 1 {
             std::future::pending::<()>().await;
         }
         Ok::<_, SinkError>(Verdict::Commit)
     };
-    let messages = builder(&world, "a").check_timeout(SHORT).serve_checks(witness).open().await.unwrap();
+    let messages = builder(&world, "a").check_timeout(SHORT).serve_checks(check_handler).open().await.unwrap();
     drop(send(&messages, "one").await);
     until_ended(&world).await;
     assert_eq!(world.sink.visible(), ["one"]);

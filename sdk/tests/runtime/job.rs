@@ -21,7 +21,7 @@ use support::{QUICK_FAULTS, World, api_at, sink::TestSink};
 
 const RECORDS: u64 = 100;
 
-/// The numbers below [`RECORDS`], and a note of everything it was told.
+/// A source of the numbers below [`RECORDS`]. It records every position that the job acknowledges.
 struct Numbers {
     next: u64,
     end: u64,
@@ -67,7 +67,7 @@ impl Source for Numbers {
     }
 
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
-        // A source is told only of what a reader of the sink can see.
+        // The job acknowledges only positions whose records are visible in the sink.
         let visible = self.sink.visible();
         for number in 0..*position {
             assert!((self.is_visible)(&visible, number), "{number} of {position}");
@@ -95,7 +95,7 @@ fn expected() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_job_runs_to_the_end_of_its_input_and_says_what_it_did() {
+async fn a_job_runs_to_the_end_of_its_input_and_reports_its_counts() {
     let world = World::start().await;
     let source = Numbers::new(&world);
     let acknowledged = source.acknowledged.clone();
@@ -147,14 +147,14 @@ async fn a_job_that_crashes_at_every_point_in_turn_still_writes_everything_once(
 }
 
 #[tokio::test]
-async fn a_stopped_job_commits_what_it_has_read_and_goes_on_from_there() {
+async fn a_stopped_job_commits_the_records_it_has_read_and_resumes_after_them() {
     let world = World::start().await;
     let mut source = Numbers::new(&world);
     source.end = 55;
     let job = Job::new(client(), source, transform, world.job_builder().first_start(true));
     let stop = job.stop_handle();
     let job = tokio::spawn(job.batch_records(10).run());
-    // Batches of one record: the last of the 55 is in the sink when it has been asked to write it.
+    // Each batch has one record, so the 55th write call carries the last record.
     while world.sink.calls().iter().filter(|call| call.starts_with("write")).count() < 55 {
         assert!(!job.is_finished());
         tokio::task::yield_now().await;
@@ -202,7 +202,7 @@ async fn a_transformation_may_drop_and_multiply_records() {
 }
 
 #[tokio::test]
-async fn a_job_lives_through_a_bad_network_and_a_restarted_coordinator() {
+async fn a_job_survives_a_bad_network_and_a_restarted_coordinator() {
     let mut world = World::start().await;
     let proxy = CoordinatorProxy::start(world.addr());
     for fault in QUICK_FAULTS {
@@ -228,18 +228,18 @@ async fn a_job_lives_through_a_bad_network_and_a_restarted_coordinator() {
 }
 
 #[tokio::test]
-async fn a_record_that_the_sink_rejects_is_found_and_goes_where_the_job_sends_it() {
+async fn a_record_that_the_sink_rejects_is_found_and_passed_to_on_rejected() {
     for call in ["write", "pre_commit"] {
         let world = World::start().await;
         world.sink.reject(call, &transformed(42));
-        let told: Arc<Mutex<Vec<String>>> = Arc::default();
-        let heard = told.clone();
+        let rejections: Arc<Mutex<Vec<String>>> = Arc::default();
+        let recorded = rejections.clone();
         let mut source = Numbers::new(&world);
         source.is_visible =
             |visible, n| visible.contains(&transformed(n)) || visible.contains(&format!("rejected {n}"));
         let job = Job::new(client(), source, transform, world.job_builder().first_start(true).batch_records(4));
         let job = job.batch_records(10).checkpoint_records(20).on_rejected(move |number, why, emit| {
-            heard.lock().unwrap().push(format!("{number} before {}: {}", why.behind, why.error));
+            recorded.lock().unwrap().push(format!("{number} before {}: {}", why.behind, why.error));
             emit.push(format!("rejected {number}"));
             Ok(())
         });
@@ -248,13 +248,13 @@ async fn a_record_that_the_sink_rejects_is_found_and_goes_where_the_job_sends_it
         wanted[42] = "rejected 42".to_owned();
         assert_eq!(world.sink.visible(), wanted, "{call}");
         assert_eq!((report.records_in, report.records_out, report.rejected), (100, 100, 1), "{call}");
-        assert_eq!(*told.lock().unwrap(), ["42 before 43: the sink failed: too long"]);
+        assert_eq!(*rejections.lock().unwrap(), ["42 before 43: the sink failed: too long"]);
         assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{call}");
     }
 }
 
 #[tokio::test]
-async fn without_a_recourse_the_job_ends_and_says_which_record_the_sink_rejects() {
+async fn without_a_dead_letter_handler_the_job_fails_and_names_the_rejected_record() {
     let world = World::start().await;
     world.sink.reject("write", &transformed(42));
     let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder().first_start(true));
@@ -270,7 +270,7 @@ async fn without_a_recourse_the_job_ends_and_says_which_record_the_sink_rejects(
 }
 
 #[tokio::test]
-async fn what_stands_for_a_rejected_record_must_be_taken() {
+async fn a_rejected_replacement_for_a_rejected_record_fails_the_job() {
     let world = World::start().await;
     world.sink.reject("write", &transformed(42));
     let job = Job::new(client(), Numbers::new(&world), transform, world.job_builder().first_start(true));
@@ -279,7 +279,7 @@ async fn what_stands_for_a_rejected_record_must_be_taken() {
 }
 
 #[tokio::test]
-async fn a_sink_that_is_away_does_not_hold_up_a_stop_beyond_its_deadline() {
+async fn an_unavailable_sink_does_not_delay_a_stop_beyond_its_deadline() {
     let world = World::start().await;
     world.sink.close_gate();
     let builder = world.job_builder().first_start(true).max_pending(1).close_deadline(Duration::from_millis(50));

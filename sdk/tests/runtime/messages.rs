@@ -230,8 +230,9 @@ async fn failing_servers() {
     scene("The sink lacks a permission", into(denied).run_command(None)).await;
     let reset = SinkError::indeterminate("connection reset");
     scene("The sink has an outage", into(failing(&reset, 1)).run_command(None)).await;
-    let refused = SinkError::indeterminate("cannot connect to db.test:5432");
-    scene("The sink stays down", into(failing(&refused, 100)).retry_policy(one_restart()).run_command(None)).await;
+    let unreachable_sink = SinkError::indeterminate("cannot connect to db.test:5432");
+    scene("The sink stays down", into(failing(&unreachable_sink, 100)).retry_policy(one_restart()).run_command(None))
+        .await;
     let silent =
         into(hanging(SinkMethod::ListStaged, MINUTE * 60)).retry_policy(one_restart().max_restarts_without_progress(0));
     scene("The sink does not respond", silent.run_command(None)).await;
@@ -256,7 +257,7 @@ async fn pause_busy_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_a_pause_has_fenced_names_the_command_and_is_not_told_to_stop() {
+async fn a_copy_that_a_pause_has_fenced_names_the_command_and_gets_no_advice_to_stop() {
     let (log, _guard) = Log::capture();
     pause_busy_copy().await;
     let log = log.text();

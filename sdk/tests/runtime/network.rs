@@ -1,4 +1,4 @@
-//! Answers that are lost, cut, garbled or doubled.
+//! Network faults between the runtime and the coordinator: lost, truncated, garbled and duplicated messages.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -6,12 +6,12 @@ use crate::support;
 use ratified::{CheckpointId, SinkName, Slot, Snapshot, TxnState, testkit::CoordinatorProxy};
 use support::{QUICK_FAULTS, World, api_at, checkpoint, client, completed, log_of, name, sink::TestSink};
 
-/// The calls of a job's life, by what their request lines contain.
+/// The requests that a job makes, each identified by a part of its request line.
 const CALLS: [&str; 8] =
     ["/v1/clients?", "/open ", "PUT ", "/prepare ", "/commit ", "/ack ", "/abort ", "GET /v1/clients/"];
 
 #[tokio::test]
-async fn whatever_happens_to_any_call_the_records_are_visible_once() {
+async fn records_are_visible_once_after_any_fault_on_any_call() {
     for fault in QUICK_FAULTS {
         let mut world = World::start().await;
         let proxy = CoordinatorProxy::start(world.addr());
@@ -19,7 +19,7 @@ async fn whatever_happens_to_any_call_the_records_are_visible_once() {
             world.sink = TestSink::default();
             let name: SinkName = format!("job.{number}").parse().unwrap();
             proxy.inject(target, fault);
-            live_through_a_failed_checkpoint(&world, &proxy, &name).await;
+            run_with_a_failed_checkpoint(&world, &proxy, &name).await;
             assert_eq!(world.sink.visible(), ["1", "2"], "{fault:?} {target}");
             assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]), "{fault:?} {target}");
             assert!(proxy.all_faults_fired(), "{fault:?} {target} was never reached");
@@ -27,7 +27,7 @@ async fn whatever_happens_to_any_call_the_records_are_visible_once() {
     }
 }
 
-async fn live_through_a_failed_checkpoint(world: &World, proxy: &CoordinatorProxy, name: &SinkName) {
+async fn run_with_a_failed_checkpoint(world: &World, proxy: &CoordinatorProxy, name: &SinkName) {
     let through = || world.builder_at(api_at(proxy.address()));
     let mut runtime = through().first_start(true).open(name.clone(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
@@ -35,7 +35,8 @@ async fn live_through_a_failed_checkpoint(world: &World, proxy: &CoordinatorProx
     runtime.checkpoint_completed(completed(1)).unwrap();
     runtime.write("2".into()).await.unwrap();
     runtime.flush_commits().await.unwrap();
-    // Checkpoint 2 does not complete: the next owner aborts it and reads again. It also finds an id that never began.
+    // Checkpoint 2 does not complete, so the next owner aborts it and the input is read again. That owner also finds a
+    // pending id whose transaction never began.
     runtime.pre_commit(checkpoint(2)).await.unwrap();
     drop(runtime);
     let client = name.client(Slot::new(0)).unwrap();
@@ -52,7 +53,7 @@ async fn live_through_a_failed_checkpoint(world: &World, proxy: &CoordinatorProx
 }
 
 #[tokio::test]
-async fn open_finishes_what_is_unfinished_through_a_bad_network() {
+async fn open_resolves_unfinished_transactions_through_a_bad_network() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     for id in 1..=5 {

@@ -1,4 +1,4 @@
-//! The typed calls of operators against a real coordinator.
+//! The operator calls of the typed API against a real coordinator.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn reason() -> ShortText {
     "the host is gone".to_owned().try_into().unwrap()
 }
 
-/// Client `c` with a transaction that is PREPARED and names the participant `p`.
+/// Starts a coordinator in which client `c` has a PREPARED transaction with the participant `p`.
 async fn prepared(dir: &tempfile::TempDir) -> (Handle, CoordinatorApi, TxnId) {
     let handle = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
     let coordinator = CoordinatorApi::new(&handle.base_url()).unwrap();
@@ -33,7 +33,7 @@ async fn prepared(dir: &tempfile::TempDir) -> (Handle, CoordinatorApi, TxnId) {
 }
 
 #[tokio::test]
-async fn an_operator_looks_tries_and_acts() {
+async fn an_operator_lists_stuck_transactions_previews_actions_and_applies_them() {
     let dir = tempfile::tempdir().unwrap();
     let (handle, coordinator, id) = prepared(&dir).await;
     let client = "c".parse().unwrap();
@@ -53,8 +53,8 @@ async fn an_operator_looks_tries_and_acts() {
         (&TxnState::Prepared.into(), &SubjectState::Prepared.into(), &SubjectState::Committing.into())
     );
     let other = ResolveRequest { if_state: Some(TxnState::Open), ..resolve.clone() };
-    let refused = coordinator.resolve(&client, id, &other).await.unwrap_err();
-    assert_eq!(refused.code(), Some(Code::InvalidTxnState));
+    let rejected = coordinator.resolve(&client, id, &other).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(Code::InvalidTxnState));
     assert_eq!(coordinator.resolve(&client, id, &resolve).await.unwrap().state, TxnState::Committing);
 
     let participant = "p".parse().unwrap();
@@ -71,9 +71,9 @@ async fn an_operator_looks_tries_and_acts() {
     assert!(coordinator.forget(&client, &forget).await.unwrap().forgotten);
 
     let audit = coordinator.audit(&AuditStart::Newest, Some(3)).await.unwrap();
-    let acts: Vec<_> = audit.items.iter().map(|act| (act.number, act.act.known().unwrap())).collect();
+    let actions: Vec<_> = audit.items.iter().map(|action| (action.number, action.act.known().unwrap())).collect();
     assert_eq!(
-        acts,
+        actions,
         [(2, OperatorActionKind::Retire), (3, OperatorActionKind::Reinstate), (4, OperatorActionKind::Forget)]
     );
     assert_eq!(coordinator.audit(&AuditStart::After(audit.cursor), None).await.unwrap().items, []);
@@ -81,12 +81,12 @@ async fn an_operator_looks_tries_and_acts() {
 }
 
 #[tokio::test]
-async fn an_operator_watches() {
+async fn an_operator_reads_events_the_overview_and_the_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let (handle, coordinator, id) = prepared(&dir).await;
-    let told = coordinator.events(&EventQuery::default()).await.unwrap();
-    let states: Vec<_> = told.items.iter().map(|event| event.to.known().unwrap()).collect();
-    assert_eq!((states, told.items[0].txn_id), (vec![TxnState::Open, TxnState::Prepared], id));
+    let events = coordinator.events(&EventQuery::default()).await.unwrap();
+    let states: Vec<_> = events.items.iter().map(|event| event.to.known().unwrap()).collect();
+    assert_eq!((states, events.items[0].txn_id), (vec![TxnState::Open, TxnState::Prepared], id));
     let overview = coordinator.overview().await.unwrap();
     assert_eq!((overview.ready, overview.totals.transactions[&TxnState::Prepared.into()]), (true, 1));
     let config = coordinator.config().await.unwrap();

@@ -1,4 +1,5 @@
-//! A participant against a resource that fails, and against gaps in what is remembered.
+//! A participant (a process that joins other clients' transactions and applies their outcomes to its own resource),
+//! tested against a failing resource and against gaps in its pending store.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -18,7 +19,7 @@ fn client(name: &str) -> ClientName {
     name.parse().unwrap()
 }
 
-/// A participant over the world's sink.
+/// Returns a builder for a participant whose resource is the world's sink.
 fn builder(world: &World) -> ParticipantBuilder<TestSink> {
     Participant::builder("p".parse().unwrap(), world.sink.clone(), world.api())
         .pending(world.pending.clone())
@@ -51,7 +52,7 @@ async fn flushed(participant: &Participant<TestSink>, name: &str, id: TxnId) -> 
     branch
 }
 
-/// Why it stopped; a participant that goes on instead is a failure, not a test without an end.
+/// Returns the error that stopped the participant. The timeout fails the test if the participant keeps running.
 async fn failed(participant: &Participant<TestSink>) -> ParticipantError {
     tokio::time::timeout(Duration::from_secs(60), participant.failed()).await.unwrap()
 }
@@ -65,7 +66,7 @@ fn count(world: &World, call: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_resource_that_fails_for_now_is_asked_until_it_works_and_only_then_acknowledged() {
+async fn a_temporary_resource_failure_is_retried_and_the_decision_is_acknowledged_only_after_success() {
     for outcome in [Outcome::Committed, Outcome::Aborted] {
         let world = World::start().await;
         let participant = builder(&world).open().await.unwrap();
@@ -86,7 +87,7 @@ async fn a_resource_that_fails_for_now_is_asked_until_it_works_and_only_then_ack
 }
 
 #[tokio::test]
-async fn a_refused_decision_stops_the_participant_and_holds_up_its_own_client_only() {
+async fn a_decision_that_the_resource_rejects_stops_the_participant_and_blocks_only_its_own_client() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
@@ -101,14 +102,14 @@ async fn a_refused_decision_stops_the_participant_and_holds_up_its_own_client_on
     assert_eq!(error.to_string(), format!("sink.commit: {}", SinkError::rejected("no such table")));
     assert_eq!(world.sink.visible(), ["of b"]);
     assert_eq!(state(&world, "a", a).await, TxnState::Committing);
-    // Mended: nothing was forgotten.
+    // The sink works again, and the decision is still there to apply.
     let participant = builder(&world).open().await.unwrap();
     assert_eq!((participant.report().applied, participant.report().pending.len()), (1, 0));
     assert_eq!(world.sink.visible(), ["of b", "of a"]);
 }
 
 #[tokio::test]
-async fn a_refusal_while_it_runs_is_told_by_every_later_call() {
+async fn a_rejection_while_running_is_returned_by_every_later_call() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
@@ -122,7 +123,7 @@ async fn a_refusal_while_it_runs_is_told_by_every_later_call() {
 }
 
 #[tokio::test]
-async fn a_client_whose_commit_does_not_come_to_an_end_holds_up_its_own_transactions_only() {
+async fn a_hanging_commit_blocks_only_the_transactions_of_its_own_client() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
@@ -167,7 +168,7 @@ async fn an_abort_ends_a_branch_that_is_still_written() {
 }
 
 #[tokio::test]
-async fn a_commit_before_the_flush_is_loud_and_shows_nothing() {
+async fn a_commit_before_the_flush_is_an_error_and_publishes_nothing() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let id = begin(&world, "a").await;
@@ -180,7 +181,7 @@ async fn a_commit_before_the_flush_is_loud_and_shows_nothing() {
 }
 
 #[tokio::test]
-async fn an_error_of_staging_stays() {
+async fn a_staging_error_is_returned_by_every_later_flush() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     for call in ["write", "pre_commit"] {
@@ -212,7 +213,7 @@ async fn a_transaction_is_joined_once_and_flushed_once() {
     assert_eq!(world.sink.visible(), ["of a"]);
 }
 
-/// Whoever joins may be given up at each of its awaits; what it began is ended by the decision all the same.
+/// A `join` can be cancelled at each await point. The decision must still end whatever the `join` has begun.
 #[tokio::test]
 async fn a_join_that_is_dropped_half_way_is_ended_by_the_decision() {
     let world = World::start().await;
@@ -241,7 +242,7 @@ async fn a_join_that_is_dropped_half_way_is_ended_by_the_decision() {
 }
 
 #[tokio::test]
-async fn an_abort_of_what_is_not_remembered_removes_what_is_staged() {
+async fn an_abort_removes_staged_data_that_is_not_in_the_pending_store() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let id = begin(&world, "a").await;
@@ -258,7 +259,7 @@ async fn an_abort_of_what_is_not_remembered_removes_what_is_staged() {
 }
 
 #[tokio::test]
-async fn staged_data_of_an_unknown_transaction_is_an_error_until_somebody_decides_to_go_on() {
+async fn staged_data_of_an_unknown_transaction_is_an_error_unless_the_policy_skips_it() {
     let world = World::start().await;
     let id = begin(&world, "a").await;
     let never = TxnId::try_from(Uuid::now_v7()).unwrap();
@@ -287,7 +288,7 @@ async fn staged_data_of_an_unknown_transaction_is_an_error_until_somebody_decide
     assert_eq!(world.sink.staged(), 1, "the data stays where it is");
     drop(participant);
 
-    // Noted before the coordinator heard of it: nothing waits.
+    // The entry was stored, but the join never reached the coordinator, so no transaction waits for the participant.
     log.begin(id).await.unwrap();
     log.attach(id, entry("null")).await.unwrap();
     let participant = builder(&world).open().await.unwrap();
@@ -300,7 +301,7 @@ async fn staged_data_of_an_unknown_transaction_is_an_error_until_somebody_decide
 }
 
 #[tokio::test]
-async fn no_more_transactions_are_joined_than_can_be_remembered() {
+async fn a_join_fails_when_the_pending_store_is_full() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let log = log_of(&world.pending, &client("p")).await;
@@ -310,12 +311,12 @@ async fn no_more_transactions_are_joined_than_can_be_remembered() {
     let id = begin(&world, "a").await;
     let error = participant.join(&client("a"), id, Epoch::FIRST).await.unwrap_err();
     assert_eq!(error.to_string(), "more than 10000 transactions are pending; restart the job to resolve them");
-    let told = world.api().get(&client("a"), id, None).await.unwrap();
-    assert_eq!(told.participants, Some(vec![]), "nobody waits for it");
+    let txn = world.api().get(&client("a"), id, None).await.unwrap();
+    assert_eq!(txn.participants, Some(vec![]), "nobody waits for it");
 }
 
 #[tokio::test]
-async fn a_client_whose_resource_does_not_come_back_holds_up_neither_the_others_nor_the_start() {
+async fn a_client_whose_commit_hangs_blocks_neither_other_clients_nor_open() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
@@ -325,7 +326,7 @@ async fn a_client_whose_resource_does_not_come_back_holds_up_neither_the_others_
     decide(&world, "a", a, Outcome::Committed).await;
     decide(&world, "b", b, Outcome::Aborted).await;
     world.sink.close_gate();
-    let participant = builder(&world).open_patience(Duration::from_millis(50)).open().await.unwrap();
+    let participant = builder(&world).open_timeout(Duration::from_millis(50)).open().await.unwrap();
     let report = participant.report();
     assert_eq!((report.applied, report.pending.clone()), (1, vec![(client("a"), a)]));
     assert_eq!(state(&world, "b", b).await, TxnState::Aborted);
@@ -339,9 +340,9 @@ async fn a_client_whose_resource_does_not_come_back_holds_up_neither_the_others_
     assert_eq!(state(&world, "a", a).await, TxnState::Committed);
 }
 
-/// Whether the coordinator has heard of it is not known: what the participant has noted must not stay for ever.
+/// The participant cannot know whether the join reached the coordinator. Its pending entry must be removed either way.
 #[tokio::test]
-async fn a_join_without_an_answer_is_ended_whether_it_arrived_or_not() {
+async fn a_join_without_a_response_is_cleaned_up_whether_or_not_it_arrived() {
     let mut world = World::start().await;
     let participant = {
         let options = ApiOptions::default().call_deadline(Duration::from_millis(500));
@@ -362,7 +363,7 @@ async fn a_join_without_an_answer_is_ended_whether_it_arrived_or_not() {
     world.start_coordinator().await;
     tokio::time::timeout(Duration::from_secs(60), participant.until_idle()).await.unwrap().unwrap();
     assert!(log_of(&world.pending, &client("p")).await.contents().entries.is_empty());
-    // It can join again, and does.
+    // The participant can join the same transaction again.
     flushed(&participant, "a", id).await;
     decide(&world, "a", id, Outcome::Committed).await;
     participant.until_idle().await.unwrap();
@@ -370,7 +371,7 @@ async fn a_join_without_an_answer_is_ended_whether_it_arrived_or_not() {
 }
 
 #[tokio::test]
-async fn a_resource_that_cannot_begin_leaves_nobody_waiting() {
+async fn a_failed_begin_in_the_resource_does_not_block_the_abort() {
     let world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let id = begin(&world, "a").await;
@@ -383,9 +384,9 @@ async fn a_resource_that_cannot_begin_leaves_nobody_waiting() {
     assert!(log_of(&world.pending, &client("p")).await.contents().entries.is_empty());
 }
 
-/// The documented way to put a copy back: stop, copy it back, start. What was decided since is not in it.
+/// Restores a backup in the documented way: stop, copy it back, start. The backup lacks every later decision.
 #[tokio::test]
-async fn a_participant_does_not_follow_a_store_that_was_put_back() {
+async fn a_participant_rejects_a_store_that_was_restored_from_a_backup() {
     let mut world = World::start().await;
     let participant = builder(&world).open().await.unwrap();
     let (a, b) = (begin(&world, "a").await, begin(&world, "b").await);
@@ -396,19 +397,19 @@ async fn a_participant_does_not_follow_a_store_that_was_put_back() {
     copy_dir(&data, &copy);
     world.start_coordinator().await;
     decide(&world, "a", a, Outcome::Committed).await;
-    // It joins nothing in this load of the store, and remembers it all the same.
+    // The participant joins nothing after this restart of the coordinator, but still records the store's identity.
     world.api().get(&client("a"), a, Some(Duration::from_secs(30))).await.unwrap();
     assert_eq!(log_of(&world.pending, &client("p")).await.contents().store, world.client_store_id().await);
     world.stop_coordinator().await;
     std::fs::remove_dir_all(&data).unwrap();
     copy_dir(&copy, &data);
     world.start_coordinator().await;
-    // The copy has forgotten the commit, and its owner aborts.
+    // The backup does not contain the commit, so the transaction's owner can abort it.
     decide(&world, "a", a, Outcome::Aborted).await;
     let stopped = failed(&participant).await;
     assert!(matches!(stopped, ParticipantError::Coordinator(ApiError::StoreChanged { .. })), "{stopped}");
     drop(participant);
-    let refused = builder(&world).open().await.unwrap_err();
-    assert!(matches!(refused, ParticipantError::Coordinator(ApiError::StoreChanged { .. })), "{refused}");
+    let rejected = builder(&world).open().await.unwrap_err();
+    assert!(matches!(rejected, ParticipantError::Coordinator(ApiError::StoreChanged { .. })), "{rejected}");
     assert_eq!((world.sink.visible(), count(&world, "abort")), (vec!["of a".to_owned()], 0));
 }

@@ -58,7 +58,7 @@ async fn a_pause_outlasts_a_deploy_and_the_loss_of_its_record() {
 }
 
 #[tokio::test]
-async fn a_dry_run_displaces_nobody_and_a_seek_or_reset_needs_no_stop() {
+async fn a_dry_run_displaces_no_owner_and_a_seek_or_reset_needs_no_stop() {
     for service in services().await {
         let replicas = [service.start("first").await, service.start("second").await];
         service.write_next().await;
@@ -110,7 +110,7 @@ async fn kill_reset_while_it_holds_the_job(service: &Service) {
 }
 
 #[tokio::test]
-async fn a_standby_replaces_a_dead_owner_during_a_question_and_the_reset_then_pauses() {
+async fn a_standby_replaces_a_dead_owner_during_a_prompt_and_the_reset_then_pauses() {
     let [service, _] = services().await;
     let first = service.start("first").await;
     service.write_next().await;
@@ -118,7 +118,7 @@ async fn a_standby_replaces_a_dead_owner_during_a_question_and_the_reset_then_pa
     first.task.abort();
     let prompt = Prompt::open(service.replica("operator"), Command::Reset).await;
     service.write_next().await;
-    assert!(prompt.answer(true).await.unwrap().is_applied);
+    assert!(prompt.respond(true).await.unwrap().is_applied);
     assert_eq!(service.full_status().await.pause.unwrap().cause, "the job was reset");
     second.stop().await.unwrap();
 }
@@ -156,7 +156,7 @@ async fn status_shows_a_dead_replica_as_silent_and_gives_the_cause_of_an_exit() 
 }
 
 #[tokio::test]
-async fn a_job_that_cannot_give_way_says_what_to_do() {
+async fn a_job_that_cannot_give_way_names_the_remedy() {
     let error = Site::new().job().execute(Command::Pause, CommandOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("stop or start its process"), "{error}");
 

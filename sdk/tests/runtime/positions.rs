@@ -1,5 +1,5 @@
-//! A position is read back before anything is decided with it: one that would not be the same is an error of the first
-//! commit, and what is unusual but exact works.
+//! A job decodes each encoded position before it commits. A position that does not survive the round trip fails the
+//! first commit. Unusual values that do survive it work.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -50,7 +50,7 @@ impl<P: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone + Send + S
     }
 }
 
-/// Runs a job that ends at its third record, and then once more; gives what is visible.
+/// Runs a job that fails at its third record, runs it again, and returns the visible records.
 async fn interrupted<P>(positions: [P; 4]) -> Result<Vec<String>, JobError>
 where
     P: Serialize + DeserializeOwned + PartialEq + fmt::Debug + Clone + Send + Sync + 'static,
@@ -79,7 +79,7 @@ where
 }
 
 #[tokio::test]
-async fn a_position_that_is_unusual_and_exact_is_gone_on_from() {
+async fn a_job_resumes_from_unusual_positions_that_round_trip() {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     struct Watermarked {
         watermark: f64,
@@ -93,19 +93,19 @@ async fn a_position_that_is_unusual_and_exact_is_gone_on_from() {
 }
 
 #[tokio::test]
-async fn a_position_that_would_not_be_the_same_is_refused_before_the_decision() {
+async fn a_position_that_does_not_round_trip_is_rejected_before_the_decision() {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     struct Forgetful {
         #[serde(skip)]
         at: u64,
     }
-    let refused = interrupted([0, 1, 2, 3].map(|at| Forgetful { at })).await.unwrap_err();
+    let rejected = interrupted([0, 1, 2, 3].map(|at| Forgetful { at })).await.unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        rejected.to_string(),
         "the position Forgetful { at: 1 } would be restored as Forgetful { at: 0 }; remove skipped fields and NaN values from it"
     );
-    let refused = interrupted([0.0, f64::NAN, 2.0, 3.0]).await.unwrap_err();
-    assert!(matches!(refused, JobError::Position(PositionError::Changed { .. })), "{refused}");
+    let rejected = interrupted([0.0, f64::NAN, 2.0, 3.0]).await.unwrap_err();
+    assert!(matches!(rejected, JobError::Position(PositionError::Changed { .. })), "{rejected}");
 }
 
 #[tokio::test]

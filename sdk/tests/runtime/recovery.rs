@@ -1,4 +1,4 @@
-//! What the next owner finds, and what it does about it.
+//! Recovery in `open`: how a new owner resolves the transactions that its predecessor left behind.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -71,7 +71,7 @@ async fn open_transactions_of_older_owners_are_removed() {
 }
 
 #[tokio::test]
-async fn what_is_decided_is_finished_from_the_coordinators_payload_although_host_and_disk_are_lost() {
+async fn a_decided_transaction_is_finished_from_the_coordinators_payload_after_host_and_disk_are_lost() {
     let world = World::start().await;
     world.sink.close_gate();
     let mut runtime = world.first().await;
@@ -90,7 +90,7 @@ async fn what_is_decided_is_finished_from_the_coordinators_payload_although_host
 }
 
 #[tokio::test]
-async fn a_crash_at_any_point_loses_nothing_and_doubles_nothing() {
+async fn a_crash_at_any_point_loses_nothing_and_duplicates_nothing() {
     for point in [Point::Begun, Point::PreCommitted, Point::Prepared, Point::Decided, Point::Applied, Point::Acked] {
         let world = World::start().await;
         let builder = world.builder().first_start(true).on_point(move |passed| {
@@ -129,7 +129,7 @@ async fn a_commit_that_wins_against_the_abort_of_open_is_noticed() {
     let (world, _) = one_committed_one_prepared().await;
     let id = world.sink.ids(&client(0))[1];
     let coordinator = world.api();
-    // An old worker is told that checkpoint 2 is complete just when a new one is about to abort what it covers.
+    // An old worker learns that checkpoint 2 is complete just before the new worker aborts its transaction.
     world.sink.on_fence(move || {
         let coordinator = coordinator.clone();
         Box::pin(async move {
@@ -144,18 +144,18 @@ async fn a_commit_that_wins_against_the_abort_of_open_is_noticed() {
 }
 
 #[tokio::test]
-async fn whoever_keeps_committing_what_open_is_about_to_abort_is_told_of_after_ten_looks() {
+async fn open_reports_contention_after_ten_rounds_against_a_competing_committer() {
     let (world, _) = one_committed_one_prepared().await;
-    let looks = Arc::new(AtomicU64::new(0));
-    support::never_rests(&world, client(0), looks.clone());
+    let rounds = Arc::new(AtomicU64::new(0));
+    support::compete_on_every_fence(&world, client(0), rounds.clone());
     let builder = world.builder().accept_rewind(true);
     let failed = builder.open(name(), Some(CheckpointId::new(1)), []).await.map(|_| ()).unwrap_err();
     assert!(matches!(&failed, RuntimeError::Contended { client: c } if *c == client(0)), "{failed}");
-    assert_eq!(looks.load(Ordering::Relaxed), 10);
+    assert_eq!(rounds.load(Ordering::Relaxed), 10);
 }
 
 #[tokio::test]
-async fn what_no_completed_checkpoint_lists_is_aborted_newest_first() {
+async fn transactions_that_no_completed_checkpoint_lists_are_aborted_newest_first() {
     let world = World::start().await;
     let mut runtime = world.first().await;
     for id in 1..=3 {
@@ -170,7 +170,7 @@ async fn what_no_completed_checkpoint_lists_is_aborted_newest_first() {
 }
 
 #[tokio::test]
-async fn an_unknown_client_is_made_only_at_a_declared_first_start() {
+async fn an_unknown_client_is_created_only_at_a_declared_first_start() {
     let world = World::start().await;
     let failed = world.restore(7, Snapshot::default()).await.map(|_| ()).unwrap_err();
     assert!(matches!(&failed, RuntimeError::ClientUnknown { client: named } if *named == client(0)), "{failed}");
@@ -204,7 +204,7 @@ async fn pending_ids_that_never_began_are_dropped_and_their_data_is_left_alone()
 }
 
 #[tokio::test]
-async fn staged_data_of_an_aborted_transaction_is_removed_although_every_trace_but_the_outcome_is_gone() {
+async fn staged_data_of_an_aborted_transaction_is_removed_when_only_its_outcome_is_left() {
     let (world, _) = one_committed_one_prepared().await;
     let id = world.sink.ids(&client(0))[1];
     world.restore(1, Snapshot::default()).await.unwrap().close().await.unwrap();
@@ -214,7 +214,7 @@ async fn staged_data_of_an_aborted_transaction_is_removed_although_every_trace_b
 }
 
 #[tokio::test]
-async fn what_an_operator_aborts_while_it_is_left_alone_is_removed_and_acknowledged() {
+async fn a_transaction_that_is_left_alone_and_aborted_by_an_operator_is_removed_and_acknowledged() {
     let (world, _) = one_committed_one_prepared().await;
     let id = world.sink.ids(&client(0))[1];
     let coordinator = world.api();
@@ -243,7 +243,7 @@ async fn new_ids_are_above_every_id_the_coordinator_has_seen() {
 }
 
 #[tokio::test]
-async fn open_says_what_is_left_at_its_deadline_and_may_be_repeated() {
+async fn open_reports_the_unfinished_transactions_at_its_deadline_and_can_be_retried() {
     let (world, snapshot) = one_committed_one_prepared().await;
     for _ in 0..10_000 {
         world.sink.fail("commit", SinkError::indeterminate("away"));
@@ -252,13 +252,13 @@ async fn open_says_what_is_left_at_its_deadline_and_may_be_repeated() {
     let failed = hurried.open(name(), Some(CheckpointId::new(2)), [snapshot.clone()]).await.map(|_| ()).unwrap_err();
     let id = snapshot.elements()[0].txn_id();
     assert!(matches!(&failed, RuntimeError::OpenIncomplete { left, .. } if *left == [(client(0), id)]), "{failed}");
-    world.sink.forgive();
+    world.sink.clear_failures();
     world.restore(2, snapshot).await.unwrap();
     assert_eq!(world.sink.visible(), ["1", "2"]);
 }
 
 #[tokio::test]
-async fn open_does_not_call_left_what_it_has_finished() {
+async fn open_does_not_report_a_finished_transaction_as_left() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let id = "fff0f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
     let participants = vec![(&client(0)).into()].try_into().unwrap();
@@ -274,7 +274,7 @@ async fn open_does_not_call_left_what_it_has_finished() {
 }
 
 #[tokio::test]
-async fn what_was_ended_and_forgotten_behind_opens_back_is_told_and_the_next_open_goes_on() {
+async fn an_outcome_that_expires_during_open_is_reported_and_the_next_open_succeeds() {
     let (world, _) = one_committed_one_prepared_with(|config| {
         config.limits.persist_count = 1;
         config.limits.max_outcomes_per_client = 1;
@@ -302,11 +302,12 @@ async fn what_was_ended_and_forgotten_behind_opens_back_is_told_and_the_next_ope
 }
 
 #[tokio::test]
-async fn an_acknowledgement_that_is_refused_is_told() {
+async fn a_rejected_acknowledgement_is_reported() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let coordinator = world.api();
     let prepared = coordinator.get(&client(0), world.sink.ids(&client(0))[1], None).await.unwrap();
-    // Decided and not applied, and not the sink's to acknowledge: only somebody else takes part in it.
+    // A committed transaction that is not applied yet. The sink cannot acknowledge it, because the only participant has
+    // another name.
     let id = "fff0f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
     let epoch = Some(Epoch::FIRST);
     let participants = vec!["elsewhere".parse().unwrap()].try_into().unwrap();
@@ -325,7 +326,7 @@ async fn an_acknowledgement_that_is_refused_is_told() {
 }
 
 #[tokio::test]
-async fn more_unfinished_transactions_than_one_answer_tells_are_all_finished() {
+async fn open_finishes_more_transactions_than_fit_in_one_response() {
     let world = World::start().await;
     drop(world.first().await);
     let coordinator = world.api();
@@ -342,8 +343,8 @@ async fn more_unfinished_transactions_than_one_answer_tells_are_all_finished() {
         });
         let items: Vec<_> = items.collect();
         for part in items.chunks(1000) {
-            let answer = coordinator.batch(&client(0), &BatchRequest::new(part, true)).await.unwrap();
-            assert_eq!(answer.stopped_at, None);
+            let response = coordinator.batch(&client(0), &BatchRequest::new(part, true)).await.unwrap();
+            assert_eq!(response.stopped_at, None);
         }
     }
     let (other, id) = ("other.sink.0".parse().unwrap(), "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap());
@@ -364,7 +365,7 @@ async fn more_unfinished_transactions_than_one_answer_tells_are_all_finished() {
 }
 
 #[tokio::test]
-async fn at_least_once_is_visible_at_the_barrier_and_finishes_what_exactly_once_left() {
+async fn at_least_once_publishes_at_the_barrier_and_finishes_leftover_exactly_once_transactions() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let loose = world.builder().mode(Mode::AtLeastOnce);
     let mut runtime = loose.open(name(), Some(CheckpointId::new(2)), [snapshot]).await.unwrap();
@@ -376,7 +377,7 @@ async fn at_least_once_is_visible_at_the_barrier_and_finishes_what_exactly_once_
     assert_eq!(world.unfinished().await, []);
     runtime.checkpoint_completed(completed(3)).unwrap();
     runtime.close().await.unwrap();
-    // Of what was written at least once the coordinator knows nothing.
+    // The coordinator has no record of transactions that were written in at-least-once mode.
     let failed = world.restore(3, Snapshot::default()).await.map(|_| ()).unwrap_err();
     assert!(matches!(failed, RuntimeError::SinkAhead { .. }), "{failed}");
     let accepting = world.builder().accept_unknown_data(true);
@@ -389,13 +390,13 @@ async fn at_least_once_is_visible_at_the_barrier_and_finishes_what_exactly_once_
 }
 
 #[tokio::test]
-async fn what_an_at_least_once_run_left_staged_is_removed_by_whoever_has_its_pending_store_and_told_by_others() {
+async fn staged_data_of_an_at_least_once_run_is_removed_with_its_pending_store_and_reported_without_it() {
     let world = World::start().await;
     let loose = || world.builder().mode(Mode::AtLeastOnce).first_start(true);
     let mut runtime = loose().open(name(), None, []).await.unwrap();
     runtime.write("1".into()).await.unwrap();
     runtime.pre_commit(checkpoint(1)).await.unwrap();
-    // It dies between the sink's `pre_commit` and its `commit`; another id is nobody's.
+    // The process dies between the sink's `pre_commit` and `commit`. The sink also holds an id that no run began.
     world.sink.fail("commit", SinkError::rejected("the process died here"));
     runtime.write("2".into()).await.unwrap();
     runtime.pre_commit(checkpoint(2)).await.unwrap_err();
@@ -413,7 +414,7 @@ async fn what_an_at_least_once_run_left_staged_is_removed_by_whoever_has_its_pen
         let mut again = loose().open(name(), Some(CheckpointId::new(1)), []).await.unwrap();
         assert_eq!(again.report().aborted, aborted, "{what}");
         assert_eq!(again.report().unaccounted, [(client(0), foreign)], "{what}");
-        // What is open when the process dies is removed as well.
+        // This transaction is still open when the process ends. It is removed as well.
         again.write("lost".into()).await.unwrap();
         again.close().await.unwrap_err();
     }

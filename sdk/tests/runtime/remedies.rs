@@ -1,4 +1,5 @@
-//! Remedies of the runbook and of errors that move a job. Each test follows the text, and compares the output.
+//! The remedies that the runbook and error messages give for repositioning a job. Each test follows the text and checks
+//! the output.
 
 use std::fs;
 
@@ -14,7 +15,7 @@ fn to_line(line: u64) -> Command {
 }
 
 #[track_caller]
-fn assert_says(error: &RunError, text: &str) {
+fn assert_contains(error: &RunError, text: &str) {
     assert!(error.to_string().contains(text), "{error}");
 }
 
@@ -30,7 +31,7 @@ async fn a_line_that_has_grown_is_read_again_or_passed() {
         fs::write(site.path("in.csv"), "note,id\nn,1\nn,2").unwrap();
         site.job().run().await.unwrap();
         fs::write(site.path("in.csv"), "note,id\nn,1\nn,23\nn,4\n").unwrap();
-        assert_says(&site.job().run().await.unwrap_err(), "`seek --to LINE`");
+        assert_contains(&site.job().run().await.unwrap_err(), "`seek --to LINE`");
         site.execute(to_line(line)).await;
         site.job().run().await.unwrap();
         assert_eq!(site.rows("out"), expected);
@@ -60,7 +61,7 @@ async fn a_job_without_state_or_records_continues_at_the_first_missing_record() 
         }
         site.append(3..=4);
         let job = || if has_disk { site.job() } else { without_disk(&site) };
-        assert_says(&job().run().await.unwrap_err(), "the position of the first missing record");
+        assert_contains(&job().run().await.unwrap_err(), "the position of the first missing record");
         job().execute(to_line(4), CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
         assert_eq!(site.rows("out"), [1, 2, 3, 4]);
@@ -73,7 +74,7 @@ async fn a_job_moves_into_its_destination_without_its_state_directory() {
     site.load(1..=2).await.unwrap();
     site.append(3..=3);
     let error = without_disk(&site).run().await.unwrap_err();
-    assert_says(&error, "If that state is lost");
+    assert_contains(&error, "If that state is lost");
     without_disk(&site).execute(advised(&error).remove(0), CommandOptions::default()).await.unwrap();
     without_disk(&site).run().await.unwrap();
     assert_eq!(site.rows("out"), [1, 2, 3]);
@@ -98,7 +99,7 @@ async fn a_job_that_has_lost_its_state_store_is_reloaded() {
     job().run().await.unwrap();
     fs::remove_dir_all(site.path("store")).unwrap();
     let error = job().run().await.unwrap_err();
-    assert_says(&error, "is not in the state store");
+    assert_contains(&error, "is not in the state store");
     site.consume();
     job().execute(advised(&error).remove(0), CommandOptions::default()).await.unwrap();
     job().run().await.unwrap();
@@ -116,7 +117,7 @@ async fn another_file_is_loaded_or_passed() {
             rows.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
         };
         let error = job().run().await.unwrap_err();
-        assert_says(&error, "now names another file");
+        assert_contains(&error, "now names another file");
         job().execute(advised(&error).remove(choice), CommandOptions::default()).await.unwrap();
         job().run().await.unwrap();
         assert_eq!(site.rows("out"), expected);
@@ -129,7 +130,7 @@ async fn another_kind_of_source_can_skip_its_present_input() {
     let earlier = Job::named("load").source(MemorySource::new([1])).sink(FileSink::<u64>::json(site.path("out")));
     earlier.state_dir(site.path("state")).run().await.unwrap();
     let error = site.load(1..=1).await.unwrap_err();
-    assert_says(&error, "To skip its present input, use `seek --to end`");
+    assert_contains(&error, "To skip its present input, use `seek --to end`");
     site.execute(Command::Seek(SeekTarget::End)).await;
     site.load(2..=2).await.unwrap();
     assert_eq!(site.rows("out"), [1, 2]);
@@ -163,7 +164,7 @@ async fn skip_passes_a_file_with_an_oversized_document() {
         let rows = Job::named("load").source(files.settle_time(std::time::Duration::ZERO)).map(|row| row.id);
         rows.sink(FileSink::json(site.path("out"))).state_dir(site.path("state")).with_commands()
     };
-    assert_says(&job().run().await.unwrap_err(), "the JSON document in line");
+    assert_contains(&job().run().await.unwrap_err(), "the JSON document in line");
     job().execute(Command::Skip, CommandOptions::default()).await.unwrap();
     job().run().await.unwrap();
     assert_eq!(site.rows("out"), [2]);

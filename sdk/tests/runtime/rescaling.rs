@@ -15,7 +15,7 @@ async fn start(world: &World, parallelism: u32) -> Vec<EngineSink<TestSink>> {
     workers
 }
 
-/// Opens a new attempt, the snapshots dealt out by `deal`.
+/// Opens a new attempt. `deal` maps the index of each snapshot element to the worker that restores it.
 async fn restart(
     world: &World,
     parallelism: u32,
@@ -54,7 +54,7 @@ async fn complete_all(workers: &mut [EngineSink<TestSink>], id: u64) {
 async fn from_four_to_two_to_four_workers_every_pending_transaction_is_finished_once() {
     let world = World::start().await;
     let mut four = start(&world, 4).await;
-    // Checkpoint 1 completes, but no worker hears of it.
+    // Checkpoint 1 completes, but no worker is notified.
     let first = write_all(&mut four, 1).await;
     drop(four);
     let mut two = restart(&world, 2, 1, &first, |at| u32::try_from(at).unwrap() / 2).await;
@@ -77,19 +77,19 @@ async fn from_four_to_two_to_four_workers_every_pending_transaction_is_finished_
 }
 
 #[tokio::test]
-async fn what_a_larger_past_left_behind_has_exactly_one_owner() {
+async fn transactions_left_by_a_larger_parallelism_have_exactly_one_owner() {
     let world = World::start().await;
     let mut four = start(&world, 4).await;
     write_all(&mut four, 1).await;
     drop(four);
-    // Nothing of checkpoint 1 is restored: each worker aborts what it took over.
+    // Checkpoint 1 is not restored, so each worker aborts the transactions of the clients that it takes over.
     let two = restart(&world, 2, 0, &[], |_| 0).await;
     assert_eq!(two.iter().map(|worker| worker.report().aborted).collect::<Vec<_>>(), [2, 2]);
     assert_eq!((world.sink.staged(), world.unfinished().await), (0, vec![]));
 }
 
 #[tokio::test]
-async fn a_worker_without_snapshots_that_opens_first_leaves_alone_what_others_restore() {
+async fn a_worker_without_snapshots_that_opens_first_leaves_transactions_to_the_worker_that_restores_them() {
     let world = World::start().await;
     let mut two = start(&world, 2).await;
     let elements = write_all(&mut two, 1).await;
@@ -122,7 +122,7 @@ async fn a_rewind_is_noticed_on_every_client_of_the_sink() {
     let world = World::start().await;
     let mut two = start(&world, 2).await;
     write_all(&mut two, 1).await;
-    // Only worker 1 hears that the checkpoint is complete.
+    // Only worker 1 is notified that the checkpoint is complete.
     complete_all(&mut two[1..], 1).await;
     drop(two);
     let failed = world.builder().worker(worker(0, 2)).open(name(), Some(CheckpointId::new(0)), []).await;

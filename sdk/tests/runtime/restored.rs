@@ -1,4 +1,4 @@
-//! What `open` finds when engine, coordinator and sink do not tell the same story.
+//! How `open` handles an engine, a coordinator and a sink whose states disagree, such as after a partial restore.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -16,7 +16,7 @@ fn text(text: &str) -> ShortText {
 }
 
 #[tokio::test]
-async fn what_no_snapshot_of_the_only_worker_names_is_not_lost_without_an_error() {
+async fn a_prepared_transaction_that_no_snapshot_of_the_only_worker_names_is_an_error() {
     let (world, _) = one_committed_one_prepared().await;
     let failed = world.restore(2, Snapshot::default()).await.map(|_| ()).unwrap_err();
     let id = world.sink.ids(&client(0))[1];
@@ -35,9 +35,9 @@ async fn what_no_snapshot_of_the_only_worker_names_is_not_lost_without_an_error(
     assert_eq!(world.unfinished().await, []);
 }
 
-/// Until then the worker that has the snapshot may still be on its way.
+/// Before that checkpoint, the worker that has the snapshot may not have opened yet.
 #[tokio::test]
-async fn of_several_workers_each_looks_again_when_the_first_checkpoint_completes() {
+async fn with_several_workers_unnamed_transactions_are_rechecked_when_the_first_checkpoint_completes() {
     for policy in [UnnamedPolicy::Fail, UnnamedPolicy::Commit, UnnamedPolicy::LeaveAlone] {
         let (world, _) = one_committed_one_prepared().await;
         let builder = world.builder().worker(worker(0, 2)).on_unnamed(policy);
@@ -65,7 +65,7 @@ async fn of_several_workers_each_looks_again_when_the_first_checkpoint_completes
 }
 
 #[tokio::test]
-async fn what_another_worker_has_restored_meanwhile_is_not_missed() {
+async fn a_transaction_that_another_worker_has_restored_meanwhile_is_not_reported_as_unnamed() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let open = |index, snapshots: Vec<Snapshot>| {
         world.builder().worker(worker(index, 2)).open(name(), Some(CheckpointId::new(2)), snapshots)
@@ -78,7 +78,7 @@ async fn what_another_worker_has_restored_meanwhile_is_not_missed() {
 }
 
 #[tokio::test]
-async fn a_run_that_starts_from_nothing_aborts_what_it_has_prepared_itself_and_nobody_elses() {
+async fn a_run_without_a_checkpoint_aborts_only_its_own_prepared_transactions() {
     let world = World::start().await;
     let start = |run: &str| world.builder().first_start(true).run(text(run)).open(name(), None, []);
     let mut runtime = start("run 1").await.unwrap();
@@ -102,7 +102,7 @@ async fn a_run_that_starts_from_nothing_aborts_what_it_has_prepared_itself_and_n
 }
 
 #[tokio::test]
-async fn a_job_and_a_coordinator_that_are_put_back_together_are_refused_by_what_the_sink_shows() {
+async fn restoring_job_and_coordinator_together_is_rejected_because_the_sink_is_ahead() {
     let mut world = World::start().await;
     let mut runtime = world.first().await;
     runtime.write("1".into()).await.unwrap();
@@ -146,7 +146,7 @@ async fn first_start(world: &World) -> Result<JobSink<TestSink>, RuntimeError> {
 }
 
 #[tokio::test]
-async fn a_first_start_into_a_sink_that_has_data_of_this_client_is_refused_naming_it() {
+async fn a_first_start_into_a_sink_that_has_data_of_this_client_is_rejected_naming_it() {
     let world = World::start().await;
     let part = "job.part-0".parse().unwrap();
     let mut runtime = first_start(&world).await.unwrap();
@@ -159,11 +159,11 @@ async fn a_first_start_into_a_sink_that_has_data_of_this_client_is_refused_namin
     lost.sink = world.sink.clone();
     for again in 0..2 {
         let failed = first_start(&lost).await.map(|_| ()).unwrap_err();
-        let is_told = matches!(&failed, RuntimeError::SinkAhead { visible, .. } if *visible == [id]);
-        let told = failed.to_string();
-        assert!(is_told && told.contains("of job.part-0 (1 visible, 0 staged"), "{again}: {told}");
-        // Where it is and who asks; the other owner is known to another coordinator only.
-        assert!(told.contains("in an unknown location: ") && told.contains("a job other than "), "{told}");
+        let is_sink_ahead = matches!(&failed, RuntimeError::SinkAhead { visible, .. } if *visible == [id]);
+        let message = failed.to_string();
+        assert!(is_sink_ahead && message.contains("of job.part-0 (1 visible, 0 staged"), "{again}: {message}");
+        // The message names the location and the caller. Only the other coordinator knows the previous owner.
+        assert!(message.contains("in an unknown location: ") && message.contains("a job other than "), "{message}");
     }
     let accepting = lost.job_builder().first_start(true).accept_unknown_data(true);
     let mut runtime = accepting.open(part).await.unwrap();
@@ -172,7 +172,7 @@ async fn a_first_start_into_a_sink_that_has_data_of_this_client_is_refused_namin
 }
 
 #[tokio::test]
-async fn a_first_start_into_a_sink_that_cannot_tell_what_it_shows_is_refused_by_what_is_staged() {
+async fn a_first_start_into_a_sink_that_has_only_staged_data_of_this_client_is_rejected() {
     let world = World::start().await;
     let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
     world.sink.plant(&client(0), id);

@@ -100,7 +100,7 @@ async fn a_source_is_polled_at_its_interval_and_a_stop_interrupts_the_wait() {
 }
 
 #[tokio::test]
-async fn the_log_does_not_grow_with_the_commits_and_says_where_a_dead_letter_is() {
+async fn the_log_does_not_grow_with_the_commits_and_names_the_location_of_a_dead_letter() {
     let site = Site::new();
     site.append((1..=40).map(|id| if id == 5 { "x".to_owned() } else { id.to_string() }));
     let (log, _guard) = Log::capture();

@@ -1,4 +1,4 @@
-//! The runtime that checkpoints itself.
+//! `JobSink`, the runtime of a job that takes its own checkpoints and stores its source position in each commit.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -51,7 +51,7 @@ async fn an_interval_that_writes_nothing_stores_its_position_by_one_call_and_wit
     let proxy = CoordinatorProxy::start(world.addr());
     let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
     let mut runtime = builder.open(split()).await.unwrap();
-    // Whatever happens to the one call, it is the same transaction.
+    // Retries of this single call refer to the same transaction.
     proxy.inject_times("/batch ", NetworkFault::LoseResponse, 2);
     let id = runtime.commit(b"one").await.unwrap().unwrap();
     assert!(proxy.all_faults_fired());
@@ -65,7 +65,7 @@ async fn an_interval_that_writes_nothing_stores_its_position_by_one_call_and_wit
 }
 
 #[tokio::test]
-async fn what_was_not_committed_is_removed_and_read_again_from_the_last_position() {
+async fn uncommitted_records_are_removed_and_read_again_from_the_last_position() {
     let world = World::start().await;
     let mut runtime = first(&world).await;
     runtime.write("1".into()).await.unwrap();
@@ -80,7 +80,7 @@ async fn what_was_not_committed_is_removed_and_read_again_from_the_last_position
 }
 
 #[tokio::test]
-async fn a_decided_commit_is_finished_by_the_next_open_which_goes_on_behind_it() {
+async fn a_decided_commit_is_finished_by_the_next_open_which_resumes_after_it() {
     let world = World::start().await;
     world.sink.close_gate();
     let mut runtime = first(&world).await;
@@ -97,7 +97,7 @@ async fn a_decided_commit_is_finished_by_the_next_open_which_goes_on_behind_it()
 }
 
 #[tokio::test]
-async fn only_making_visible_overlaps_with_the_next_interval() {
+async fn only_publishing_overlaps_with_the_next_interval() {
     let world = World::start().await;
     world.sink.close_gate();
     let mut runtime = first(&world).await;
@@ -113,7 +113,7 @@ async fn only_making_visible_overlaps_with_the_next_interval() {
 }
 
 #[tokio::test]
-async fn a_crash_at_any_point_loses_nothing_and_doubles_nothing() {
+async fn a_crash_at_any_point_loses_nothing_and_duplicates_nothing() {
     for point in [Point::Begun, Point::PreCommitted, Point::Decided, Point::Applied, Point::Acked] {
         let world = World::start().await;
         let builder = world.job_builder().first_start(true).on_point(move |passed| {
@@ -139,7 +139,7 @@ async fn a_crash_at_any_point_loses_nothing_and_doubles_nothing() {
 }
 
 #[tokio::test]
-async fn whatever_happens_to_the_deciding_call_it_decides_once() {
+async fn a_commit_is_decided_once_after_any_network_fault() {
     for fault in QUICK_FAULTS {
         let world = World::start().await;
         let proxy = CoordinatorProxy::start(world.addr());
@@ -161,7 +161,7 @@ async fn whatever_happens_to_the_deciding_call_it_decides_once() {
 }
 
 #[tokio::test]
-async fn closing_after_a_dropped_commit_does_not_remove_what_it_decided() {
+async fn closing_after_a_dropped_commit_keeps_the_decided_data() {
     let world = World::start().await;
     let proxy = CoordinatorProxy::start(world.addr());
     let builder = world.job_builder_at(api_at(proxy.address())).first_start(true);
@@ -182,7 +182,7 @@ async fn closing_after_a_dropped_commit_does_not_remove_what_it_decided() {
 }
 
 #[tokio::test]
-async fn an_interval_that_was_aborted_is_told_and_stays_so() {
+async fn a_commit_of_a_fenced_interval_fails_and_so_does_every_later_call() {
     let world = World::start().await;
     let mut runtime = first(&world).await;
     runtime.write("1".into()).await.unwrap();
@@ -209,18 +209,18 @@ async fn a_failed_flush_decides_nothing() {
 }
 
 #[tokio::test]
-async fn a_position_that_does_not_fit_is_refused_before_anything_is_decided() {
+async fn a_position_that_does_not_fit_is_rejected_before_anything_is_decided() {
     let world = World::start().await;
     let mut runtime = first(&world).await;
     runtime.write("1".into()).await.unwrap();
-    let refused = runtime.commit(&[0; 65_536]).await.unwrap_err();
-    assert!(matches!(refused, RuntimeError::PayloadTooLarge { .. }), "{refused}");
+    let rejected = runtime.commit(&[0; 65_536]).await.unwrap_err();
+    assert!(matches!(rejected, RuntimeError::PayloadTooLarge { .. }), "{rejected}");
     drop(runtime);
     assert_eq!(again(&world).await.position(), None);
 }
 
 #[tokio::test]
-async fn what_an_engine_prepared_under_the_name_is_aborted_since_nothing_lists_it() {
+async fn a_transaction_that_an_engine_prepared_under_the_same_name_is_aborted() {
     let world = World::start().await;
     drop(first(&world).await);
     let open = OpenRequest {
@@ -263,15 +263,15 @@ async fn a_last_commit_without_a_position_is_never_taken_for_an_empty_start() {
 }
 
 #[tokio::test]
-async fn an_unknown_split_is_made_only_at_a_declared_first_start() {
+async fn an_unknown_split_is_created_only_at_a_declared_first_start() {
     let world = World::start().await;
     let failed = world.job_builder().open(split()).await.map(|_| ()).unwrap_err();
     assert!(matches!(failed, RuntimeError::ClientUnknown { .. }), "{failed}");
 }
 
 #[tokio::test]
-async fn an_engine_can_refuse_nothing_it_did_not_prepare() {
-    // Engine mode asks the coordinator to refuse a commit of what was not prepared; the other mode must not.
+async fn an_engines_transaction_cannot_be_committed_before_it_is_prepared() {
+    // In engine mode, the coordinator must reject a commit without a prepare. A `JobSink` commits without one.
     let world = World::start().await;
     let mut engine = EngineSinkBuilder::new(world.sink.clone(), world.api())
         .first_start(true)
@@ -283,18 +283,18 @@ async fn an_engine_can_refuse_nothing_it_did_not_prepare() {
     let client: ClientName = "job.sink.0".parse().unwrap();
     let id = world.sink.ids(&client)[0];
     let commit = CommitRequest { epoch: Some(ratified::Epoch::FIRST), ..Default::default() };
-    let refused = world.api().commit(&client, id, &commit, None).await.unwrap_err();
-    assert_eq!(refused.code(), Some(ratified::Code::TxnNotPrepared));
+    let rejected = world.api().commit(&client, id, &commit, None).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(ratified::Code::TxnNotPrepared));
 }
 
 #[tokio::test]
-async fn whoever_keeps_committing_what_open_is_about_to_abort_is_told_of_after_ten_looks() {
+async fn open_reports_contention_after_ten_rounds_against_a_competing_committer() {
     let (world, _) = support::one_committed_one_prepared().await;
-    let (client, looks) = (support::client(0), Arc::new(AtomicU64::new(0)));
-    support::never_rests(&world, client.clone(), looks.clone());
+    let (client, rounds) = (support::client(0), Arc::new(AtomicU64::new(0)));
+    support::compete_on_every_fence(&world, client.clone(), rounds.clone());
     let failed = world.job_builder().open(client.clone()).await.map(|_| ()).unwrap_err();
     assert!(matches!(&failed, RuntimeError::Contended { client: c } if *c == client), "{failed}");
-    assert_eq!(looks.load(Ordering::Relaxed), 10);
+    assert_eq!(rounds.load(Ordering::Relaxed), 10);
 }
 
 #[tokio::test]
@@ -306,7 +306,7 @@ async fn a_commit_that_finds_its_data_visible_is_counted() {
     let id = runtime.commit(b"one").await.unwrap().unwrap();
     world.sink.until_called("commit 0").await;
     assert_eq!(runtime.already_committed(), 0);
-    world.sink.show(&split(), id);
+    world.sink.publish(&split(), id);
     world.sink.open_gate();
     runtime.flush_commits().await.unwrap();
     assert_eq!((runtime.already_committed(), world.sink.visible()), (1, vec!["1".to_owned()]));

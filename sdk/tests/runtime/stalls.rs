@@ -1,4 +1,4 @@
-//! A job that makes no progress says so in its log and its metrics. The clock is simulated.
+//! A job that makes no progress reports that in its log and its metrics. The clock is simulated.
 
 use std::{
     collections::BTreeMap,

@@ -163,8 +163,8 @@ async fn a_required_record_stops_the_job_wherever_it_is_rejected() {
             if has_letters { job.dead_letters(FileSink::json(site.path("rejects"))) } else { job }
         };
         let stop = job().run().await.unwrap_err().to_string();
-        let refusal = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
-        for error in [stop, refusal] {
+        let skip_error = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
+        for error in [stop, skip_error] {
             assert_eq!(error.matches("never_reject").count(), 1, "{place}, {has_letters}: {error}");
             assert!(error.contains("cursor 1") && !error.contains("`skip`"), "{error}");
         }

@@ -1,5 +1,5 @@
-//! Processes that write to one topic in a directory, and are killed in the middle of it: what they were told to be committed is read
-//! once and whole, and of what they had not committed either all or nothing.
+//! Kills processes while they write to one topic in a directory. Every transaction that a process reported as committed
+//! is read once and completely. Any other transaction is read completely or not at all.
 #![cfg(all(unix, feature = "topic"))]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
@@ -34,8 +34,8 @@ fn txn(life: u64, number: u64) -> TxnContext {
     TxnContext::new(client, id, Epoch::new(life + 1))
 }
 
-/// Commits one transaction after the other, and tells of each. There is no coordinator: what was not committed by a life is
-/// aborted by the next one.
+/// Commits transactions in a loop and prints each one. There is no coordinator, so each run (a "life") aborts the
+/// transactions that the previous one left staged.
 #[tokio::test]
 #[ignore = "run as a process of its own by the other test"]
 async fn child() {
@@ -61,8 +61,8 @@ async fn child() {
     }
 }
 
-/// Lets a process live until it has told of so many commits, and kills it. What it told.
-fn live(dir: &Path, life: u64) -> Vec<String> {
+/// Starts a writer process and kills it after a few commits. Returns the commits that it reported.
+fn run_until_killed(dir: &Path, life: u64) -> Vec<String> {
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["topic::child", "--exact", "--ignored", "--nocapture"])
         .env(DIR, dir)
@@ -71,15 +71,15 @@ fn live(dir: &Path, life: u64) -> Vec<String> {
         .spawn()
         .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let mut told = lines.filter_map(|line| line.strip_prefix("committed ").map(str::to_owned));
+    let mut reported = lines.filter_map(|line| line.strip_prefix("committed ").map(str::to_owned));
     let enough = 1 + usize::try_from(life * 7 % 5).unwrap();
-    let mut committed: Vec<_> = told.by_ref().take(enough).collect();
+    let mut committed: Vec<_> = reported.by_ref().take(enough).collect();
     assert_eq!(committed.len(), enough, "the process ended by itself");
     child.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9), "the process ended before the kill");
     tally::fault("SIGKILL writer of a topic");
-    // What it said before it died.
-    committed.extend(told);
+    // Add the commits that the process printed before it died.
+    committed.extend(reported);
     committed
 }
 
@@ -103,13 +103,16 @@ async fn read(topic: &Topic) -> BTreeMap<String, Vec<String>> {
 }
 
 #[tokio::test]
-async fn what_killed_writers_committed_is_read_once_and_whole() {
+async fn commits_of_killed_writers_are_read_once_and_completely() {
     let dir = TempDir::new().unwrap();
     let place = dir.path().join("topic");
     let writers = (0..WRITERS).map(|writer| {
         let place = place.clone();
         std::thread::spawn(move || {
-            (writer..LIVES).step_by(WRITERS as usize).flat_map(|life| live(&place, life)).collect::<Vec<_>>()
+            (writer..LIVES)
+                .step_by(WRITERS as usize)
+                .flat_map(|life| run_until_killed(&place, life))
+                .collect::<Vec<_>>()
         })
     });
     let writers: Vec<_> = writers.collect();
@@ -121,7 +124,7 @@ async fn what_killed_writers_committed_is_read_once_and_whole() {
     let missing: Vec<_> = committed.iter().filter(|txn| !read.contains_key(*txn)).collect();
     assert!(missing.is_empty(), "lost: {missing:?}");
     assert!(read.values().all(|parts| parts == &["0", "1", "2"]), "doubled or torn: {read:?}");
-    // One more for each life at most: its answer was lost with the process.
+    // Each process may have died between one commit and its report.
     assert!(read.len() <= committed.len() + LIVES as usize, "{} of {}", read.len(), committed.len());
 
     let (mut invariants, mut from) = (Invariants::default(), Position::new(1));

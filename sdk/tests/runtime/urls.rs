@@ -1,4 +1,4 @@
-//! One coordinator behind several URLs, some of which lead nowhere, or stop leading there.
+//! One coordinator behind several URLs, some of which are unreachable or become so.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -14,7 +14,7 @@ use ratified_servers::{Cutter, process::lasting_port};
 use support::{World, checkpoint, client, completed, name};
 use tokio::net::TcpListener;
 
-/// A client that would give up rather than wait once between two attempts.
+/// Returns a client whose retry delay is an hour, so a test hangs if the client waits between two attempts.
 fn never_waits(urls: &str) -> CoordinatorApi {
     let delays = RetryDelays { first: Duration::from_secs(3600), longest: Duration::from_secs(3600) };
     let options = ApiOptions::default().delays(delays).request_timeout(Duration::from_secs(3));
@@ -47,20 +47,20 @@ async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
 }
 
 #[tokio::test]
-async fn a_job_goes_on_while_one_of_its_urls_leads_to_the_coordinator() {
+async fn a_job_continues_while_one_of_its_urls_reaches_the_coordinator() {
     let world = World::start().await;
-    let doors = [(); 3].map(|()| Cutter::start_at(([127, 0, 0, 1], lasting_port()).into(), world.addr()));
-    let urls = doors.each_ref().map(|door| format!("http://{}", door.address())).join(",");
+    let proxies = [(); 3].map(|()| Cutter::start_at(([127, 0, 0, 1], lasting_port()).into(), world.addr()));
+    let urls = proxies.each_ref().map(|proxy| format!("http://{}", proxy.address())).join(",");
     let mut runtime = world.builder_at(never_waits(&urls)).first_start(true).open(name(), None, []).await.unwrap();
-    doors[0].close();
+    proxies[0].close();
     for round in 0..12 {
-        // Of three doors one is always open, and never the same for long.
-        doors[(round + 1) % 3].close();
+        // One of the three proxies is always open, and it changes in every round.
+        proxies[(round + 1) % 3].close();
         runtime.write(format!("{round:02}")).await.unwrap();
         runtime.pre_commit(checkpoint(round as u64 + 1)).await.unwrap();
         runtime.checkpoint_completed(completed(round as u64 + 1)).unwrap();
         runtime.flush_commits().await.unwrap();
-        doors[round % 3].reopen();
+        proxies[round % 3].reopen();
     }
     assert_eq!(world.sink.visible(), (0..12).map(|round| format!("{round:02}")).collect::<Vec<_>>());
     assert_eq!(world.unfinished().await, []);

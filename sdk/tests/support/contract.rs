@@ -1,4 +1,4 @@
-//! The testkit over a sink of numbers, in a place that can be made to take no more.
+//! Runs the testkit on a sink of numbers, with a simulated disk that a test can fill.
 
 use std::{
     io,
@@ -20,7 +20,7 @@ use ratified::{
 };
 use tempfile::TempDir;
 
-/// A place of its own: a directory, or a number to name one by.
+/// An isolated location for one sink: a directory, or a number from which the sink derives a name.
 pub(crate) struct Place {
     pub(crate) dir: Directory,
     pub(crate) number: u64,
@@ -43,24 +43,24 @@ impl Directory {
     }
 }
 
-/// Asked before something is written.
+/// Simulates a full disk. The sink under test calls `check` before it writes.
 #[derive(Clone)]
-pub(crate) struct Room(Arc<AtomicBool>);
+pub(crate) struct DiskSpace(Arc<AtomicBool>);
 
-impl Room {
+impl DiskSpace {
     pub(crate) fn check(&self) -> io::Result<()> {
         if self.0.load(Ordering::SeqCst) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 
-/// Which sink, and how it is set up.
+/// Creates the sink under test and reads its output.
 #[async_trait]
 pub(crate) trait Setup: Send + Sync {
     type Sink: TwoPhaseSink<Record = u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> Self::Sink;
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> Self::Sink;
 
-    /// What a reader sees, a number per line.
+    /// Returns the published output, one number per line.
     async fn visible(&self, at: &Place) -> Result<String, HarnessError>;
 
     /// The address of the sink's server. Child processes never call this, so it may start the server.
@@ -68,7 +68,7 @@ pub(crate) trait Setup: Send + Sync {
         None
     }
 
-    /// More than fit the sink's buffers.
+    /// Returns a number of records that exceeds the sink's buffers.
     fn large_records(&self) -> u64 {
         2000
     }
@@ -88,7 +88,7 @@ impl<S: Setup> SinkHarness for Numbers<S> {
     }
 
     async fn instance(&self, at: &Place) -> Result<S::Sink, HarnessError> {
-        Ok(self.0.sink(at, Room(at.broken.clone())))
+        Ok(self.0.sink(at, DiskSpace(at.broken.clone())))
     }
 
     fn record(&self, number: u64) -> u64 {
@@ -132,7 +132,7 @@ pub(crate) async fn survives_interruptions(setup: impl Setup) {
     run_optional_methods(&harness).await.assert();
 }
 
-/// Every behaviour is there, and checked.
+/// Asserts that the sink passes every check of the testkit and skips none.
 pub(crate) async fn passes_the_testkit(setup: impl Setup) {
     let report = run_all(&Numbers(setup)).await;
     report.assert();

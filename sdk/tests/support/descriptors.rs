@@ -1,4 +1,4 @@
-//! A process that may have few files open, and one in it that has used them up.
+//! Helpers that run a test in a child process with a low open file limit, and use up its file descriptors.
 
 use std::{
     env,
@@ -17,19 +17,19 @@ pub(crate) fn client() -> ClientName {
     "shop.sink.0".parse().unwrap()
 }
 
-/// The n-th transaction of the client.
+/// Returns the n-th transaction of the client.
 pub(crate) fn txn(n: usize) -> TxnContext {
     TxnContext::new(client(), format!("0190f2c4-7a61-7c3e-9d0a-0d0f{n:08x}").parse().unwrap(), Epoch::FIRST)
 }
 
-/// Opens whatever may still be opened, but so many.
+/// Opens files until only `left` descriptors remain free.
 pub(crate) fn take_all_but(left: usize) -> Vec<File> {
     let mut taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     taken.truncate(taken.len() - left);
     taken
 }
 
-/// Where the process with few files works.
+/// Returns the working directory of the child process.
 pub(crate) fn dir_of_child() -> PathBuf {
     PathBuf::from(env::var_os(DIR).unwrap())
 }
@@ -41,16 +41,17 @@ pub(crate) fn run_with_few_files(test: &str, dir: &Path) {
     run_around(shell, test, dir);
 }
 
-/// Runs a test of this binary in a process of its own, through a program that starts it.
+/// Runs a test of this binary in a child process, which the wrapper command `around` starts.
 pub(crate) fn run_around(mut around: Command, test: &str, dir: &Path) {
     let output = around.arg(env::current_exe().unwrap()).args([test, "--exact", "--ignored"]).env(DIR, dir).output();
     let output = output.unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
-    // A name that matches no test is a success too.
+    // A name that matches no test also exits successfully, so check that one test ran.
     assert!(output.status.success() && report.contains("ok. 1 passed"), "{test}: {report}");
 }
 
-/// Commits and aborts with 0, 1, 2, ... files left to open, until there are enough. How many were too few for a commit.
+/// Commits and aborts with 0, 1, 2, ... free descriptors, until a commit succeeds. Returns the number of free
+/// descriptors at that point.
 pub(crate) async fn outcomes_with_few_files<S: TwoPhaseSink<Record = u64>>(sink: &S) -> usize {
     let committer = sink.committer().await.unwrap();
     for left in 0..8 {
@@ -75,9 +76,9 @@ pub(crate) async fn outcomes_with_few_files<S: TwoPhaseSink<Record = u64>>(sink:
                 return left;
             }
             Err(SinkError::Retry { cause, certainty, .. }) => {
-                let told = cause.to_string();
+                let message = cause.to_string();
                 let remedy = "(raise the open file limit with ulimit -n or LimitNOFILE=)";
-                assert!(told.contains(remedy) && told.contains("Too many open files"), "{left}: {told}");
+                assert!(message.contains(remedy) && message.contains("Too many open files"), "{left}: {message}");
                 assert!(certainty == Certainty::Indeterminate || known.is_ok(), "{left}");
                 let _ = known.unwrap();
             }

@@ -1,4 +1,4 @@
-//! A coordinator and a sink in memory.
+//! Shared test fixtures. [`World`] holds an in-process coordinator, an in-memory sink and a pending store.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 pub(crate) mod apis;
@@ -42,7 +42,7 @@ pub(crate) const QUICK_FAULTS: [NetworkFault; 7] = [
     NetworkFault::GatewayError(502),
 ];
 
-/// A coordinator that can be restarted at its address, and what a job of one sink needs.
+/// A coordinator that can be restarted at the same address, with the sink and the pending store of one job.
 pub(crate) struct World {
     pub(crate) coordinator: Option<Handle>,
     pub(crate) config: Config,
@@ -96,7 +96,7 @@ impl World {
             .batch_records(1)
     }
 
-    /// For a job that checkpoints itself.
+    /// Returns a builder for a job that takes its own checkpoints.
     pub(crate) fn job_builder(&self) -> JobSinkBuilder<TestSink> {
         self.job_builder_at(self.api())
     }
@@ -119,7 +119,7 @@ impl World {
         self.builder().open(name(), Some(CheckpointId::new(checkpoint)), [snapshot]).await
     }
 
-    /// Where the newest transaction of a client stands, and all before it.
+    /// Returns the state of each transaction that the client has begun in the sink, oldest first.
     pub(crate) async fn states(&self, client: &ClientName) -> Vec<TxnState> {
         let mut states = Vec::new();
         for id in self.sink.ids(client) {
@@ -128,13 +128,13 @@ impl World {
         states
     }
 
-    pub(crate) async fn client_store_id(&self) -> Option<ratified::MetStore> {
+    pub(crate) async fn client_store_id(&self) -> Option<ratified::StoreIdentity> {
         let api = self.api();
         api.version().await.unwrap();
         api.known_store()
     }
 
-    /// The transactions that are not terminal.
+    /// Returns the transactions that are not in a terminal state.
     pub(crate) async fn unfinished(&self) -> Vec<Txn> {
         self.api().txns(&Default::default()).await.unwrap().items
     }
@@ -166,7 +166,7 @@ pub(crate) fn completed(id: u64) -> CheckpointId {
     CheckpointId::new(id)
 }
 
-/// The id that an error about lost output offers for `accept_loss_through`.
+/// Returns the id that an error about lost output suggests for `accept_loss_through`.
 pub(crate) fn suggested_id(error: &str) -> ratified::TxnId {
     let (_, rest) = error.split_once("accept_loss_through to ").unwrap_or_else(|| panic!("no id in: {error}"));
     rest.split(',').next().unwrap().parse().unwrap()
@@ -186,7 +186,7 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// A pending log of one client, to plant entries in.
+/// Opens the pending log of one client, so that a test can read or add entries.
 pub(crate) async fn log_of(
     store: &impl PendingStore,
     client: &ClientName,
@@ -194,12 +194,13 @@ pub(crate) async fn log_of(
     store.open(client).await.unwrap()
 }
 
-/// A world in which checkpoint 1 is completed and committed, and a transaction of checkpoint 2 is prepared.
+/// Returns a world in which checkpoint 1 is committed and a transaction of checkpoint 2 is prepared, and the snapshot
+/// of checkpoint 2.
 pub(crate) async fn one_committed_one_prepared() -> (World, Snapshot) {
     one_committed_one_prepared_with(|_| {}).await
 }
 
-/// The same, with another configuration of the coordinator.
+/// Like [`one_committed_one_prepared`], with a changed coordinator configuration.
 pub(crate) async fn one_committed_one_prepared_with(change: impl FnOnce(&mut Config)) -> (World, Snapshot) {
     let world = World::with(change).await;
     let mut runtime = world.first().await;
@@ -213,28 +214,28 @@ pub(crate) async fn one_committed_one_prepared_with(change: impl FnOnce(&mut Con
     (world, snapshot)
 }
 
-/// Why an operator does what a test makes it do.
+/// Returns the reason that tests give for an operator action.
 pub(crate) fn reason() -> ratified::protocol::ShortText {
     ratified::protocol::ShortText::try_from("test".to_owned()).unwrap()
 }
 
-/// Somebody who never rests: whenever a client is fenced they commit what is PREPARED, and prepare one more. Counts how
-/// often that happened.
-pub(crate) fn never_rests(world: &World, client: ClientName, looks: Arc<AtomicU64>) {
-    fence_and_prepare(world.sink.clone(), world.api(), client, looks);
+/// Simulates a competing process. Each time the sink fences the client, the competitor commits the PREPARED transaction
+/// and prepares another one. `rounds` counts how often that has happened.
+pub(crate) fn compete_on_every_fence(world: &World, client: ClientName, rounds: Arc<AtomicU64>) {
+    fence_and_prepare(world.sink.clone(), world.api(), client, rounds);
 }
 
-fn fence_and_prepare(sink: TestSink, coordinator: CoordinatorApi, client: ClientName, looks: Arc<AtomicU64>) {
+fn fence_and_prepare(sink: TestSink, coordinator: CoordinatorApi, client: ClientName, rounds: Arc<AtomicU64>) {
     sink.clone().on_fence(move || {
-        let (sink, coordinator, client, looks) = (sink.clone(), coordinator.clone(), client.clone(), looks.clone());
+        let (sink, coordinator, client, rounds) = (sink.clone(), coordinator.clone(), client.clone(), rounds.clone());
         Box::pin(async move {
-            let look = looks.fetch_add(1, Ordering::Relaxed);
-            assert!(look < 20, "it is looked at without an end");
+            let round = rounds.fetch_add(1, Ordering::Relaxed);
+            assert!(round < 20, "it is looked at without an end");
             let query =
                 TxnQuery { client: Some(client.clone()), state: Some(TxnState::Prepared), ..Default::default() };
             let prepared = coordinator.txns(&query).await.unwrap().items.remove(0);
             coordinator.commit(&client, prepared.txn_id, &CommitRequest::default(), None).await.unwrap();
-            let id = format!("fff0f2c4-7a61-7c3e-9d0a-{look:012x}").parse().unwrap();
+            let id = format!("fff0f2c4-7a61-7c3e-9d0a-{round:012x}").parse().unwrap();
             sink.plant(&client, id);
             let query = ClientQuery { prefix: Some(client.to_string()), ..Default::default() };
             let epoch = Some(coordinator.clients(&query).await.unwrap().items[0].epoch);
@@ -244,7 +245,7 @@ fn fence_and_prepare(sink: TestSink, coordinator: CoordinatorApi, client: Client
             let (checkpoint_id, payload) = (prepared.checkpoint_id, prepared.payload);
             let prepare = PrepareRequest { epoch, checkpoint_id, payload, ..PrepareRequest::default() };
             coordinator.prepare(&client, id, &prepare).await.unwrap();
-            fence_and_prepare(sink, coordinator, client, looks);
+            fence_and_prepare(sink, coordinator, client, rounds);
         })
     });
 }

@@ -1,4 +1,4 @@
-//! A source of numbers that gives a job more or less help.
+//! A source of numbers. [`Kind`] selects the optional capability that it offers to the job.
 
 use std::sync::{
     Arc,

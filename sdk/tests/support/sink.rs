@@ -30,7 +30,7 @@ struct Script {
     on_fence: Option<FenceHook>,
 }
 
-/// Clones share what is staged and visible: it outlives every runtime, as a real sink does.
+/// A scripted sink. Clones share the staged and visible data, so the data outlives every runtime, as in a real sink.
 #[derive(Clone)]
 pub(crate) struct TestSink {
     memory: MemorySink<String>,
@@ -47,29 +47,29 @@ impl Default for TestSink {
 }
 
 impl TestSink {
-    /// What a reader of the sink sees, in order.
+    /// Returns the records that a reader of the sink sees, in order.
     pub(crate) fn visible(&self) -> Vec<String> {
         self.memory.visible()
     }
 
-    /// As `visible`, sorted: for jobs of several workers.
+    /// Returns the visible records sorted, for jobs with several workers.
     pub(crate) fn visible_sorted(&self) -> Vec<String> {
         let mut visible = self.visible();
         visible.sort();
         visible
     }
 
-    /// How many transactions are staged and not visible.
+    /// Returns the number of transactions that are staged and not yet visible.
     pub(crate) fn staged(&self) -> usize {
         self.memory.pending_transactions()
     }
 
-    /// The ids a client has begun in this sink, ascending.
+    /// Returns the ids that a client has begun in this sink, in ascending order.
     pub(crate) fn ids(&self, client: &ClientName) -> Vec<TxnId> {
         self.script().begun.iter().filter(|(owner, _)| owner == client).map(|(_, id)| *id).collect()
     }
 
-    /// Every call so far: its name and the how-manieth transaction of the sink it was about.
+    /// Returns every call so far as its name and the index of its transaction, such as `commit 0`.
     pub(crate) fn calls(&self) -> Vec<String> {
         self.script().calls.clone()
     }
@@ -78,12 +78,12 @@ impl TestSink {
         self.script().calls.clear();
     }
 
-    /// Lets the next call of this name fail.
+    /// Makes the next call of this name fail.
     pub(crate) fn fail(&self, call: &'static str, error: SinkError) {
         self.memory.fail_next(method_named(call), error);
     }
 
-    /// From now on this call (`write` or `pre_commit`) is refused where it is about this record.
+    /// Makes every later `call` (`write` or `pre_commit`) that includes this record fail with a rejection.
     pub(crate) fn reject(&self, call: &'static str, record: &str) {
         let record = record.to_owned();
         self.validate(call, move |records| records.contains(&record).then(|| SinkError::rejected("too long")));
@@ -94,24 +94,24 @@ impl TestSink {
         self.script().rule = Some((method_named(call), Box::new(rule)));
     }
 
-    /// Takes back every failure that was planned.
-    pub(crate) fn forgive(&self) {
+    /// Cancels every planned failure.
+    pub(crate) fn clear_failures(&self) {
         self.memory.clear_failures();
     }
 
-    /// Puts something under an id that nobody began.
+    /// Stages data under an id without beginning a transaction.
     pub(crate) fn plant(&self, client: &ClientName, id: TxnId) {
         self.memory.with_contents(|contents| contents.staged.insert((client.clone(), id), vec!["planted".to_owned()]));
     }
 
-    /// Makes visible what is staged, as a commit does whose answer is lost.
-    pub(crate) fn show(&self, client: &ClientName, id: TxnId) {
+    /// Publishes staged data, as a commit does whose response is lost.
+    pub(crate) fn publish(&self, client: &ClientName, id: TxnId) {
         self.memory.with_contents(|contents| {
             contents.committed.push(contents.staged.remove_entry(&(client.clone(), id)).unwrap());
         });
     }
 
-    /// Takes away what is staged, as a careless operator would.
+    /// Deletes all staged data, as a careless operator would.
     pub(crate) fn lose_staged(&self) {
         self.memory.with_contents(|contents| contents.staged.clear());
     }
@@ -121,7 +121,7 @@ impl TestSink {
         self.script().padding_bytes = bytes;
     }
 
-    /// Holds every commit until [`Self::open_gate`].
+    /// Blocks every commit until [`Self::open_gate`].
     pub(crate) fn close_gate(&self) {
         self.gate.send_replace(false);
     }
@@ -130,7 +130,7 @@ impl TestSink {
         self.gate.send_replace(true);
     }
 
-    /// Is run by the next `fence`.
+    /// Sets a hook that the next `fence` runs.
     pub(crate) fn on_fence(&self, hook: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
         self.script().on_fence = Some(Box::new(hook));
     }

@@ -1,4 +1,5 @@
-//! What the next owner must not go on with: lost outcomes, stores that went back, states that went back.
+//! Cases in which `open` must fail: lost outcomes, a coordinator store that was rolled back, and an engine that
+//! restores an older checkpoint.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -11,7 +12,7 @@ use ratified::{
 use support::{World, checkpoint, client, completed, copy_dir, name, one_committed_one_prepared, reason};
 
 #[tokio::test]
-async fn a_checkpointed_transaction_that_was_aborted_is_loud() {
+async fn a_checkpointed_transaction_that_was_aborted_is_an_error() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let id = world.sink.ids(&client(0))[1];
     world.api().resolve(&client(0), id, &ResolveRequest::new(Resolution::Abort, reason())).await.unwrap();
@@ -26,7 +27,7 @@ async fn a_checkpointed_transaction_that_was_aborted_is_loud() {
 }
 
 #[tokio::test]
-async fn a_checkpointed_transaction_whose_outcome_expired_is_loud() {
+async fn a_checkpointed_transaction_whose_outcome_expired_is_an_error() {
     let world = World::with(|config| {
         config.limits.persist_count = 1;
         config.limits.max_outcomes_per_client = 1;
@@ -43,7 +44,7 @@ async fn a_checkpointed_transaction_whose_outcome_expired_is_loud() {
     }
     drop(runtime);
     let id = snapshots[0].elements()[0].txn_id();
-    // Restored is the newest checkpoint, whose snapshot wrongly carries an old transaction along.
+    // The engine restores the newest checkpoint, but its snapshot wrongly contains an old transaction.
     let failed = world.restore(4, snapshots[0].clone()).await.map(|_| ()).unwrap_err();
     assert!(matches!(failed, RuntimeError::TxnExpired { txn_id, .. } if txn_id == id), "{failed}");
 
@@ -58,7 +59,7 @@ async fn a_checkpointed_transaction_whose_outcome_expired_is_loud() {
 }
 
 #[tokio::test]
-async fn a_checkpointed_transaction_that_the_coordinator_has_never_heard_of_is_loud() {
+async fn a_checkpointed_transaction_that_the_coordinator_does_not_know_is_an_error() {
     let mut world = World::start().await;
     let mut runtime = world.first().await;
     world.stop_coordinator().await;
@@ -67,7 +68,8 @@ async fn a_checkpointed_transaction_that_the_coordinator_has_never_heard_of_is_l
     runtime.write("1".into()).await.unwrap();
     let snapshot = runtime.pre_commit(checkpoint(1)).await.unwrap();
     drop(runtime);
-    // The backup has then been loaded as often as the store it replaces: its number gives nothing away, its nonce does.
+    // The backup will have been loaded as often as the store that it replaces. The load count is therefore equal, and
+    // only the nonce reveals the restore.
     world.stop_coordinator().await;
     world.config.data_dir = world.dir.path().join("backup");
     world.start_coordinator().await;
@@ -86,7 +88,7 @@ async fn a_checkpointed_transaction_that_the_coordinator_has_never_heard_of_is_l
     assert_eq!(runtime.report().unaccounted, [(client(0), id)]);
 }
 
-/// The snapshot as version 1 has it, which knows the store's number only.
+/// Converts a snapshot to version 1, which stores the load count of the coordinator's store but not the nonce.
 fn without_nonce(snapshot: &Snapshot) -> Snapshot {
     Snapshot::from_elements(snapshot.elements().iter().map(|element| {
         let bytes = element.to_bytes();
@@ -103,7 +105,7 @@ fn without_nonce(snapshot: &Snapshot) -> Snapshot {
 }
 
 #[tokio::test]
-async fn a_store_that_went_back_is_met_by_an_error() {
+async fn a_store_that_was_rolled_back_is_an_error() {
     let mut world = World::start().await;
     let runtime = world.first().await;
     world.stop_coordinator().await;
@@ -124,7 +126,7 @@ async fn a_store_that_went_back_is_met_by_an_error() {
 }
 
 #[tokio::test]
-async fn another_coordinator_is_met_by_an_error_before_anything_is_begun() {
+async fn another_coordinator_is_an_error_before_anything_is_begun() {
     let world = World::start().await;
     let files = world.dir.path().join("pending");
     let opened = world.builder().pending(FileStore::new(&files)).first_start(true).open(name(), None, []).await;
@@ -136,7 +138,7 @@ async fn another_coordinator_is_met_by_an_error_before_anything_is_begun() {
 }
 
 #[tokio::test]
-async fn restoring_an_older_checkpoint_than_the_last_committed_is_refused_naming_both() {
+async fn restoring_an_older_checkpoint_than_the_last_committed_is_rejected_naming_both() {
     let (world, _) = one_committed_one_prepared().await;
     let failed = world.restore(0, Snapshot::default()).await.map(|_| ()).unwrap_err();
     assert_eq!(
@@ -156,7 +158,7 @@ async fn restoring_an_older_checkpoint_than_the_last_committed_is_refused_naming
 }
 
 #[tokio::test]
-async fn starting_from_nothing_is_refused_once_something_was_prepared_or_committed() {
+async fn starting_without_a_checkpoint_is_rejected_once_something_was_prepared_or_committed() {
     let (world, _) = one_committed_one_prepared().await;
     let failed = world.builder().open(name(), None, []).await.map(|_| ()).unwrap_err();
     assert!(matches!(failed, RuntimeError::Rewound { restored: None, committed: Some(_), .. }), "{failed}");
@@ -172,7 +174,7 @@ async fn starting_from_nothing_is_refused_once_something_was_prepared_or_committ
 }
 
 #[tokio::test]
-async fn a_snapshot_of_a_later_checkpoint_than_the_restored_one_is_refused() {
+async fn a_snapshot_of_a_later_checkpoint_than_the_restored_one_is_rejected() {
     let (world, snapshot) = one_committed_one_prepared().await;
     let failed = world.restore(1, snapshot).await.map(|_| ()).unwrap_err();
     assert_eq!(failed.to_string(), "a snapshot of checkpoint 2 cannot belong to checkpoint 1");
@@ -201,7 +203,7 @@ async fn a_client_that_was_forgotten_is_not_known() {
 async fn a_rejected_duplicate_submission_does_not_fence_the_running_job() {
     let world = World::start().await;
     let mut healthy = world.first().await;
-    // The first duplicate meets only a prepared transaction, the others a commit too.
+    // The first duplicate finds only a prepared transaction. The others also find a commit.
     for (id, restored) in [(1, None), (2, None), (3, Some(CheckpointId::new(1)))] {
         healthy.write(id.to_string()).await.unwrap();
         healthy.pre_commit(checkpoint(id)).await.unwrap();

@@ -1,4 +1,5 @@
-//! Calls of one process that share requests, against a real coordinator: each is answered as if it were alone.
+//! Request batching against a real coordinator: calls of one process share requests, and each call gets the same
+//! response as if it were sent alone.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -33,7 +34,7 @@ async fn open(api: &CoordinatorApi, name: &ClientName) -> ratified::Epoch {
 }
 
 /// Begins, prepares and ends one transaction; every third one is aborted, every fourth has a participant.
-async fn one(api: CoordinatorApi, n: u64) -> (u64, TxnState) {
+async fn run_transaction(api: CoordinatorApi, n: u64) -> (u64, TxnState) {
     let (name, id) = caller(n);
     let epoch = Some(open(&api, &name).await);
     let participant = "p".parse().unwrap();
@@ -45,8 +46,8 @@ async fn one(api: CoordinatorApi, n: u64) -> (u64, TxnState) {
     api.begin(&name, id, &BeginRequest { epoch, participants, ..Default::default() }).await.unwrap();
     let payload = Some(Payload::new(vec![7; 40_000]));
     let request = PrepareRequest { epoch, payload, ..Default::default() };
-    let told = api.prepare(&name, id, &request).await.unwrap();
-    assert_eq!(told.payload, request.payload, "what an answer to many leaves out is asked for");
+    let prepared = api.prepare(&name, id, &request).await.unwrap();
+    assert_eq!(prepared.payload, request.payload, "what an answer to many leaves out is asked for");
     let ended = if n.is_multiple_of(3) {
         api.abort(&name, id, &AbortRequest { epoch }, None).await.unwrap()
     } else {
@@ -74,11 +75,12 @@ async fn requests(world: &World) -> Vec<(String, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_of_one_process_share_requests_and_each_has_its_own_outcome() {
     let world = World::start().await;
-    // Calls of their own: what is shared is the process.
+    // Each caller has its own `CoordinatorApi`. Batching is shared by the whole process.
     let apis: Vec<_> = (0..CALLERS).map(|_| world.api()).collect();
-    let mut callers: JoinSet<_> = apis.into_iter().zip(0..).map(|(api, n)| one(api, n)).collect();
+    let mut callers: JoinSet<_> = apis.into_iter().zip(0..).map(|(api, n)| run_transaction(api, n)).collect();
     let alone =
-        CoordinatorApi::with_options(&format!("http://{}", world.addr()), ApiOptions::default().gather(false)).unwrap();
+        CoordinatorApi::with_options(&format!("http://{}", world.addr()), ApiOptions::default().batching(false))
+            .unwrap();
     while let Some(ended) = callers.join_next().await {
         let (n, state) = ended.unwrap();
         let expected = if n.is_multiple_of(3) { Outcome::Aborted } else { Outcome::Committed };
@@ -96,7 +98,7 @@ async fn callers_of_one_process_share_requests_and_each_has_its_own_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_is_fenced_among_others_is_the_only_one_that_is() {
+async fn a_fenced_call_in_a_batch_does_not_affect_the_others() {
     let world = World::start().await;
     let api = world.api();
     let mut epochs = Vec::new();
@@ -124,13 +126,13 @@ async fn callers_that_share_requests_outlive_a_restart_of_the_coordinator() {
     let api = world.api();
     let mut callers = JoinSet::new();
     for n in 0..CALLERS {
-        callers.spawn(one(api.clone(), n));
+        callers.spawn(run_transaction(api.clone(), n));
     }
     let mut ended = vec![callers.join_next().await.unwrap().unwrap()];
     world.stop_coordinator().await;
     world.start_coordinator().await;
-    while let Some(one) = callers.join_next().await {
-        ended.push(one.unwrap());
+    while let Some(run_transaction) = callers.join_next().await {
+        ended.push(run_transaction.unwrap());
     }
     assert_eq!(ended.len() as u64, CALLERS);
     for (n, state) in ended {
@@ -140,7 +142,7 @@ async fn callers_that_share_requests_outlive_a_restart_of_the_coordinator() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_ends_leaves_nobody_of_another_one_waiting() {
+async fn dropping_one_tokio_runtime_does_not_block_calls_on_another() {
     let world = World::start().await;
     let api = world.api();
     let other = api.clone();
@@ -156,8 +158,8 @@ async fn a_runtime_that_ends_leaves_nobody_of_another_one_waiting() {
     ended.join().unwrap();
     let (name, id) = caller(2);
     let calls = [api.get(&name, id, None), api.get(&name, id, None), api.get(&name, id, None)];
-    let told = tokio::time::timeout(Duration::from_secs(30), futures_util::future::join_all(calls)).await.unwrap();
-    for told in told {
-        assert!(matches!(told, Err(ApiError::Refused(_))), "{told:?}");
+    let results = tokio::time::timeout(Duration::from_secs(30), futures_util::future::join_all(calls)).await.unwrap();
+    for result in results {
+        assert!(matches!(result, Err(ApiError::Refused(_))), "{result:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Jobs that say who they are, against a coordinator that keeps rights.
+//! Jobs that authenticate with tokens or certificates, against a coordinator that enforces permissions.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -16,19 +16,19 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-/// A table of rights, and the files of its tokens.
-struct Table {
+/// The coordinator's token file, and the files that hold the callers' tokens.
+struct TokenFile {
     dir: TempDir,
     text: String,
 }
 
-impl Table {
+impl TokenFile {
     fn new() -> Self {
         Self { dir: tempfile::tempdir().unwrap(), text: String::new() }
     }
 
-    /// Adds a caller that may do what a job of this name does. Returns the file of its token.
-    fn give(&mut self, name: &str) -> PathBuf {
+    /// Adds a caller with the permissions that a job of this name needs. Returns the path of its token.
+    fn add_caller(&mut self, name: &str) -> PathBuf {
         let file = self.dir.path().join(name);
         self.text.push_str(&issue_token(&name.parse().unwrap(), &file).unwrap());
         self.write();
@@ -61,10 +61,10 @@ async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<ratified::Epo
 
 #[tokio::test]
 async fn a_job_runs_with_the_token_of_its_sink_and_no_other() {
-    let mut table = Table::new();
+    let mut tokens = TokenFile::new();
     let sink = name().to_string();
-    let (own, other) = (table.give(&sink), table.give("other"));
-    let world = table.world().await;
+    let (own, other) = (tokens.add_caller(&sink), tokens.add_caller("other"));
+    let world = tokens.world().await;
     let open = async |api| world.builder_at(api).first_start(true).open(name(), None, []).await;
     let Err(RuntimeError::Coordinator(error)) = open(world.api()).await else { panic!("nobody knows who asks") };
     assert_eq!(error.code(), Some(Code::Unauthenticated));
@@ -76,22 +76,22 @@ async fn a_job_runs_with_the_token_of_its_sink_and_no_other() {
 
 #[tokio::test]
 async fn a_job_that_may_not_see_all_clients_of_its_sink_does_not_start() {
-    let mut table = Table::new();
-    let file = table.give("first-worker");
-    table.text = table.text.replace("\"first-worker.*\"", &format!("\"{}.0\"", name()));
-    table.write();
-    let world = table.world().await;
+    let mut tokens = TokenFile::new();
+    let file = tokens.add_caller("first-worker");
+    tokens.text = tokens.text.replace("\"first-worker.*\"", &format!("\"{}.0\"", name()));
+    tokens.write();
+    let world = tokens.world().await;
     let opened = world.builder_at(api(&world, Credential::token_file(file))).first_start(true).open(name(), None, []);
     let Err(RuntimeError::Coordinator(error)) = opened.await else { panic!("it must not start") };
     assert!(matches!(error, ApiError::PartlyHidden { call: "clients", .. }), "{error}");
 }
 
-/// Were their calls sent together, one would be judged by the rights of the other.
+/// In a shared batch, one caller's request would be checked against the other caller's permissions.
 #[tokio::test]
 async fn callers_with_different_tokens_never_share_a_request() {
-    let mut table = Table::new();
-    let files = [table.give("a"), table.give("b")];
-    let world = table.world().await;
+    let mut tokens = TokenFile::new();
+    let files = [tokens.add_caller("a"), tokens.add_caller("b")];
+    let world = tokens.world().await;
     let mut begun = JoinSet::new();
     for n in 0..64_u128 {
         let who = ["a", "b"][(n % 2) as usize];
@@ -109,29 +109,29 @@ async fn callers_with_different_tokens_never_share_a_request() {
     }
 }
 
-/// As an operator does it: the table gets to know the new token, its holder gets it, the table forgets the old one.
+/// Follows the operator's steps: add the new token to the token file, give it to the job, then remove the old token.
 #[tokio::test]
-async fn a_token_is_exchanged_without_a_failed_call() {
-    let mut table = Table::new();
-    let file = table.give("job");
-    let world = table.world().await;
+async fn a_token_is_rotated_without_a_failed_call() {
+    let mut tokens = TokenFile::new();
+    let file = tokens.add_caller("job");
+    let world = tokens.world().await;
     let (client, reloader) = ("job.0".parse().unwrap(), world.coordinator.as_ref().unwrap().reloader());
     let job = api(&world, Credential::token_file(&file));
     open(&job, &client).await.unwrap();
     let old = fs::read_to_string(&file).unwrap();
 
-    let first = table.text.clone();
-    let next = table.give("next");
-    table.text = table.text.replace("\"next\", \"next.*\"", "\"job\", \"job.*\"");
-    table.write();
+    let first = tokens.text.clone();
+    let next = tokens.add_caller("next");
+    tokens.text = tokens.text.replace("\"next\", \"next.*\"", "\"job\", \"job.*\"");
+    tokens.write();
     let known = api(&world, Credential::token_file(&next));
     while known.version().await.is_err() {
         reloader.look();
         open(&job, &client).await.unwrap();
     }
     fs::rename(&next, &file).unwrap();
-    table.text = table.text.replace(&first, "");
-    table.write();
+    tokens.text = tokens.text.replace(&first, "");
+    tokens.write();
     let removed = || api(&world, Credential::token(old.clone()));
     while removed().version().await.is_ok() {
         reloader.look();
@@ -141,18 +141,18 @@ async fn a_token_is_exchanged_without_a_failed_call() {
 }
 
 #[tokio::test]
-async fn a_job_is_known_by_its_certificate_and_takes_a_new_one_and_a_new_authority_without_a_restart() {
-    let table = Table::new();
-    let directory = table.dir.path();
-    let rights = "[[certificate]]\nname = \"job\"\nuri = \"spiffe://example/job\"\nwrite = [\"job.*\"]\n";
-    fs::write(table.file(), rights).unwrap();
+async fn a_job_authenticates_by_certificate_and_reloads_a_new_one_and_a_new_authority_without_a_restart() {
+    let tokens = TokenFile::new();
+    let directory = tokens.dir.path();
+    let permissions = "[[certificate]]\nname = \"job\"\nuri = \"spiffe://example/job\"\nwrite = [\"job.*\"]\n";
+    fs::write(tokens.file(), permissions).unwrap();
     let (old, next) = (Authority::new("old"), Authority::new("next"));
     let own = old.issue(directory, "own", &["127.0.0.1"]);
     let job = old.issue(directory, "job", &["spiffe://example/job"]);
     let ca = directory.join("ca.pem");
     old.write(&ca);
     let world = World::with(|config| {
-        config.token_file = Some(table.file());
+        config.token_file = Some(tokens.file());
         config.tls_certificate = Some(own.certificate.clone());
         config.tls_key = Some(own.key.clone());
         config.tls_client_ca = Some(ca.clone());
@@ -167,7 +167,7 @@ async fn a_job_is_known_by_its_certificate_and_takes_a_new_one_and_a_new_authori
         assert!(matches!(open(&api(untrusting), &client).await, Err(ApiError::Unanswered { .. })));
     }
     for trusting in [Tls::default().only_ca(&ca), Tls::default().add_ca(&ca)] {
-        // A busy machine may take longer to shake hands than the others are given to fail.
+        // On a busy machine, the handshake can take longer than the short deadline of the failing calls above.
         let options = ApiOptions::default().tls(trusting.identity(&job.certificate, &job.key));
         open(&CoordinatorApi::with_options(&url, options).unwrap(), &client).await.unwrap();
     }
@@ -186,14 +186,14 @@ async fn a_job_is_known_by_its_certificate_and_takes_a_new_one_and_a_new_authori
 
 #[tokio::test]
 async fn a_plain_client_commits_over_tls_with_its_token_and_no_other() {
-    let mut table = Table::new();
-    let (own, other) = (table.give("orders"), table.give("other"));
-    let directory = table.dir.path();
+    let mut tokens = TokenFile::new();
+    let (own, other) = (tokens.add_caller("orders"), tokens.add_caller("other"));
+    let directory = tokens.dir.path();
     let (authority, ca) = (Authority::new("ca"), directory.join("ca.pem"));
     let server = authority.issue(directory, "server", &["127.0.0.1"]);
     authority.write(&ca);
     let world = World::with(|config| {
-        config.token_file = Some(table.file());
+        config.token_file = Some(tokens.file());
         config.tls_certificate = Some(server.certificate.clone());
         config.tls_key = Some(server.key.clone());
     })
@@ -212,23 +212,23 @@ async fn a_plain_client_commits_over_tls_with_its_token_and_no_other() {
 
 #[tokio::test]
 async fn a_token_that_has_worked_is_retried_until_it_works_again() {
-    let mut table = Table::new();
-    table.give("other");
-    let without = table.text.clone();
-    let file = table.give("job");
-    let world = table.world().await;
+    let mut tokens = TokenFile::new();
+    tokens.add_caller("other");
+    let without = tokens.text.clone();
+    let file = tokens.add_caller("job");
+    let world = tokens.world().await;
     let (client, reloader) = ("job.0".parse().unwrap(), world.coordinator.as_ref().unwrap().reloader());
     let unused = || api(&world, Credential::token_file(&file));
     let job = unused();
     open(&job, &client).await.unwrap();
 
-    fs::write(table.file(), without).unwrap();
+    fs::write(tokens.file(), without).unwrap();
     while unused().version().await.is_ok() {
         reloader.look();
     }
     let restore = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        table.write();
+        tokens.write();
         while unused().version().await.is_err() {
             reloader.look();
         }
