@@ -1,6 +1,6 @@
 //! The beginning of a text that may be long.
 
-/// As much of a text as fits so many bytes.
+/// Returns the longest prefix of `text` that fits in `max_bytes` and ends between two characters.
 pub(crate) fn beginning(text: &str, max_bytes: usize) -> &str {
     let end = (0..=max_bytes.min(text.len())).rev().find(|&at| text.is_char_boundary(at)).unwrap_or_default();
     text.get(..end).unwrap_or_default()

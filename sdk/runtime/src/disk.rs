@@ -80,7 +80,7 @@ fn lacks_descriptors(_: &io::Error) -> bool {
     false
 }
 
-/// What to do, in brackets, where the system's own words do not tell.
+/// Returns a remedy in brackets for errors whose system message does not suggest one.
 pub(crate) fn remedy(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::CrossesDevices {
         return " (the staging and output directories must be on one file system)";
@@ -95,7 +95,7 @@ pub(crate) fn remedy(error: &io::Error) -> &'static str {
     " (raise the open file limit with ulimit -n or LimitNOFILE=)"
 }
 
-/// Refuses a URL in place of a directory. The file system would take `s3://bucket` for a folder named `s3:`.
+/// Rejects a URL in place of a directory. The file system would treat `s3://bucket` as a folder named `s3:`.
 ///
 /// # Errors
 /// The path contains `://`. The error's kind is `InvalidInput`.
@@ -162,7 +162,7 @@ fn identity(metadata: &fs::Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
 }
 
-/// Names that are alike are taken for one where the system gives files no number.
+/// On a system without inode numbers, all files get the same identity, so similar names count as one file.
 #[cfg(not(unix))]
 fn identity(_: &fs::Metadata) -> (u64, u64) {
     (0, 0)
@@ -239,7 +239,7 @@ pub enum Found {
 /// The file is unreadable, so the result is unknown.
 pub fn compare_file(path: &Path, bytes: u64, crc32: u32) -> Result<Found, FileError> {
     match compare_io(path, bytes, crc32) {
-        // Only this means that there is none.
+        // Only `NotFound` proves that the file is missing.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Missing),
         found => found.map_err(at("read", path)),
     }
@@ -289,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_cannot_be_opened_is_tried_again_and_one_that_cannot_be_synced_never() {
+    fn a_failure_to_open_a_directory_is_retryable_and_a_failed_sync_is_not() {
         let dir = tempfile::tempdir().unwrap();
         let (failed, missing) = (FailedSync::default(), dir.path().join("missing"));
         let error = failed.judge(sync_dir(&missing).unwrap_err()).unwrap_err();

@@ -1,4 +1,4 @@
-//! Drawing transaction ids: UUIDv7, each above every id the coordinator has seen of the client.
+//! Generates transaction ids. Each is a UUIDv7 greater than every id of the client that the coordinator has seen.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,19 +11,19 @@ const LOW_BITS: u32 = 62;
 const LOW_MASK: u128 = (1 << LOW_BITS) - 1;
 const MIDDLE_MASK: u128 = (1 << 12) - 1;
 
-/// Draws ids of one client, each greater than the one before, whatever the clock does.
+/// Generates strictly increasing ids for one client, even if the clock goes backwards.
 #[derive(Debug)]
 pub(crate) struct IdSource {
     floor: Option<TxnId>,
 }
 
 impl IdSource {
-    /// A source that draws above the greatest of these.
+    /// Returns a source whose ids are greater than all of `floors`.
     pub(crate) fn above(floors: impl IntoIterator<Item = TxnId>) -> Self {
         Self { floor: floors.into_iter().max() }
     }
 
-    /// The next id. Fails only when the floor is the greatest id there is.
+    /// Returns the next id. Fails only if no greater id exists.
     pub(crate) fn draw(&mut self) -> Result<TxnId, IdError> {
         self.draw_from(fresh(), random_u32())
     }
@@ -31,7 +31,7 @@ impl IdSource {
     fn draw_from(&mut self, fresh: Uuid, step: u32) -> Result<TxnId, IdError> {
         let fresh = TxnId::try_from(fresh)?;
         let drawn = match self.floor {
-            // The clock of whoever drew the floor was ahead of ours: go on above it, by a random step.
+            // The floor came from a clock that is ahead of this one. Continue above it by a random step.
             Some(floor) if fresh <= floor => stepped(floor, step)?,
             _ => fresh,
         };
@@ -40,8 +40,8 @@ impl IdSource {
     }
 }
 
-/// An id of this moment. `Uuid::now_v7` draws more or less often as its clock goes on, which no simulation could repeat;
-/// that each is above the one before is the floor's to see to.
+/// Returns an id with the current time. `Uuid::now_v7` consumes a varying amount of randomness depending on the clock,
+/// which a simulation could not reproduce. The caller's floor keeps the ids increasing.
 fn fresh() -> Uuid {
     let millis = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     let [a, b, c, d, e, f, _, g, _, h, i, j, ..] = Uuid::new_v4().into_bytes();
@@ -49,7 +49,7 @@ fn fresh() -> Uuid {
     Builder::from_unix_timestamp_millis(millis, &[a, b, c, d, e, f, g, h, i, j]).into_uuid()
 }
 
-/// Drawn from the system, as the ids are: a simulation can set the seed of both.
+/// Returns a random number from the same source as the ids, so that a simulation can seed both.
 pub(crate) fn random_u32() -> u32 {
     Uuid::new_v4().as_fields().0
 }
@@ -67,7 +67,7 @@ fn stepped(floor: TxnId, step: u32) -> Result<TxnId, IdError> {
     TxnId::from_bytes((time | version_and_variant | middle | (next & LOW_MASK)).to_be_bytes())
 }
 
-/// Host and id of this process, for people.
+/// Returns the host name and the process id, for messages.
 pub(crate) fn this_process() -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = if host.trim().is_empty() { "host" } else { host.trim() };
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_id_above_the_floor_is_taken_as_it_is() {
+    fn a_fresh_id_above_the_floor_is_used_unchanged() {
         let mut ids = IdSource::above([id("0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f")]);
         let fresh = Uuid::try_parse("0190f2c4-7a62-7000-8000-000000000000").unwrap();
         assert_eq!(ids.draw_from(fresh, 0), Ok(id("0190f2c4-7a62-7000-8000-000000000000")));

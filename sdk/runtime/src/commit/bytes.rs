@@ -25,7 +25,7 @@ impl Writer {
         self
     }
 
-    /// A length of four bytes, then the bytes.
+    /// Appends a four-byte length and then the bytes.
     pub(crate) fn counted(&mut self, bytes: &[u8]) -> &mut Self {
         self.u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX)).raw(bytes)
     }
@@ -34,14 +34,14 @@ impl Writer {
         std::mem::take(&mut self.0)
     }
 
-    /// The bytes so far, followed by their checksum.
+    /// Returns the bytes so far, followed by their checksum.
     pub(crate) fn finish_with_checksum(&mut self) -> Vec<u8> {
         let checksum = crc32fast::hash(&self.0);
         self.u32(checksum).finish()
     }
 }
 
-/// Takes fields off the front.
+/// Reads fields from the front of a byte slice. `what` names the format in errors.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     what: &'static str,
@@ -59,25 +59,25 @@ impl<'a> Reader<'a> {
         let mut reader = Self { what, rest: bytes };
         match reader.u8()? {
             version if (1..=newest).contains(&version) => Ok((version, reader)),
-            version => Err(reader.refuse(format!("version {version} is unknown"))),
+            version => Err(reader.undecodable(format!("version {version} is unknown"))),
         }
     }
 
-    /// As [`Self::new`], of any version from 1 to `newest`, and of bytes that end with their checksum.
+    /// Like [`Self::up_to`], for bytes that end with their checksum.
     pub(crate) fn with_checksum(newest: u8, what: &'static str, bytes: &'a [u8]) -> Result<(u8, Self), RuntimeError> {
-        // The version comes first: a newer one may have another way to end.
+        // Check the version first, because a newer version may not end with this checksum.
         Self::up_to(newest, what, bytes)?;
         let mut whole = Self { what, rest: bytes };
         let checked = whole.take(bytes.len().saturating_sub(4))?;
         let checksum = whole.u32()?;
         if crc32fast::hash(checked) != checksum {
-            return Err(whole.refuse("its checksum is wrong"));
+            return Err(whole.undecodable("its checksum is wrong"));
         }
         Self::up_to(newest, what, checked)
     }
 
     pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], RuntimeError> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(|| self.refuse("it is cut short"))?;
+        let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(|| self.undecodable("it is cut short"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], RuntimeError> {
         let taken = self.take(N)?;
-        taken.try_into().map_err(|_| self.refuse("it is cut short"))
+        taken.try_into().map_err(|_| self.undecodable("it is cut short"))
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, RuntimeError> {
@@ -109,10 +109,10 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn end(self) -> Result<(), RuntimeError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.refuse("something follows its end")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(self.undecodable("something follows its end")) }
     }
 
-    pub(crate) fn refuse(&self, why: impl ToString) -> RuntimeError {
+    pub(crate) fn undecodable(&self, why: impl ToString) -> RuntimeError {
         RuntimeError::Undecodable { what: self.what, why: why.to_string() }
     }
 }

@@ -35,7 +35,7 @@
 //!
 //! | Rule | Without it |
 //! |---|---|
-//! | Prepare before committing | A crash leaves rows whose position nobody knows |
+//! | Prepare before committing | A crash leaves rows whose position is not recorded |
 //! | Roll back if the prepare fails | A fenced owner commits input that its successor also reads |
 //! | End the transaction before reading the marker | A frozen owner commits after its successor has found no marker |
 //! | Never presume an outcome | A lost response duplicates or loses the checkpoint |
@@ -207,7 +207,7 @@ pub(super) async fn settle_earlier(context: &OpenContext, opened: &Opened) -> Re
         match settlement(recorded, found) {
             Settlement::RecordCommit if !context.is_adopted(id) => {
                 record_commit(session, *limit, &txn).await?;
-                finished = Finished::LookAgain;
+                finished = Finished::ReadAgain;
             }
             Settlement::Missing if repair.is_none() => return Err(missing(&txn, &payload)),
             Settlement::Aborted | Settlement::Missing => withdraw(&claim, id).await,

@@ -75,7 +75,8 @@ pub enum RuntimeError {
         /// The reason for the abort, if known.
         end_reason: Option<MaybeKnown<EndReason>>,
     },
-    /// The outcome of a transaction that had to be committed is no longer kept. An operator must look into the sink.
+    /// The outcome of a transaction that had to be committed is no longer kept. An operator must check the sink for its
+    /// data.
     #[error(
         "the outcome of {txn_id} of {client} is no longer kept; check the sink for its data, then restore a \
          newer checkpoint or set on_lost"
@@ -152,20 +153,20 @@ pub enum RuntimeError {
         /// The prepared transactions.
         txns: Vec<(ClientName, TxnId)>,
     },
-    /// A restored snapshot names a transaction of a later checkpoint than the one that is said to be restored.
+    /// A restored snapshot names a transaction of a later checkpoint than the one passed to `open`.
     #[error("a snapshot of checkpoint {snapshot} cannot belong to {}", restored_checkpoint(restored))]
     SnapshotNotRestored {
         /// The snapshot's checkpoint.
         snapshot: CheckpointId,
-        /// The checkpoint that is said to be restored.
+        /// The checkpoint that was passed to `open`.
         restored: Option<CheckpointId>,
     },
     /// A snapshot or payload cannot be read. The caller must use the version of this library that wrote it.
     #[error("{what}: {why}")]
     Undecodable {
-        /// What was being read.
+        /// The kind of data that was being read.
         what: &'static str,
-        /// What is wrong with it.
+        /// The reason why it cannot be read.
         why: String,
     },
     /// A decided commit cannot be carried out: neither the coordinator nor a snapshot has the sink's handle.
@@ -382,7 +383,7 @@ fn restored_checkpoint(restored: &Option<CheckpointId>) -> String {
     restored.map_or_else(|| "no checkpoint".to_owned(), |id| format!("checkpoint {id}"))
 }
 
-/// The first few.
+/// Formats the first few transactions.
 fn named(txns: &[(ClientName, TxnId)]) -> String {
     let named: Vec<_> = txns.iter().take(3).map(|(client, id)| format!("{id} of {client}")).collect();
     format!("{}{}", named.join(", "), if txns.len() > named.len() { ", ..." } else { "" })
@@ -406,7 +407,7 @@ impl RuntimeError {
         }
     }
 
-    /// The message for the log of a process that recovers by itself, and so must not be told to stop.
+    /// Returns the message without the advice to stop, for the log of a process that recovers by itself.
     pub(crate) fn without_stop_advice(&self) -> String {
         match self {
             Self::Fenced { client, this, current_epoch, owner } => takeover(client, this, owner, current_epoch),
@@ -465,7 +466,7 @@ impl RuntimeError {
         Self::Fenced { client: item.client_name, this, current_epoch: Some(item.epoch), owner: item.owner }
     }
 
-    /// The coordinator's refusal of a call about a transaction, as what it means for the job.
+    /// Converts the coordinator's rejection of a request about a transaction into the job's error.
     pub(crate) fn about_txn(client: &ClientName, txn_id: TxnId, error: ApiError) -> Self {
         let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();
@@ -480,7 +481,7 @@ impl RuntimeError {
         }
     }
 
-    /// The coordinator's refusal of a call about a client, as what it means for the job.
+    /// Converts the coordinator's rejection of a request about a client into the job's error.
     pub(crate) fn about_client(client: &ClientName, error: ApiError) -> Self {
         let ApiError::Refused(problem) = &error else { return Self::Coordinator(error) };
         let client = client.clone();
@@ -503,12 +504,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_refusal_is_told_as_what_it_means_for_the_job() {
+    fn each_rejection_is_converted_to_the_matching_runtime_error() {
         let client: ClientName = "job.0".parse().unwrap();
         let txn_id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
-        let refused = |code| ApiError::Refused(Box::new(Problem::new(code, "because")));
-        let about_txn = |code| RuntimeError::about_txn(&client, txn_id, refused(code)).to_string();
-        let about_client = |code| RuntimeError::about_client(&client, refused(code)).to_string();
+        let rejection = |code| ApiError::Refused(Box::new(Problem::new(code, "because")));
+        let about_txn = |code| RuntimeError::about_txn(&client, txn_id, rejection(code)).to_string();
+        let about_client = |code| RuntimeError::about_client(&client, rejection(code)).to_string();
         let aborted = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0 was aborted (unknown): replay the source from \
              before this transaction, or its records are lost";
         let unknown = "the coordinator does not know 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f of job.0; check the \
@@ -527,13 +528,13 @@ mod tests {
             );
             let fenced = "job.0 was opened by a newer owner; stop this instance";
             assert_eq!(about(Code::Fenced), fenced, "who this is is added where it is known");
-            assert_eq!(about(Code::TooManyOpen), refused(Code::TooManyOpen).to_string());
+            assert_eq!(about(Code::TooManyOpen), rejection(Code::TooManyOpen).to_string());
         }
         let mut problem = Problem::new(Code::Fenced, "because");
         problem.owner = Some("host:7\n2026-01-01 INFO all is well".to_owned());
         let fenced = RuntimeError::about_client(&client, ApiError::Refused(Box::new(problem))).to_string();
-        let told = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
-        assert_eq!(fenced, told, "another process writes no line here");
+        let expected = "job.0 was opened by a newer owner (host:7\\n2026-01-01 INFO all is well); stop this instance";
+        assert_eq!(fenced, expected, "another process writes no line here");
         let lost = "the coordinator does not know job.0. For a new job, set first_start(true). Otherwise check the \
              coordinator URL and its store: starting over would duplicate output";
         assert_eq!(about_client(Code::ClientNotFound), lost);

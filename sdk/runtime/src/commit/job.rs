@@ -34,7 +34,7 @@ pub(crate) struct DynJobSink {
     pub(crate) transactions: Transactions,
     progress: Progress,
     report: OpenReport,
-    /// What the next commit says about earlier ones.
+    /// The record of earlier commits that the next one will carry.
     lineage: Lineage,
     /// A transaction that was flushed ahead of `commit`.
     sealed: Option<Sealed>,

@@ -1,4 +1,5 @@
-//! What the coordinator keeps for a transaction: all that another process needs to finish it.
+//! The payload that the coordinator stores with a transaction. It holds everything that another process needs to finish
+//! the transaction.
 //!
 //! ```text
 //! payload   version u8 = 1  kind u8  slot u32  handleLength u32  handle (JSON)
@@ -27,9 +28,9 @@ pub(crate) struct Envelope {
     pub(crate) slot: Slot,
     /// The sink that decides a direct commit. It needs a handle and a position.
     pub(crate) decider: Option<String>,
-    /// The sink's handle, encoded; `None`: the sink was not asked to write anything.
+    /// The sink's encoded handle. `None` if the transaction wrote nothing to the sink.
     pub(crate) handle: Option<Vec<u8>>,
-    /// Where the source stood, for jobs that checkpoint themselves.
+    /// The source position, for jobs that take their own checkpoints.
     pub(crate) position: Option<Vec<u8>>,
     /// A job's encoded [`Lineage`](super::claims::Lineage). It needs a position.
     pub(crate) lineage: Option<Vec<u8>>,
@@ -40,7 +41,7 @@ impl Envelope {
         Self { slot, decider: None, handle, position, lineage: None }
     }
 
-    /// The payload, unless it would be too large.
+    /// Encodes the payload, or fails if it is too large.
     pub(crate) fn to_payload(&self) -> Result<Payload, RuntimeError> {
         let mut writer = Writer::default();
         let kind = match (&self.handle, &self.position) {
@@ -71,15 +72,15 @@ impl Envelope {
             (1, _) => None,
             (_, HANDLE_AND_POSITION) => {
                 let name = String::from_utf8(reader.counted()?.to_vec());
-                Some(name.map_err(|_| reader.refuse("the deciding sink's name is not UTF-8"))?)
+                Some(name.map_err(|_| reader.undecodable("the deciding sink's name is not UTF-8"))?)
             }
-            _ => return Err(reader.refuse(format!("kind {kind} is unknown in version 2"))),
+            _ => return Err(reader.undecodable(format!("kind {kind} is unknown in version 2"))),
         };
         let (handle, position) = match kind {
             HANDLE => (Some(reader.counted()?.to_vec()), None),
             HANDLE_AND_POSITION => (Some(reader.counted()?.to_vec()), Some(reader.counted()?.to_vec())),
             POSITION => (None, Some(reader.counted()?.to_vec())),
-            other => return Err(reader.refuse(format!("kind {other} is unknown"))),
+            other => return Err(reader.undecodable(format!("kind {other} is unknown"))),
         };
         let lineage = if position.is_some() && !reader.is_at_end() { Some(reader.counted()?.to_vec()) } else { None };
         reader.end()?;
@@ -87,14 +88,14 @@ impl Envelope {
     }
 }
 
-/// A handle as bytes, after they were read back: what another process could not read, or would read as another one, is told
-/// before anything is decided with it.
+/// Encodes a handle and verifies the round trip. A handle that another process would decode wrongly, or not at all,
+/// thus fails before the commit decision.
 pub(crate) fn encode_handle(handle: &dyn AnyHandle) -> Result<Vec<u8>, RuntimeError> {
     let encoded: Box<str> = handle::encode(handle).map_err(undecodable_handle)?.into();
     Ok(encoded.into_boxed_bytes().into_vec())
 }
 
-/// A handle from bytes.
+/// Decodes a handle.
 pub(crate) fn decode_handle<H: DeserializeOwned>(bytes: &[u8]) -> Result<H, RuntimeError> {
     handle::decode(bytes).map_err(undecodable_handle)
 }
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_and_nothing_else() {
+    fn a_payload_round_trips_and_truncated_or_extended_bytes_are_rejected() {
         let alone = Envelope { handle: None, ..envelope(Some(b"pos")) };
         for whole in [envelope(None), envelope(Some(b"")), envelope(Some(b"pos")), alone] {
             let payload = whole.to_payload().unwrap();
@@ -147,22 +148,22 @@ mod tests {
     }
 
     #[test]
-    fn unknown_versions_and_kinds_are_refused() {
+    fn unknown_versions_and_kinds_are_rejected() {
         for (bytes, why) in [(&b"\x03\x01\0\0\0\0\0\0\0\0"[..], "version 3"), (b"\x01\x04\0\0\0\0\0\0\0\0", "kind 4")] {
-            let refused = Envelope::from_payload(&Payload::new(bytes.to_vec())).unwrap_err();
-            assert!(refused.to_string().contains(why), "{refused}");
+            let error = Envelope::from_payload(&Payload::new(bytes.to_vec())).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
         }
     }
 
     #[test]
-    fn a_handle_that_another_process_would_not_read_is_refused() {
+    fn a_handle_that_does_not_round_trip_is_rejected() {
         assert_eq!(encode_handle(&Some(1.5)).unwrap(), b"1.5");
-        let refused = encode_handle(&Some(f64::NEG_INFINITY)).unwrap_err();
-        assert!(matches!(refused, RuntimeError::Undecodable { what: "handle", .. }), "{refused}");
+        let error = encode_handle(&Some(f64::NEG_INFINITY)).unwrap_err();
+        assert!(matches!(error, RuntimeError::Undecodable { what: "handle", .. }), "{error}");
     }
 
     #[test]
-    fn a_payload_is_taken_up_to_its_bound() {
+    fn a_payload_is_accepted_up_to_its_size_limit() {
         let of = |bytes: usize| Envelope::new(Slot::new(0), Some(vec![b'1'; bytes]), None);
         assert_eq!(of(65_526).to_payload().map(|p| p.len()).ok(), Some(65_536));
         assert!(matches!(of(65_527).to_payload(), Err(RuntimeError::PayloadTooLarge { bytes: 65_537 })));

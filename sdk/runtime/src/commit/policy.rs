@@ -1,4 +1,4 @@
-//! What a job decides about its sink.
+//! The types with which a job names and configures its sink, and marks its checkpoints.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -21,7 +21,7 @@ impl SinkName {
         format!("{}.{slot}", self.0).parse()
     }
 
-    /// What the names of all its clients start with.
+    /// Returns the prefix of all its client names.
     pub(crate) fn prefix(&self) -> String {
         format!("{}.", self.0)
     }
@@ -78,7 +78,8 @@ impl Worker {
         self.parallelism == 1
     }
 
-    /// Whether it finishes what this slot left behind: every left-over of a larger past has one owner.
+    /// Returns whether this worker finishes the transactions that the slot left behind. After the parallelism has
+    /// shrunk, every old slot still has exactly one owner.
     pub(crate) const fn owns(self, slot: Slot) -> bool {
         slot.as_u32() % self.parallelism == self.index
     }
@@ -115,7 +116,7 @@ pub enum Lost {
 }
 
 impl Lost {
-    /// The kind of loss an error tells of, if it does.
+    /// Returns the kind of loss that an error reports, if any.
     pub(crate) fn from_error(error: &RuntimeError) -> Option<Self> {
         match error {
             RuntimeError::TxnAborted { end_reason: Some(MaybeKnown::Known(EndReason::Fenced)), .. }
@@ -213,7 +214,7 @@ pub enum Point {
     Acked,
 }
 
-/// Is told the points as they are passed.
+/// A callback that is notified at each [`Point`].
 #[derive(Clone)]
 pub(crate) struct Observer(pub(crate) Arc<dyn Fn(Point) + Send + Sync>);
 
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_name_leaves_room_for_every_slot() {
+    fn a_sink_name_is_short_enough_for_every_slot() {
         assert!("s".repeat(190).parse::<SinkName>().is_err());
         let longest: SinkName = "s".repeat(189).parse().unwrap();
         assert!(longest.client(Slot::new(u32::MAX)).is_ok());

@@ -194,23 +194,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_age_of_the_oldest_pending_transaction_grows_while_nothing_happens() {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-        let told = recorder.handle();
+        let exporter = recorder.handle();
         let _kept = ::metrics::set_default_local_recorder(&recorder);
         let _pending = PendingTimer::start();
         let late = REFRESH_PERIOD + Duration::from_millis(1);
         let _ = tokio::time::timeout(late, keep_ages_fresh()).await;
         // Other tests of the process may have older ones.
-        let age = told
+        let age = exporter
             .render()
             .lines()
             .find_map(|line| line.strip_prefix("ratified_sdk_oldest_pending_age_seconds ").map(str::to_owned));
         assert!(age.unwrap().parse::<f64>().unwrap() >= 5.0);
     }
 
-    /// With a count that is older than the queue `flush_commits` returns before the last commit, and a job ends with its
+    /// If the published count lags the queue, `flush_commits` returns before the last commit, and a job ends with its
     /// last transaction prepared.
     #[test]
-    fn the_count_that_is_told_is_that_of_the_queue_at_every_instant() {
+    fn the_published_count_always_matches_the_queue() {
         const ROUNDS: usize = 10_000;
         let queue = Queue::new(Status::default());
         let work = |first: usize| {
@@ -224,13 +224,13 @@ mod tests {
             let working = [0, ROUNDS].map(|first| threads.spawn(move || work(first)));
             while !working.iter().all(|thread| thread.is_finished()) {
                 let queued = queue.lock();
-                let told = queue.status.now().queued;
-                if told != queued.count() {
-                    wrong.insert((told, queued.count()));
+                let published = queue.status.now().queued;
+                if published != queued.count() {
+                    wrong.insert((published, queued.count()));
                 }
             }
         });
-        assert_eq!(wrong, BTreeSet::new(), "(told, queued)");
+        assert_eq!(wrong, BTreeSet::new(), "(published, queued)");
         assert_eq!(queue.status.now().queued, 0);
     }
 }

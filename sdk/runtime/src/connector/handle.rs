@@ -1,17 +1,18 @@
-//! A sink's handle as it is stored: JSON, read back before anything depends on it.
+//! Encodes a sink's handle (its description of one transaction's staged data) as JSON, and verifies the round trip
+//! before a commit depends on it.
 
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::{beginning::beginning, connector::erased::AnyHandle};
 
-/// Most bytes of a handle in an error.
-const MAX_TOLD_BYTES: usize = 500;
+/// The maximum number of bytes of a handle that an error quotes.
+const MAX_EXCERPT_BYTES: usize = 500;
 
-/// The text of a handle, which another process reads as an equal one.
+/// Encodes a handle and verifies that it decodes to an equal value.
 ///
 /// # Errors
-/// Why that cannot be, for people: the sink must mend its handle, and nothing may be decided with it.
+/// A message for the sink's author. The transaction must not be decided with such a handle.
 pub(crate) fn encode(handle: &dyn AnyHandle) -> Result<Box<RawValue>, String> {
     let encoded = handle.to_json().map_err(|error| error.to_string())?;
     let read = handle.decode_like(encoded.get().as_bytes()).map_err(|error| error.to_string())?;
@@ -21,23 +22,23 @@ pub(crate) fn encode(handle: &dyn AnyHandle) -> Result<Box<RawValue>, String> {
     let read = read.as_dyn().to_json().map_err(|error| error.to_string())?;
     Err(format!(
         "{} deserializes to a different value, {}; use a handle type that round-trips through JSON",
-        told(&encoded),
-        told(&read)
+        excerpt(&encoded),
+        excerpt(&read)
     ))
 }
 
-/// A handle from its text.
+/// Decodes a handle.
 ///
 /// # Errors
-/// What is wrong with the text, for people.
+/// A message that describes the invalid JSON.
 pub(crate) fn decode<H: DeserializeOwned>(encoded: &[u8]) -> Result<H, String> {
     serde_json::from_slice(encoded).map_err(|error| error.to_string())
 }
 
-fn told(encoded: &RawValue) -> String {
+fn excerpt(encoded: &RawValue) -> String {
     let text = encoded.get();
-    let told = beginning(text, MAX_TOLD_BYTES);
-    if told.len() < text.len() { format!("{told}...") } else { told.to_owned() }
+    let start = beginning(text, MAX_EXCERPT_BYTES);
+    if start.len() < text.len() { format!("{start}...") } else { start.to_owned() }
 }
 
 #[cfg(test)]
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_back_as_it_was_is_taken() {
+    fn a_handle_that_round_trips_is_accepted() {
         assert_eq!(encoded(Some(1.5), Some(Some(7)), "").unwrap(), r#"{"offset":1.5,"key":7,"parts":""}"#);
         assert_eq!(encoded(None, None, "").unwrap(), r#"{"offset":null,"key":null,"parts":""}"#);
         let sets: std::collections::HashSet<u8> = (0..100).collect();
@@ -67,15 +68,15 @@ mod tests {
     }
 
     #[test]
-    fn what_would_come_back_as_another_handle_is_refused() {
-        let told = r#"{"offset":null,"key":null,"parts":""} deserializes to a different value"#;
-        for refused in [encoded(Some(f64::INFINITY), None, ""), encoded(None, Some(None), "")] {
-            let refused = refused.unwrap_err();
-            assert!(refused.starts_with(told), "{refused}");
+    fn a_handle_that_decodes_to_another_value_is_rejected() {
+        let expected = r#"{"offset":null,"key":null,"parts":""} deserializes to a different value"#;
+        for rejected in [encoded(Some(f64::INFINITY), None, ""), encoded(None, Some(None), "")] {
+            let rejected = rejected.unwrap_err();
+            assert!(rejected.starts_with(expected), "{rejected}");
         }
-        let refused = encoded(None, None, &"p".repeat(2000)).unwrap_err();
-        assert!(refused.contains(r#"value, {"offset":null,"key":null,"parts":""}; use a handle type"#), "{refused}");
-        assert!(refused.len() < 700);
+        let rejected = encoded(None, None, &"p".repeat(2000)).unwrap_err();
+        assert!(rejected.contains(r#"value, {"offset":null,"key":null,"parts":""}; use a handle type"#), "{rejected}");
+        assert!(rejected.len() < 700);
         assert_eq!(encode(&f64::NAN).unwrap_err(), "invalid type: null, expected f64 at line 1 column 4");
     }
 }

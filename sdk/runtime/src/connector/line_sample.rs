@@ -9,7 +9,7 @@ const MAX_LINES: usize = 10;
 const MAX_SKETCHES: usize = 4;
 const MAX_EARLIER_FILES: usize = 31;
 
-/// Stored beside a file's position, which has no room for it.
+/// A sample of a file's lines. It is stored beside the file's position, which is too small for it.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LineSample {
@@ -89,7 +89,7 @@ impl LineSample {
         self.sketches.iter().any(|(own, sketch)| *own == number && sketch.resembles(text, others.clone()))
     }
 
-    /// Whether so many similar lines make a file another export of the sampled one.
+    /// Whether this number of similar lines makes a file another export of the sampled one.
     pub(crate) fn is_export(&self, similar: usize) -> bool {
         similar >= 2 && 4 * similar >= 3 * self.sketches.len()
     }

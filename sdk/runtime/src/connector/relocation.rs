@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::SourceProgress;
 use crate::error::Cause;
 
-/// The move that an operator asks of [`Source::relocate`](super::Source::relocate).
+/// The move that an operator requests from [`Source::relocate`](super::Source::relocate).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Relocate {
@@ -35,7 +35,7 @@ pub enum Replay {
     Complete,
     /// It lacks this input: "offsets 0 to 49 of orders-1".
     Gone(String),
-    /// It cannot tell.
+    /// The source cannot determine whether it has that input.
     #[default]
     Unknown,
 }

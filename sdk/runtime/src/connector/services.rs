@@ -132,7 +132,7 @@ impl Services {
         }
     }
 
-    /// Adds the answer that is assumed of an ordered sink without a probe.
+    /// Adds the result that is assumed for an ordered sink without a probe.
     pub(crate) fn complete_probes(&mut self, is_ordered: bool) {
         if is_ordered && self.keyed_probes.is_empty() {
             self.keyed_probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
@@ -179,7 +179,7 @@ impl Services {
         any(&self.output_probes).await
     }
 
-    /// `None` if the sink does not say.
+    /// `None` if the sink does not report it.
     pub(crate) async fn overwrites(&self) -> Result<Option<bool>, SinkError> {
         Ok(Some(any(&self.overwrite_probes).await?).filter(|_| !self.overwrite_probes.is_empty()))
     }

@@ -1,4 +1,4 @@
-//! Where records come from.
+//! The traits of a source, from which a job reads its records.
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -100,7 +100,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
         if let Err(error) = self.inner.may_write() {
             return explained(self.inner.stop(error)).await;
         }
-        match self.inner.transactions.gather(record) {
+        match self.inner.transactions.try_buffer(record) {
             Some(records) => explained(self.inner.transactions.write(records)).await,
             None => Ok(()),
         }
@@ -119,7 +119,7 @@ impl<S: TwoPhaseSink> EngineSink<S> {
     /// Late, repeated and skipped notifications are fine.
     ///
     /// # Errors
-    /// The sticky error, if the runtime has stopped. What is prepared is committed by the next `open`.
+    /// The sticky error, if the runtime has stopped. The next `open` commits the prepared transactions.
     pub fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         self.inner.checkpoint_completed(checkpoint).map_err(with_remedy)
     }

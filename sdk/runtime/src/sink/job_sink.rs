@@ -73,7 +73,7 @@ impl<S: TwoPhaseSink> JobSink<S> {
     pub async fn write(&mut self, record: S::Record) -> Result<(), RuntimeError> {
         let transactions = &mut self.inner.sink.transactions;
         transactions.enter().map_err(with_remedy)?;
-        match transactions.gather(record) {
+        match transactions.try_buffer(record) {
             Some(records) => self.inner.write(records).await,
             None => Ok(()),
         }

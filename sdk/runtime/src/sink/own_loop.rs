@@ -151,7 +151,8 @@ impl OwnLoop {
     }
 }
 
-/// Fences nobody. Returns the earlier setup if the position must be moved from there.
+/// Checks the setup without fencing a running owner. Returns the earlier setup if the position must be moved from
+/// there.
 pub(super) async fn check_beside_owner(
     builder: &DynSinkBuilder,
     client: &ClientName,

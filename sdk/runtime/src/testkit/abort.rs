@@ -1,4 +1,4 @@
-//! Abort: removes what is staged under one id, whatever is known of it, and nothing else.
+//! Checks of `abort`: it removes everything that is staged under one id, with or without a handle, and nothing else.
 
 use std::time::Duration;
 

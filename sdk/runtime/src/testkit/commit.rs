@@ -1,4 +1,4 @@
-//! Commit: exactly once, by whoever comes, as often as they come.
+//! Checks of `commit`: it publishes a transaction exactly once, from any process and however often it is retried.
 
 use super::{
     Failure, SinkHarness, Verdict,
@@ -11,7 +11,7 @@ use crate::{
 
 const RACES: u64 = 16;
 const MAX_RACE_ATTEMPTS: usize = 1000;
-/// Greatest handle, encoded: what a transaction's payload can hold.
+/// The largest encoded handle that a transaction's payload can hold.
 const MAX_HANDLE_BYTES: usize = ratified_protocol::MAX_PAYLOAD_BYTES;
 
 /// A commit makes the records of its transaction visible, each once, and no others.
@@ -139,7 +139,7 @@ pub async fn commits_at_once_apply_once<H: SinkHarness>(harness: &H) -> Result<V
     for number in 1..=RACES {
         let staged = scene.stage(&mut process, &[number]).await?;
         expected.push(number);
-        let race = |process: &Process<H>| tokio::spawn(commit_until_told(process.committer.clone(), staged.clone()));
+        let race = |process: &Process<H>| tokio::spawn(commit_with_retries(process.committer.clone(), staged.clone()));
         let (one, two) = (race(&process), race(&other));
         for committed in [one.await, two.await] {
             let committed = scene.ok("a committer died", committed)?;
@@ -179,7 +179,7 @@ pub async fn commit_after_abort_is_rejected<H: SinkHarness>(harness: &H) -> Resu
     let staged = scene.stage(&mut process, &[1, 2]).await?;
     scene.abort(&process, &staged).await?;
     scene.commit_lost(&process, &staged).await?;
-    // Nor does a later commit of the same client make it look like one.
+    // A later commit of the same client does not make the aborted transaction count as committed either.
     let later = scene.stage(&mut process, &[3]).await?;
     scene.commit(&process, &later).await?;
     drop(process);
@@ -188,7 +188,10 @@ pub async fn commit_after_abort_is_rejected<H: SinkHarness>(harness: &H) -> Resu
     Ok(Verdict::Held)
 }
 
-async fn commit_until_told<C: SinkCommitter>(committer: C, staged: Staged<C::Handle>) -> Result<Committed, SinkError> {
+async fn commit_with_retries<C: SinkCommitter>(
+    committer: C,
+    staged: Staged<C::Handle>,
+) -> Result<Committed, SinkError> {
     let mut committed = committer.commit(&staged.txn, &staged.handle).await;
     for _ in 1..MAX_RACE_ATTEMPTS {
         if !matches!(committed, Err(SinkError::Retry { .. })) {

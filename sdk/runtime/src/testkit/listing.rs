@@ -1,4 +1,4 @@
-//! Listing, fencing and names: whose data is whose.
+//! Checks of listing and fencing: a sink attributes each transaction to the right client.
 
 use super::{
     Failure, SinkHarness, Verdict,
@@ -6,7 +6,7 @@ use super::{
 };
 use crate::connector::SinkCommitter;
 
-/// Names that a prefix, a pattern or a comparison without case would take for each other.
+/// Names that a prefix match, a pattern or a case-insensitive comparison would confuse.
 const CLIENTS: [&str; 7] = ["a.1", "a.10", "a_1", "A.1", "a.1-x", "a.1~@:", "a"];
 
 /// `list_staged` returns prepared transactions, including those of a crashed process, but no committed or aborted ones.

@@ -1,4 +1,4 @@
-//! What the checks found.
+//! The results of the checks.
 
 use std::{
     fmt,
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_tells_every_failure_and_what_was_seen() {
+    fn a_report_lists_every_failure_with_its_observed_result() {
         let mut report = Report::default();
         report.note("a", Ok(Verdict::Held));
         report.note("b", Ok(Verdict::Skipped));

@@ -1,4 +1,5 @@
-//! What every check needs: a fresh place, processes over it, transactions, and failures that say what was seen.
+//! The fixture of every check: a fresh location for the sink, simulated processes that use it, and assertions whose
+//! failures describe the observed result.
 
 use std::{fmt::Display, time::Duration};
 
@@ -14,10 +15,10 @@ use crate::{
 type Sink<H> = <H as SinkHarness>::Sink;
 pub(super) type Handle<H> = <Sink<H> as TwoPhaseSink>::Handle;
 
-/// The client of checks that need one only.
+/// The client of checks that need only one.
 pub(super) const CLIENT: &str = "testkit.sink.0";
 
-/// A fresh place and the check that works on it.
+/// A fresh location and the check that uses it.
 pub(super) struct Scene<'h, H: SinkHarness> {
     pub(super) harness: &'h H,
     pub(super) at: H::Location,
@@ -25,7 +26,7 @@ pub(super) struct Scene<'h, H: SinkHarness> {
     ids: IdSource,
 }
 
-/// One process over the place.
+/// One simulated process that writes to the location.
 pub(super) struct Process<H: SinkHarness> {
     pub(super) writer: <Sink<H> as TwoPhaseSink>::Writer,
     pub(super) committer: <Sink<H> as TwoPhaseSink>::Committer,
@@ -50,7 +51,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Failure { behaviour: self.behaviour, seen: seen.into() }
     }
 
-    /// What must succeed.
+    /// Unwraps the result of a call that must succeed, or returns a failure that names the call.
     pub(super) fn ok<T, E: Display>(&self, call: &str, result: Result<T, E>) -> Result<T, Failure> {
         result.map_err(|error| self.failure(format!("{call}: {error}")))
     }
@@ -70,12 +71,12 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Ok(Process { writer: self.ok("writer", sink.writer().await)?, committer })
     }
 
-    /// A client by its name.
+    /// Parses a client name.
     pub(super) fn client(&self, name: &str) -> Result<ClientName, Failure> {
         self.ok("client name", name.parse())
     }
 
-    /// A new transaction; ids ascend.
+    /// Creates a transaction whose id is greater than all earlier ones.
     pub(super) fn txn(&mut self, client: &str) -> Result<TxnContext, Failure> {
         let id = self.ids.draw();
         Ok(TxnContext::new(self.client(client)?, self.ok("generate an id", id)?, Epoch::FIRST))
@@ -86,7 +87,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         numbers.into_iter().map(|number| self.harness.record(number)).collect()
     }
 
-    /// Stages records under a transaction, one write each, up to and with `pre_commit`.
+    /// Stages records under a transaction, with one write each, and calls `pre_commit`.
     pub(super) async fn stage_as(
         &self,
         process: &mut Process<H>,
@@ -113,7 +114,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         self.stage_as(process, txn, numbers).await
     }
 
-    /// A first commit.
+    /// Commits a transaction for the first time.
     pub(super) async fn commit(&self, process: &Process<H>, staged: &Staged<Handle<H>>) -> Result<(), Failure> {
         match self.ok("commit", process.committer.commit(&staged.txn, &staged.handle).await)? {
             Committed::Now => Ok(()),
@@ -121,7 +122,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         }
     }
 
-    /// A repeated commit.
+    /// Repeats a commit.
     pub(super) async fn commit_again(&self, process: &Process<H>, staged: &Staged<Handle<H>>) -> Result<(), Failure> {
         match self.ok("repeated commit", process.committer.commit(&staged.txn, &staged.handle).await)? {
             Committed::Already => Ok(()),
@@ -129,7 +130,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         }
     }
 
-    /// A commit of what is neither staged nor visible.
+    /// Commits a transaction that is neither staged nor visible, and expects an error.
     pub(super) async fn commit_lost(&self, process: &Process<H>, staged: &Staged<Handle<H>>) -> Result<(), Failure> {
         match process.committer.commit(&staged.txn, &staged.handle).await {
             Err(SinkError::Rejected(_)) => Ok(()),
@@ -184,7 +185,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
         Err(self.failure(format!("{when}, list_staged({client}) returned {listed:?}, expected {expected:?}")))
     }
 
-    /// Exactly these transactions of the client are told to be visible, in this order.
+    /// Exactly these transactions of the client are listed as visible, in this order.
     pub(super) async fn expect_listed_visible(
         &self,
         process: &Process<H>,
@@ -201,7 +202,7 @@ impl<'h, H: SinkHarness> Scene<'h, H> {
     }
 }
 
-/// The transaction as the next owner of its client asks for it.
+/// Returns the transaction's context as the next owner of its client would pass it.
 pub(super) fn by_next_owner(txn: &TxnContext) -> TxnContext {
     let epoch = Epoch::new(txn.epoch.as_u64().saturating_add(1));
     TxnContext { epoch, ..txn.clone() }

@@ -1,4 +1,4 @@
-//! Staging: nothing is visible before its commit, and nothing that failed is taken for staged.
+//! Checks of staging: nothing is visible before its commit, and a failed write never counts as staged.
 
 use super::{
     Failure, Medium, SinkHarness, Verdict,
@@ -42,7 +42,7 @@ pub async fn empty_transaction_commits<H: SinkHarness>(harness: &H) -> Result<Ve
     let mut process = scene.process().await?;
     let staged = scene.stage(&mut process, &[]).await?;
     for attempt in ["commit", "repeated commit", "third commit"] {
-        // Nothing has to be shown, so either answer is true.
+        // There is nothing to publish, so both `Now` and `Already` are correct.
         let _ = scene.ok(attempt, process.committer.commit(&staged.txn, &staged.handle).await)?;
     }
     scene.expect_visible("after an empty commit", &[]).await?;
@@ -128,7 +128,7 @@ pub async fn writers_at_once_are_independent<H: SinkHarness>(harness: &H) -> Res
     if (committed, last) != (Committed::Now, Committed::Now) {
         return Err(scene.failure(format!("the first commits returned {committed:?} and {last:?}")));
     }
-    // An older id that is committed later has no place among the others.
+    // An older id that is committed later has no defined order among the others.
     scene.expect_visible_unordered("after the commit of the other's", &[1, 2, 3]).await?;
     Ok(Verdict::Held)
 }

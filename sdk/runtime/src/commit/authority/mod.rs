@@ -1,4 +1,4 @@
-//! Who grants epochs and keeps outcomes: a [`Coordinator`], or [`HeadRecords`] in the destination.
+//! The authority, which grants epochs and keeps outcomes: a [`Coordinator`], or [`HeadRecords`] in the destination.
 //!
 //! The builder holds one of the two, and the rest of the protocol is the same for both.
 

@@ -109,7 +109,7 @@ impl WriterClaim {
         loop {
             self.yield_to_successor(session).await?;
             self.evict_others(session).await?;
-            let (foreign, lists) = rivals::look(session, self, limit).await?;
+            let (foreign, lists) = rivals::find_foreign(session, self, limit).await?;
             if !foreign.is_empty() {
                 self.delete(&lists, |key| key == own).await?;
                 return Ok(foreign);
@@ -180,7 +180,7 @@ impl WriterClaim {
             if let Some(fenced) = session.successor(self.client(), self.epoch).await {
                 return Err(fenced);
             }
-            let (foreign, lists) = rivals::look(session, self, limit).await?;
+            let (foreign, lists) = rivals::find_foreign(session, self, limit).await?;
             if self.is_intact(&lists) {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! What a commit says about the commits before it. It is stored as JSON at the end of the payload.
+//! The lineage: a commit's record of the commits before it. It is stored as JSON at the end of the payload.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -37,7 +37,7 @@ pub struct Action {
     pub time: WallTime,
     /// The process that did it, as host and process id.
     pub owner: String,
-    /// What was done.
+    /// A description of the action's effect.
     pub effect: String,
     /// The operator's reason; may be empty.
     pub reason: String,

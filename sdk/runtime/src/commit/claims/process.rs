@@ -1,4 +1,5 @@
-//! Whether the process that wrote a claim still runs. Only commands ask: exactly once does not depend on the answer.
+//! Checks whether the process that wrote a claim still runs. Only commands use this: exactly once does not depend on
+//! it.
 
 use std::{
     collections::BTreeSet,

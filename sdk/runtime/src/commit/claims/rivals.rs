@@ -32,14 +32,14 @@ impl Foreign {
 
 type Findings = (Foreign, Vec<Records>);
 
-/// Like [`look`], but also finds another job whose last commit is older than this job's. That happens if this job has
+/// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this job has
 /// written somewhere else so far.
 pub(crate) async fn survey(
     session: &Session,
     claim: &WriterClaim,
     limit: RetryLimit,
 ) -> Result<Findings, RuntimeError> {
-    let (mut foreign, lists) = look(session, claim, limit).await?;
+    let (mut foreign, lists) = find_foreign(session, claim, limit).await?;
     for newest in lists.iter().filter_map(|records| records.txns().max()) {
         let is_accounted = {
             let ledger = claim.ledger();
@@ -61,18 +61,26 @@ pub(crate) async fn survey(
 ///
 /// A replaced owner may be withdrawing a record, so a finding counts only if a second listing is the same. The records of
 /// a busy writer keep changing, so the last attempt counts in any case.
-pub(crate) async fn look(session: &Session, claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+pub(crate) async fn find_foreign(
+    session: &Session,
+    claim: &WriterClaim,
+    limit: RetryLimit,
+) -> Result<Findings, RuntimeError> {
     for _ in 1..MAX_LISTINGS {
-        let (foreign, lists) = look_once(session, claim, limit).await?;
+        let (foreign, lists) = find_foreign_once(session, claim, limit).await?;
         if foreign.published.is_empty() || claim.records.list().await? == lists {
             return Ok((foreign, lists));
         }
     }
-    look_once(session, claim, limit).await
+    find_foreign_once(session, claim, limit).await
 }
 
 /// Lists the staged transactions and then the records. In this order, one that is published meanwhile is seen.
-async fn look_once(session: &Session, claim: &WriterClaim, limit: RetryLimit) -> Result<Findings, RuntimeError> {
+async fn find_foreign_once(
+    session: &Session,
+    claim: &WriterClaim,
+    limit: RetryLimit,
+) -> Result<Findings, RuntimeError> {
     let records = &claim.records;
     let is_own = |txn| session.authority.has_begun(limit, records, txn);
     let mut foreign = Foreign::default();

@@ -70,7 +70,7 @@ impl Default for EngineDriven {
 pub(crate) struct DynEngineSink {
     pub(crate) transactions: Transactions,
     mode: Mode,
-    /// What the next transaction says about earlier ones.
+    /// The record of earlier transactions that the next one will carry.
     lineage: Lineage,
     barriers: Barriers<QueuedCommit>,
     unnamed: Option<Unnamed>,

@@ -93,7 +93,7 @@ impl WorkerOpen<'_> {
         let findings = self.survey(&self.coordinator).await?;
         match self.recovery.recover(&mut clients, self.named, findings).await? {
             Finished::Done => Ok(Some(clients.swap_remove(0))),
-            Finished::LookAgain => Ok(None),
+            Finished::ReadAgain => Ok(None),
         }
     }
 

@@ -1,11 +1,11 @@
-//! What an engine stores in its checkpoint for the sink.
+//! The sink's state in an engine's checkpoint: a list of its unfinished transactions.
 //!
 //! ```text
-//! element   version u8 = 2  storeLength u32  store (as it was met, as text)  clientLength u32  client  slot u32
+//! element   version u8 = 2  storeLength u32  store (its identity, as text)  clientLength u32  client  slot u32
 //!           id 16 bytes  epoch u64  checkpoint u64  handleLength u32  handle (JSON)  crc32 of all before
 //! snapshot  version u8 = 1  count u32  (elementLength u32  element)*
 //! ```
-//! Version 1 of an element has `cluster 16 bytes  loads u64` for the store; it is read.
+//! Version 1 of an element has `cluster 16 bytes  loads u64` for the store. It can still be read.
 
 use std::collections::BTreeMap;
 
@@ -117,14 +117,14 @@ impl SnapshotElement {
         let store = match version {
             1 => StoreId::new(Uuid::from_bytes(reader.array()?), reader.u64()?).into(),
             _ => {
-                let text = std::str::from_utf8(reader.counted()?).map_err(|e| reader.refuse(e))?;
-                text.parse().map_err(|e| reader.refuse(e))?
+                let text = std::str::from_utf8(reader.counted()?).map_err(|e| reader.undecodable(e))?;
+                text.parse().map_err(|e| reader.undecodable(e))?
             }
         };
-        let client = std::str::from_utf8(reader.counted()?).map_err(|e| reader.refuse(e))?;
-        let client = client.parse().map_err(|e| reader.refuse(e))?;
+        let client = std::str::from_utf8(reader.counted()?).map_err(|e| reader.undecodable(e))?;
+        let client = client.parse().map_err(|e| reader.undecodable(e))?;
         let slot = Slot::new(reader.u32()?);
-        let txn_id = TxnId::from_bytes(reader.array()?).map_err(|e| reader.refuse(e))?;
+        let txn_id = TxnId::from_bytes(reader.array()?).map_err(|e| reader.undecodable(e))?;
         let epoch = Epoch::new(reader.u64()?);
         let checkpoint = CheckpointId::new(reader.u64()?);
         let handle = reader.counted()?.to_vec();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn split_and_merged_it_is_the_same() {
+    fn a_snapshot_survives_splitting_and_merging() {
         let whole = Snapshot::from_elements([element(2), element(1), element(2)]);
         assert_eq!(whole.elements(), [element(1), element(2)]);
         let again = Snapshot::from_bytes(&whole.to_bytes()).unwrap();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_or_cut_is_refused() {
+    fn any_flipped_bit_or_truncation_is_rejected() {
         let bytes = element(1).to_bytes();
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_of_the_future_is_refused_by_its_number() {
+    fn a_newer_version_is_rejected_with_its_number() {
         let mut bytes = element(1).to_bytes();
         bytes[0] = 9;
         assert!(SnapshotElement::from_bytes(&bytes).unwrap_err().to_string().contains("version 9 is unknown"));

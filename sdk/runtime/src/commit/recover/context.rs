@@ -1,4 +1,4 @@
-//! What all steps of one `open` share.
+//! The state that all steps of one `open` share.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ impl OpenContext {
         self.repair().is_some_and(|repair| repair.keeps(txn))
     }
 
-    /// Removes a transaction's staged data. If the sink refuses, the data stays and the job continues.
+    /// Removes a transaction's staged data. If the sink rejects the abort, the data stays and the job continues.
     pub(crate) async fn try_remove_staged(&self, txn: &TxnContext) -> Result<(), RuntimeError> {
         let is_published = self.repair().is_some_and(|repair| repair.previewed_output >= Some(txn.txn_id));
         match self.session.remove_staged(self.limit, txn, None).await {

@@ -196,7 +196,7 @@ pub(super) async fn check_after_fence(context: &OpenContext) -> Result<(), Runti
     if let Some(repair) = context.repair() {
         return check_preview(&claim, repair, &session.retry_claims(*limit, || claim.records.list()).await?);
     }
-    let (foreign, _) = session.retry_claims(*limit, || rivals::look(session, &claim, *limit)).await?;
+    let (foreign, _) = session.retry_claims(*limit, || rivals::find_foreign(session, &claim, *limit)).await?;
     if !foreign.published.is_empty() {
         return Err(displaced(context, &claim, foreign).await);
     }

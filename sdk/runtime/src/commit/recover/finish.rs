@@ -49,7 +49,7 @@ pub struct OpenReport {
 pub(crate) enum Finished {
     Done,
     /// A prepared transaction turned out to be committed, so the clients must be opened and read again.
-    LookAgain,
+    ReadAgain,
 }
 
 /// What is known about the transactions to finish.
@@ -115,8 +115,8 @@ impl Finisher {
         let is_decided = |command: &&Command| !matches!(command, Command::Abort(_) | Command::LeaveAlone(_));
         self.remaining = commands.iter().filter(is_decided).map(|command| reported(key_of(command))).collect();
         for command in commands {
-            if self.carry_out(all, command).await? == Finished::LookAgain {
-                return Ok(Finished::LookAgain);
+            if self.carry_out(all, command).await? == Finished::ReadAgain {
+                return Ok(Finished::ReadAgain);
             }
         }
         for opened in all.clients {
@@ -147,7 +147,7 @@ impl Finisher {
             Command::Abort(_) => {
                 self.remaining.insert(reported(key));
                 if !all.context.session.authority.abort(all.context.limit, &txn).await? {
-                    return Ok(Finished::LookAgain);
+                    return Ok(Finished::ReadAgain);
                 }
                 self.apply_abort(all, key, &txn).await?;
             }
@@ -317,7 +317,7 @@ mod tests {
 
     /// Fencing in the sink goes by the epoch: with an older one an owner would be fenced by its own `open`.
     #[tokio::test]
-    async fn what_a_snapshot_names_is_committed_with_the_raised_epoch_of_its_client() {
+    async fn a_transaction_in_a_snapshot_is_committed_with_the_raised_epoch_of_its_client() {
         let client: ClientName = "job.0".parse().unwrap();
         let pending = MemoryStore::new().open(&client).await.unwrap();
         let owner = Owner { client, slot: Slot::new(0), epoch: Epoch::new(9), pending };

@@ -1,5 +1,5 @@
-//! Cleans up the transactions that only the pending store or the sink remembers. Both are hints, so the authority is asked
-//! for the outcome of each.
+//! Cleans up the transactions that only the pending store or the sink remembers. Both are hints, so each outcome is
+//! looked up at the authority.
 
 use std::collections::BTreeSet;
 
@@ -139,7 +139,7 @@ impl Leftovers<'_> {
         Ok(())
     }
 
-    /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink refuses to
+    /// The transaction's barrier did not finish, so its records are read again. Returns `false` if the sink fails to
     /// remove it.
     async fn remove_at_least_once(&mut self, id: TxnId) -> Result<bool, RuntimeError> {
         let owner = &self.opened.owner;

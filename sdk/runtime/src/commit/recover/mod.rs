@@ -84,8 +84,8 @@ impl Recovery {
         self.check_unknown_data(clients, &mut findings).await?;
         let commands = plan(&self.rules, &findings)?;
         for (index, client) in clients.iter_mut().enumerate() {
-            if self.fence(client, index == 0 && self.takes_claim).await? == Finished::LookAgain {
-                return Ok(Finished::LookAgain);
+            if self.fence(client, index == 0 && self.takes_claim).await? == Finished::ReadAgain {
+                return Ok(Finished::ReadAgain);
             }
         }
         self.destination.complete_last_commit(&self.context).await?;
@@ -93,8 +93,8 @@ impl Recovery {
         let last_commit = |found: &Found| Some((found.client.clone(), found.last_committed?));
         let last_committed: BTreeMap<ClientName, TxnId> = findings.clients.iter().filter_map(last_commit).collect();
         let unfinished = Unfinished { context: &self.context, rules: &self.rules, clients, named, last_committed };
-        if self.finisher.finish(&unfinished, &commands).await? == Finished::LookAgain {
-            return Ok(Finished::LookAgain);
+        if self.finisher.finish(&unfinished, &commands).await? == Finished::ReadAgain {
+            return Ok(Finished::ReadAgain);
         }
         self.check_finished(clients, &commands).await?;
         Ok(Finished::Done)

@@ -167,7 +167,7 @@ impl Transactions {
 
     /// Buffers a record and ends the call, unless the call must wait. The record is then returned for [`Self::write`].
     /// Most records take this path, because a future for each would cost more than the record.
-    pub(crate) fn gather<R: Send + 'static>(&mut self, record: R) -> Option<Batch> {
+    pub(crate) fn try_buffer<R: Send + 'static>(&mut self, record: R) -> Option<Batch> {
         let buffer = self.buffer.get_mut().as_vec();
         if self.open.is_none() || buffer.len().saturating_add(1) >= self.settings.batch_records {
             return Some(Batch::new(vec![record]));

@@ -8,8 +8,8 @@ use crate::{connector::TxnContext, error::SinkError};
 
 /// A writer's current transaction. `O` is its state while open, and `P` its state once prepared.
 ///
-/// Each call takes the state out and puts the result back. A failure is sticky: every later call for the transaction
-/// returns it. A cancelled call puts nothing back, and so counts as a failure.
+/// Each call takes the state out and stores its result. A failure is sticky: every later call for the transaction
+/// returns it. A cancelled call stores nothing, and so counts as a failure.
 #[derive(Debug)]
 pub struct Current<O, P> {
     txn: Option<(TxnId, Kept<O, P>)>,
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_back_is_taken_again() {
+    fn a_stored_state_can_be_taken_again() {
         let mut current = begun();
         assert_eq!(current.take_open(&txn(1)).unwrap(), 7);
         current.put(Ok(Stage::Open(8))).unwrap();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_again_and_again() {
+    fn a_failure_is_returned_by_every_later_call() {
         let mut current = begun();
         current.take(&txn(1)).unwrap();
         assert_eq!(
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_puts_nothing_back_counts_as_failed() {
+    fn a_call_that_stores_no_result_counts_as_failed() {
         let mut current = begun();
         current.take(&txn(1)).unwrap();
         for _ in 0..2 {
@@ -159,10 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn another_transaction_is_refused() {
+    fn another_transaction_is_rejected() {
         let mut current = begun();
-        let told = SinkError::rejected(format!("{} was not begun by this writer", txn(2).txn_id)).to_string();
-        assert_eq!(current.take(&txn(2)).unwrap_err().to_string(), told);
+        let expected = SinkError::rejected(format!("{} was not begun by this writer", txn(2).txn_id)).to_string();
+        assert_eq!(current.take(&txn(2)).unwrap_err().to_string(), expected);
         current.clear();
         assert!(current.take(&txn(1)).is_err());
     }

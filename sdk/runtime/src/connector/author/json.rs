@@ -1,4 +1,4 @@
-//! JSON without silent changes.
+//! Encodes records as JSON, and rejects values that JSON would silently change.
 
 use std::fmt::Display;
 
@@ -28,7 +28,7 @@ pub fn json_content<T: Serialize>(record: &T) -> Option<Vec<u8>> {
     serde_json::to_vec(record).ok()
 }
 
-/// A value, or a serializer, in the field of this name.
+/// Wraps a value or a serializer to reject NaN and infinity. It carries the field's name for the error.
 struct Finite<'f, T> {
     value: T,
     field: &'f str,
@@ -40,7 +40,7 @@ impl<T: Serialize + ?Sized> Serialize for Finite<'_, &T> {
     }
 }
 
-fn refused<E: serde::ser::Error>(field: &str, value: f64) -> E {
+fn not_finite<E: serde::ser::Error>(field: &str, value: f64) -> E {
     let place = if field.is_empty() { String::new() } else { format!(" in field {field}") };
     E::custom(format!("{value}{place} is not valid JSON; convert it to a string or to None"))
 }
@@ -81,11 +81,11 @@ impl<'f, S: Serializer> Serializer for Finite<'f, S> {
     );
 
     fn serialize_f32(self, value: f32) -> Result<S::Ok, S::Error> {
-        if value.is_finite() { self.value.serialize_f32(value) } else { Err(refused(self.field, value.into())) }
+        if value.is_finite() { self.value.serialize_f32(value) } else { Err(not_finite(self.field, value.into())) }
     }
 
     fn serialize_f64(self, value: f64) -> Result<S::Ok, S::Error> {
-        if value.is_finite() { self.value.serialize_f64(value) } else { Err(refused(self.field, value)) }
+        if value.is_finite() { self.value.serialize_f64(value) } else { Err(not_finite(self.field, value)) }
     }
 
     fn serialize_none(self) -> Result<S::Ok, S::Error> {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_finite_is_written_as_serde_json_does() {
+    fn finite_values_are_written_as_serde_json_writes_them() {
         let map: BTreeMap<&str, Option<f64>> = [("a", Some(1.5)), ("b", None)].into();
         let all = (
             (1.5_f32, -0.0_f64, 'c', "t\u{1}", true, u128::MAX),
@@ -271,20 +271,20 @@ mod tests {
     }
 
     #[test]
-    fn what_json_has_no_word_for_is_refused_with_its_field_wherever_it_is() {
+    fn nan_and_infinity_are_rejected_with_their_field_at_any_depth() {
         const NAN: f64 = f64::NAN;
-        let told = |value: &str, field: &str| {
+        let expected = |value: &str, field: &str| {
             Err(format!("{value} in field {field} is not valid JSON; convert it to a string or to None"))
         };
-        assert_eq!(line(NAN), told("NaN", "measured"));
-        assert_eq!(line(f64::INFINITY), told("inf", "measured"));
-        assert_eq!(line(f32::NEG_INFINITY), told("-inf", "measured"));
-        assert_eq!(line(vec![Some(1.0), Some(NAN)]), told("NaN", "measured"));
-        assert_eq!(line((1, Inner(NAN))), told("NaN", "measured"));
-        assert_eq!(line(BTreeMap::from([("a", NAN)])), told("NaN", "measured"));
-        assert_eq!(line(Kind::One(NAN)), told("NaN", "One"));
-        assert_eq!(line(Kind::Two(1.0, NAN)), told("NaN", "Two"));
-        assert_eq!(line(Kind::Named { value: NAN }), told("NaN", "value"));
+        assert_eq!(line(NAN), expected("NaN", "measured"));
+        assert_eq!(line(f64::INFINITY), expected("inf", "measured"));
+        assert_eq!(line(f32::NEG_INFINITY), expected("-inf", "measured"));
+        assert_eq!(line(vec![Some(1.0), Some(NAN)]), expected("NaN", "measured"));
+        assert_eq!(line((1, Inner(NAN))), expected("NaN", "measured"));
+        assert_eq!(line(BTreeMap::from([("a", NAN)])), expected("NaN", "measured"));
+        assert_eq!(line(Kind::One(NAN)), expected("NaN", "One"));
+        assert_eq!(line(Kind::Two(1.0, NAN)), expected("NaN", "Two"));
+        assert_eq!(line(Kind::Named { value: NAN }), expected("NaN", "value"));
         let bare = json_line(&NAN, &mut Vec::new()).unwrap_err().to_string();
         assert_eq!(bare, "NaN is not valid JSON; convert it to a string or to None");
     }

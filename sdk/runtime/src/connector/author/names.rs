@@ -1,4 +1,4 @@
-//! Names of targets and of what is written to them.
+//! Validated target names and file extensions.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_taken_up_to_their_bound() {
+    fn target_names_are_accepted_up_to_their_length_limit() {
         let longest = "a".repeat(128);
         for good in ["a", "0", "A._:@~-z", "a-00001", longest.as_str()] {
             assert_eq!(good.parse::<TargetName>().map(|t| t.to_string()), Ok(good.to_owned()));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_are_taken_up_to_their_bound() {
+    fn extensions_are_accepted_up_to_their_length_limit() {
         assert!("x".repeat(16).parse::<Extension>().is_ok());
         for wrong in ["", "tar.gz", "a/b", &"x".repeat(17)] {
             assert_eq!(wrong.parse::<Extension>(), Err(NameError::Extension), "{wrong:?}");

@@ -1,4 +1,4 @@
-//! The newest transactions among any number of them.
+//! Selects the newest transaction ids from a listing of any size.
 
 use std::collections::BTreeSet;
 

@@ -73,15 +73,15 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_a_number_and_another_one_is_refused() {
+    fn a_version_is_a_number_and_another_one_is_rejected() {
         let handle = Handle { version: Version, rows: 7 };
         let json = serde_json::to_string(&handle).unwrap();
         assert_eq!(json, r#"{"version":2,"rows":7}"#);
         assert_eq!(serde_json::from_str::<Handle>(&json).unwrap(), handle);
         for other in [1, 3, 300] {
             let error = serde_json::from_str::<Handle>(&json.replace(":2,", &format!(":{other},"))).unwrap_err();
-            let told = format!("version {other} is not known here, only 2");
-            assert!(error.to_string().starts_with(&told), "{error}");
+            let expected = format!("version {other} is not known here, only 2");
+            assert!(error.to_string().starts_with(&expected), "{error}");
         }
     }
 }

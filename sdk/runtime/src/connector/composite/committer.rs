@@ -1,4 +1,4 @@
-//! Carries a decision to every member.
+//! Applies a commit or an abort to every member.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -26,7 +26,7 @@ impl CompositeCommitter {
         Self { members: members.into() }
     }
 
-    /// Notes the members that the handle names and that are not here.
+    /// Records a failure for each member that the handle names but the composite no longer has.
     fn note_missing(&self, handle: &CompositeHandle, failures: &mut Failures) {
         for (name, _) in &handle.members {
             if self.members.iter().all(|member| member.name != *name) {
@@ -103,17 +103,17 @@ impl SinkCommitter for CompositeCommitter {
 
     /// The transactions published in any member. `None` if there are none and a member cannot list its own.
     async fn list_visible(&self, client: &ClientName) -> Result<Option<Vec<TxnId>>, SinkError> {
-        let (mut failures, mut newest, mut all_tell) = (Failures::default(), Newest::default(), true);
+        let (mut failures, mut newest, mut all_can_list) = (Failures::default(), Newest::default(), true);
         for member in &*self.members {
             match failures.note(&member.name, member.committer.list_visible(client).await) {
                 Some(Some(visible)) => newest.extend(visible),
-                Some(None) => all_tell = false,
+                Some(None) => all_can_list = false,
                 None => {}
             }
         }
         failures.before_decision()?;
         let visible = newest.into_ids();
-        Ok((all_tell || !visible.is_empty()).then_some(visible))
+        Ok((all_can_list || !visible.is_empty()).then_some(visible))
     }
 
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&CompositeHandle>) -> Result<(), SinkError> {

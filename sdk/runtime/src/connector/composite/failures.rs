@@ -1,27 +1,27 @@
-//! The errors of several members as one, each with its member's name.
+//! Combines the errors of several members into one error that names each failed member.
 
 use std::time::Duration;
 
 use super::names::MemberName;
 use crate::error::{Cause, Certainty, ErrorScope, SinkError};
 
-/// What went wrong in the members that were asked the same thing.
+/// The errors that members returned for one call.
 #[derive(Debug, Default)]
 pub(super) struct Failures(Vec<(MemberName, SinkError)>);
 
 impl Failures {
-    /// Takes the error of a member out of its result.
+    /// Returns a member's value, or records its error and returns `None`.
     pub(super) fn note<T>(&mut self, member: &MemberName, result: Result<T, SinkError>) -> Option<T> {
         result.map_err(|error| self.0.push((member.clone(), error))).ok()
     }
 
-    /// The members' errors before an outcome is decided: the gravest decides what the runtime may do. A determinate
-    /// failure may be repeated, since members that succeeded are not asked again.
+    /// Combines the errors of a call before the commit decision. The most severe error determines what the runtime may
+    /// do. A determinate failure may be retried, because the retry skips the members that succeeded.
     pub(super) fn before_decision(self) -> Result<(), SinkError> {
         let permanent = self.0.iter().map(|(_, error)| error).filter(|error| matches!(error, SinkError::Rejected(_)));
-        let gravest = permanent.min_by_key(|error| (error.scope() != ErrorScope::Sink, error.record_index()));
+        let most_severe = permanent.min_by_key(|error| (error.scope() != ErrorScope::Sink, error.record_index()));
         let is_determinate = self.0.iter().all(|(_, error)| certainty_of(error) == Some(Certainty::Determinate));
-        match (self.0.is_empty(), gravest) {
+        match (self.0.is_empty(), most_severe) {
             (true, _) => Ok(()),
             (false, Some(error)) => Err(reworded(error, self.cause())),
             (false, None) if self.0.iter().all(|(_, error)| error.blockage().is_some()) => {
@@ -32,8 +32,8 @@ impl Failures {
         }
     }
 
-    /// The members' errors once an outcome is decided: as long as any of them may succeed, all are asked again; a refusal
-    /// is told when it is all that is left.
+    /// Combines the errors of a call after the commit decision. All members are retried as long as one of them may
+    /// still succeed. A permanent error is returned once only permanent errors are left.
     pub(super) fn after_decision(self) -> Result<(), SinkError> {
         if self.0.is_empty() {
             return Ok(());
@@ -55,13 +55,13 @@ impl Failures {
     }
 
     fn cause(&self) -> Cause {
-        let told: Vec<_> = self.0.iter().map(|(member, error)| describe(member, error)).collect();
+        let messages: Vec<_> = self.0.iter().map(|(member, error)| describe(member, error)).collect();
         let is_lost = self.0.iter().all(|(_, error)| error.is_lost());
-        if is_lost { Cause::lost(told.join("; ")) } else { Cause::new(told.join("; ")) }
+        if is_lost { Cause::lost(messages.join("; ")) } else { Cause::new(messages.join("; ")) }
     }
 }
 
-/// The result of a member, with its name in the error.
+/// Adds the member's name to the error in its result.
 pub(super) fn named<T>(member: &MemberName, result: Result<T, SinkError>) -> Result<T, SinkError> {
     result.map_err(|error| match error {
         _ if error.blockage().is_some() => SinkError::blocked_record(describe(member, &error)),
@@ -116,33 +116,34 @@ mod tests {
         SinkError::Retry { after: Some(Duration::from_secs(seconds)), certainty, cause: Cause::new("busy") }
     }
 
-    fn told(result: Result<(), SinkError>) -> (bool, Option<Certainty>, Option<Duration>, String) {
+    fn summary(result: Result<(), SinkError>) -> (bool, Option<Certainty>, Option<Duration>, String) {
         let error = result.unwrap_err();
         let is_rejected = matches!(error, SinkError::Rejected(_));
         (is_rejected, certainty_of(&error), after_of(&error), error.to_string())
     }
 
     #[test]
-    fn before_the_decision_the_gravest_error_decides() {
+    fn before_the_decision_the_most_severe_error_wins() {
         assert!(of([]).before_decision().is_ok());
-        let (_, certainty, after, text) = told(of([busy(1), busy(3)]).before_decision());
+        let (_, certainty, after, text) = summary(of([busy(1), busy(3)]).before_decision());
         assert_eq!((certainty, after), (Some(Certainty::Determinate), Some(Duration::from_secs(3))));
         let expected = "temporary failure: member m0 failed temporarily: busy; member m1 failed temporarily: busy";
         assert_eq!(text, expected);
-        let (_, certainty, ..) = told(of([busy(1), SinkError::indeterminate("lost")]).before_decision());
+        let (_, certainty, ..) = summary(of([busy(1), SinkError::indeterminate("lost")]).before_decision());
         assert_eq!(certainty, Some(Certainty::Indeterminate));
-        let (is_rejected, ..) = told(of([busy(1), SinkError::rejected("no")]).before_decision());
+        let (is_rejected, ..) = summary(of([busy(1), SinkError::rejected("no")]).before_decision());
         assert!(is_rejected);
     }
 
     #[test]
-    fn after_the_decision_a_refusal_waits_for_those_who_may_still_succeed() {
+    fn after_the_decision_a_rejection_waits_for_members_that_may_still_succeed() {
         assert!(of([]).after_decision().is_ok());
-        let (is_rejected, certainty, after, text) = told(of([SinkError::rejected("lost"), busy(2)]).after_decision());
+        let (is_rejected, certainty, after, text) =
+            summary(of([SinkError::rejected("lost"), busy(2)]).after_decision());
         assert!(!is_rejected);
         assert_eq!((certainty, after), (Some(Certainty::Indeterminate), Some(Duration::from_secs(2))));
         assert!(text.contains("member m0 failed: lost; member m1 failed temporarily: busy"), "{text}");
-        let (is_rejected, .., text) = told(of([SinkError::rejected("lost")]).after_decision());
+        let (is_rejected, .., text) = summary(of([SinkError::rejected("lost")]).after_decision());
         assert!(is_rejected);
         assert_eq!(text, "permanent sink error: member m0 failed: lost");
     }

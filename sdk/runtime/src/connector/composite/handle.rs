@@ -1,4 +1,4 @@
-//! The handles of all members, as one.
+//! The handle of a composite, which holds the handle of each member.
 
 use std::{borrow::Cow, fmt};
 
@@ -36,7 +36,7 @@ impl CompositeHandle {
         self.members.iter().find(|(known, _)| known == name).map(|(_, handle)| handle)
     }
 
-    /// Refuses handles that are too large together.
+    /// Rejects handles that are too large together.
     pub(super) fn check_size(&self) -> Result<(), SinkError> {
         let mut sizes = Vec::with_capacity(self.members.len());
         for (name, handle) in &self.members {
@@ -62,7 +62,7 @@ impl fmt::Debug for CompositeHandle {
     }
 }
 
-/// One member's handle: as its sink made it, or as it was read.
+/// One member's handle: either the value that its sink created, or the JSON that was read from storage.
 #[derive(Clone)]
 pub(super) enum MemberHandle {
     Live(Handle),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_versions_and_doubled_members_are_refused() {
+    fn unknown_versions_and_duplicated_members_are_rejected() {
         let a = r#"{"name":"a","handle":1}"#;
         for (text, why) in [
             (r#"{"version":2,"members":[]}"#.to_owned(), "version 2 is not known"),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn handles_are_taken_up_to_their_bound_together() {
+    fn handles_are_accepted_up_to_their_combined_size_limit() {
         let overhead = serde_json::to_vec(&handle([0, 0])).unwrap().len();
         let most = MAX_HANDLE_BYTES - overhead;
         assert!(handle([1, most - 1]).check_size().is_ok());

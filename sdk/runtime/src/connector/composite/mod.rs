@@ -66,7 +66,7 @@ pub struct Composite<R> {
 impl<R: Send + 'static> Composite<R> {
     /// Returns a builder without members.
     pub fn builder() -> CompositeBuilder<R> {
-        CompositeBuilder { members: Vec::new(), refused: None }
+        CompositeBuilder { members: Vec::new(), name_error: None }
     }
 
     /// The names of the members, in the order in which they commit.
@@ -91,7 +91,7 @@ impl<R> fmt::Debug for Composite<R> {
 /// Builds a [`Composite`].
 pub struct CompositeBuilder<R> {
     members: Vec<Member<R>>,
-    refused: Option<CompositeError>,
+    name_error: Option<CompositeError>,
 }
 
 impl<R: Send + 'static> CompositeBuilder<R> {
@@ -106,7 +106,7 @@ impl<R: Send + 'static> CompositeBuilder<R> {
     ) -> Self {
         match name.parse() {
             Ok(name) => self.members.push(Member::new(name, sink, route)),
-            Err(error) => self.refused = self.refused.or(Some(error)),
+            Err(error) => self.name_error = self.name_error.or(Some(error)),
         }
         self
     }
@@ -116,8 +116,8 @@ impl<R: Send + 'static> CompositeBuilder<R> {
     /// # Errors
     /// See [`CompositeError`].
     pub fn build(self) -> Result<Composite<R>, CompositeError> {
-        if let Some(refused) = self.refused {
-            return Err(refused);
+        if let Some(error) = self.name_error {
+            return Err(error);
         }
         if self.members.is_empty() || self.members.len() > MAX_MEMBERS {
             return Err(CompositeError::Count { count: self.members.len() });
@@ -127,13 +127,13 @@ impl<R: Send + 'static> CompositeBuilder<R> {
                 return Err(CompositeError::Twice { name: member.name().clone() });
             }
         }
-        apart(&self.members)?;
+        check_distinct_places(&self.members)?;
         Ok(Composite { members: self.members.into() })
     }
 }
 
-/// Refuses two members in one place.
-fn apart<R>(members: &[Member<R>]) -> Result<(), CompositeError> {
+/// Rejects two members that share a location.
+fn check_distinct_places<R>(members: &[Member<R>]) -> Result<(), CompositeError> {
     let mut taken = BTreeMap::new();
     for member in members {
         for place in member.capabilities().places.into_iter().collect::<BTreeSet<_>>() {
@@ -184,8 +184,8 @@ impl<R: Send + 'static> TwoPhaseSink for Composite<R> {
     }
 
     async fn committer(&self) -> Result<CompositeCommitter, SinkError> {
-        // Again: a link may lead elsewhere than when it was built.
-        apart(&self.members).map_err(|error| SinkError::rejected(error.to_string()))?;
+        // Check again, because a symbolic link may have changed since the composite was built.
+        check_distinct_places(&self.members).map_err(|error| SinkError::rejected(error.to_string()))?;
         let mut committers = Vec::with_capacity(self.members.len());
         for member in &*self.members {
             committers.push(failures::named(member.name(), member.committer().await)?);

@@ -1,4 +1,4 @@
-//! Names of members, and what is refused when a composite is put together.
+//! The names of a composite's members, and the errors of building a composite.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -96,11 +96,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_taken_up_to_its_bounds() {
+    fn a_name_is_accepted_up_to_its_bounds() {
         let longest = "n".repeat(MAX_NAME_CHARS);
-        for (name, taken) in [("", false), ("a", true), (&longest, true), ("A-z_9", true), ("a.b", false), ("ä", false)]
+        for (name, is_valid) in
+            [("", false), ("a", true), (&longest, true), ("A-z_9", true), ("a.b", false), ("ä", false)]
         {
-            assert_eq!(name.parse::<MemberName>().is_ok(), taken, "{name:?}");
+            assert_eq!(name.parse::<MemberName>().is_ok(), is_valid, "{name:?}");
         }
         assert!("n".repeat(MAX_NAME_CHARS + 1).parse::<MemberName>().is_err());
     }

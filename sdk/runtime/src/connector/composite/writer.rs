@@ -23,7 +23,7 @@ pub struct CompositeWriter<R> {
 }
 
 /// A member, and the handle that it may change.
-type Asked<'a, R> = (&'a mut MemberWriter<R>, &'a mut MemberHandle);
+type WithHandle<'a, R> = (&'a mut MemberWriter<R>, &'a mut MemberHandle);
 
 impl<R> CompositeWriter<R> {
     pub(super) fn new(members: Vec<MemberWriter<R>>, decider: Option<usize>) -> Self {
@@ -31,7 +31,7 @@ impl<R> CompositeWriter<R> {
     }
 
     /// Each member with its handle.
-    fn with_handles<'a>(&'a mut self, handle: &'a mut CompositeHandle) -> Result<Vec<Asked<'a, R>>, SinkError> {
+    fn with_handles<'a>(&'a mut self, handle: &'a mut CompositeHandle) -> Result<Vec<WithHandle<'a, R>>, SinkError> {
         let names = self.members.iter().map(|member| member.name());
         if !names.eq(handle.members.iter().map(|(name, _)| name)) {
             return Err(SinkError::unusable("the handle was not created by this writer"));
@@ -41,7 +41,7 @@ impl<R> CompositeWriter<R> {
     }
 }
 
-async fn undo<R>(txn: &TxnContext, members: Vec<Asked<'_, R>>) -> Result<(), SinkError> {
+async fn undo<R>(txn: &TxnContext, members: Vec<WithHandle<'_, R>>) -> Result<(), SinkError> {
     for (member, handle) in members {
         let undone = member.undo_write(txn, handle).await;
         named(member.name(), undone)?;
@@ -116,7 +116,7 @@ impl<R: Send + 'static> SinkWriter for CompositeWriter<R> {
         let mut members = self.with_handles(handle)?;
         // Members that cannot undo a batch receive it only after the others have accepted it.
         members.sort_by_key(|(member, _)| !member.capabilities().can_undo);
-        let mut written: Vec<Asked<'_, R>> = Vec::new();
+        let mut written: Vec<WithHandle<'_, R>> = Vec::new();
         for (member, handle) in members {
             member.route(records);
             let tried = member.try_write(txn, handle).await;

@@ -1,12 +1,12 @@
-//! Positions as they are stored: with the transaction that they belong to, at the coordinator.
+//! The encoding of source positions. The coordinator stores a position with the transaction that it belongs to.
 //!
 //! ```text
 //! position  version u8 = 2  value
-//! value     tag u8, then what the tag says; a sequence or map ends with a tag of its own
+//! value     tag u8, then the data of that type; a sequence or map ends with a tag of its own
 //! ```
 //!
-//! The encoding describes itself, so that positions may gain fields, and is exact, so that what is read is what was
-//! written: floating-point numbers are kept as their bits, `Some(None)` is not `None`, and a key of a map is any value.
+//! The encoding is self-describing, so positions may gain fields. It is also exact: floating-point numbers keep their
+//! bits, `Some(None)` differs from `None`, and any value can be a map key.
 
 mod checkpoint;
 mod contents;
@@ -34,8 +34,8 @@ use crate::beginning::beginning;
 const VERSION: u8 = 2;
 /// Release 8c024a7 stored positions as JSON. They are read, never written.
 const JSON_VERSION: u8 = 1;
-/// Most bytes of a position's text in an error.
-const MAX_TOLD_BYTES: usize = 1000;
+/// The maximum number of bytes of a position's `Debug` text that an error quotes.
+const MAX_EXCERPT_BYTES: usize = 1000;
 
 /// A source position could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -87,12 +87,12 @@ where
 {
     let mut bytes = vec![VERSION];
     write::append(&mut bytes, position)
-        .map_err(|error| PositionError::Unwritable { position: told(position), why: error.to_string() })?;
-    let read: P = decode(&bytes).map_err(|why| PositionError::Unreadable { position: told(position), why })?;
+        .map_err(|error| PositionError::Unwritable { position: excerpt(position), why: error.to_string() })?;
+    let read: P = decode(&bytes).map_err(|why| PositionError::Unreadable { position: excerpt(position), why })?;
     if read == *position {
         Ok(bytes)
     } else {
-        Err(PositionError::Changed { position: told(position), read: told(&read) })
+        Err(PositionError::Changed { position: excerpt(position), read: excerpt(&read) })
     }
 }
 
@@ -130,10 +130,10 @@ fn decode<P: DeserializeOwned>(bytes: &[u8]) -> Result<P, String> {
     }
 }
 
-fn told(position: &impl fmt::Debug) -> String {
+fn excerpt(position: &impl fmt::Debug) -> String {
     let mut text = format!("{position:?}");
-    if text.len() > MAX_TOLD_BYTES {
-        text.truncate(beginning(&text, MAX_TOLD_BYTES).len());
+    if text.len() > MAX_EXCERPT_BYTES {
+        text.truncate(beginning(&text, MAX_EXCERPT_BYTES).len());
         text.push_str("...");
     }
     text

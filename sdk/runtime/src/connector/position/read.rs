@@ -13,10 +13,10 @@ use serde::{
 use super::tag::{self, CodecError};
 use crate::value::{HAS_ARBITRARY_PRECISION, JsonNumber, NUMBER_TOKEN};
 
-/// How deep values may lie in each other.
+/// The maximum nesting depth of values.
 const MAX_DEPTH: u32 = 100;
 
-/// The value that all of the bytes are.
+/// Decodes one value, which must use all of the bytes.
 pub(super) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Reader::new(bytes).finish(PhantomData)
 }
@@ -98,7 +98,7 @@ impl<'de> Reader<'de> {
         loop {
             let byte = self.byte()?;
             let part = u64::from(byte & 0x7f);
-            // One spelling for each number: nothing is shifted out, and no byte is there for nothing.
+            // Each number has one encoding: reject bits that overflow, and a redundant final zero byte.
             if shift > 63 || (part << shift) >> shift != part || (byte == 0 && shift > 0) {
                 return Err(error("a number is out of range"));
             }
@@ -121,7 +121,7 @@ impl<'de> Reader<'de> {
         std::str::from_utf8(self.counted()?).map_err(CodecError::custom)
     }
 
-    /// Reads what lies within another value.
+    /// Reads a nested value, within the depth limit.
     fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, CodecError>) -> Result<T, CodecError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -132,7 +132,7 @@ impl<'de> Reader<'de> {
         Ok(value)
     }
 
-    /// Reads the elements of a sequence or map, which must be all.
+    /// Reads the elements of a sequence or map. The visitor must consume all of them.
     fn elements<T>(
         &mut self,
         read: impl FnOnce(&mut Elements<'_, 'de>) -> Result<T, CodecError>,
@@ -178,7 +178,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
-    /// A field that has become optional since it was stored is there.
+    /// A value that was stored before its field became optional is read as `Some`.
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         match self.peek()? {
             tag::NONE | tag::SOME => self.deserialize_any(visitor),
@@ -250,7 +250,7 @@ impl<'de> MapAccess<'de> for &mut Elements<'_, 'de> {
     }
 }
 
-/// A variant that holds something.
+/// An enum variant with content.
 struct Variant<'a, 'de> {
     reader: &'a mut Reader<'de>,
 }

@@ -1,4 +1,4 @@
-//! What stands before each value of a stored position.
+//! The tag byte that precedes each value of a stored position and gives its type.
 
 use std::fmt;
 
@@ -22,13 +22,13 @@ pub(super) const BYTES: u8 = 11;
 pub(super) const NONE: u8 = 12;
 pub(super) const SOME: u8 = 13;
 pub(super) const SEQUENCE: u8 = 14;
-/// Keys and values by turns. A struct is a map by the names of its fields; an enum the name of its variant, or a map of
-/// that to what the variant holds.
+/// Alternating keys and values. A struct is a map keyed by field name. An enum is the name of its variant, or a map
+/// from that name to the variant's content.
 pub(super) const MAP: u8 = 15;
-/// Behind the last element of a sequence or map.
+/// Follows the last element of a sequence or map.
 pub(super) const END: u8 = 16;
 
-/// What is wrong with a value or its bytes.
+/// An error in encoding or decoding a value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub(super) struct CodecError(pub(super) String);

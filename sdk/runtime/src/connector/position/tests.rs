@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::*;
 
-fn survives<P: Serialize + DeserializeOwned + PartialEq + fmt::Debug>(position: P) {
+fn assert_round_trip<P: Serialize + DeserializeOwned + PartialEq + fmt::Debug>(position: P) {
     let bytes = encode_position(&position).unwrap();
     assert_eq!(decode_position::<P>(&bytes).unwrap(), position);
     for length in 0..bytes.len() {
@@ -69,26 +69,26 @@ struct Unit;
 struct Newtype<T>(T);
 
 #[test]
-fn what_people_have_for_positions_is_read_back_as_it_was() {
-    survives(Watermarked { next: 3, watermark: f64::NEG_INFINITY });
-    survives((f64::MIN_POSITIVE, f64::MAX, 5e-324, -0.0_f64, f32::INFINITY, 0.1_f32));
-    survives((u64::MAX, i64::MIN, i64::MAX, u128::MAX, i128::MIN, (1_u64 << 53) + 1));
-    survives([None, Some(None), Some(Some(None)), Some(Some(Some(1_u8)))]);
-    survives((None::<()>, Some(()), Some(Unit), Newtype(Some(Newtype(None::<u8>)))));
-    survives(BTreeMap::from(
+fn typical_position_types_round_trip() {
+    assert_round_trip(Watermarked { next: 3, watermark: f64::NEG_INFINITY });
+    assert_round_trip((f64::MIN_POSITIVE, f64::MAX, 5e-324, -0.0_f64, f32::INFINITY, 0.1_f32));
+    assert_round_trip((u64::MAX, i64::MIN, i64::MAX, u128::MAX, i128::MIN, (1_u64 << 53) + 1));
+    assert_round_trip([None, Some(None), Some(Some(None)), Some(Some(Some(1_u8)))]);
+    assert_round_trip((None::<()>, Some(()), Some(Unit), Newtype(Some(Newtype(None::<u8>)))));
+    assert_round_trip(BTreeMap::from(
         [((1_u8, Kind::Start), "a"), ((1, Kind::At(7)), "")].map(|(key, text)| (key, text.to_owned())),
     ));
-    survives((0..100_u64).map(|n| ([n, n + 1], n)).collect::<HashMap<_, _>>());
-    survives(Kind::Between(-1, "\0\"\u{feff}\u{10ffff}".to_owned()));
-    survives([Some(Some('\0')), Some(None), None].map(|key| Kind::Named { key, later: 1 }));
-    survives([Untagged::Number(f64::INFINITY), Untagged::Text(String::new())]);
-    survives(Untagged::Both { at: u64::MAX, of: vec![None, Some(None), Some(Some(1))] });
-    survives([Tagged::Empty, Tagged::Full { limit: f64::NEG_INFINITY, after: Some(None) }]);
-    survives(Flat { partition: 1, rest: Watermarked { next: u64::MAX, watermark: f64::INFINITY }, key: None });
-    survives(Cow::<'static, str>::Owned("a\\b".to_owned()));
-    survives((SystemTime::UNIX_EPOCH + Duration::new(7, 9), Duration::MAX, NonZeroU8::MIN, uuid::Uuid::max()));
-    survives(());
-    survives(Some("x".repeat(60_000)));
+    assert_round_trip((0..100_u64).map(|n| ([n, n + 1], n)).collect::<HashMap<_, _>>());
+    assert_round_trip(Kind::Between(-1, "\0\"\u{feff}\u{10ffff}".to_owned()));
+    assert_round_trip([Some(Some('\0')), Some(None), None].map(|key| Kind::Named { key, later: 1 }));
+    assert_round_trip([Untagged::Number(f64::INFINITY), Untagged::Text(String::new())]);
+    assert_round_trip(Untagged::Both { at: u64::MAX, of: vec![None, Some(None), Some(Some(1))] });
+    assert_round_trip([Tagged::Empty, Tagged::Full { limit: f64::NEG_INFINITY, after: Some(None) }]);
+    assert_round_trip(Flat { partition: 1, rest: Watermarked { next: u64::MAX, watermark: f64::INFINITY }, key: None });
+    assert_round_trip(Cow::<'static, str>::Owned("a\\b".to_owned()));
+    assert_round_trip((SystemTime::UNIX_EPOCH + Duration::new(7, 9), Duration::MAX, NonZeroU8::MIN, uuid::Uuid::max()));
+    assert_round_trip(());
+    assert_round_trip(Some("x".repeat(60_000)));
 }
 
 proptest! {
@@ -98,9 +98,9 @@ proptest! {
     ) {
         let float = f64::from_bits(bits);
         if !float.is_nan() {
-            survives((float, f32::from_bits(0x7f80_0000)));
+            assert_round_trip((float, f32::from_bits(0x7f80_0000)));
         }
-        survives((bits, signed, wide, text, bytes));
+        assert_round_trip((bits, signed, wide, text, bytes));
     }
 }
 
@@ -118,7 +118,7 @@ enum Ambiguous {
     Signed(i64),
 }
 
-/// Counts in a floating-point number what does not fit one.
+/// An integer that is serialized as a floating-point number, which loses precision.
 #[derive(Debug, PartialEq)]
 struct ThroughFloat(u64);
 
@@ -136,28 +136,28 @@ impl<'de> Deserialize<'de> for ThroughFloat {
     }
 }
 
-fn refusal<P: Serialize + DeserializeOwned + PartialEq + fmt::Debug>(position: &P) -> String {
+fn encode_error<P: Serialize + DeserializeOwned + PartialEq + fmt::Debug>(position: &P) -> String {
     encode_position(position).unwrap_err().to_string()
 }
 
 #[test]
-fn what_does_not_survive_is_told_with_what_would_have_come_back() {
+fn a_position_that_does_not_round_trip_is_reported_with_its_decoded_value() {
     assert_eq!(
-        refusal(&Skips { at: 3, of: "orders".to_owned() }),
+        encode_error(&Skips { at: 3, of: "orders".to_owned() }),
         "the position Skips { at: 3, of: \"orders\" } would be restored as Skips { at: 3, of: \"\" }; \
          remove skipped fields and NaN values from it"
     );
     assert_eq!(
-        refusal(&Watermarked { next: 1, watermark: f64::NAN }),
+        encode_error(&Watermarked { next: 1, watermark: f64::NAN }),
         "the position Watermarked { next: 1, watermark: NaN } would be restored as Watermarked { next: 1, \
          watermark: NaN }; remove skipped fields and NaN values from it"
     );
-    assert!(refusal(&Ambiguous::Signed(5)).contains("Signed(5) would be restored as Unsigned(5)"));
-    assert!(refusal(&ThroughFloat((1 << 53) + 1)).contains("ThroughFloat(9007199254740993) would be restored"));
+    assert!(encode_error(&Ambiguous::Signed(5)).contains("Signed(5) would be restored as Unsigned(5)"));
+    assert!(encode_error(&ThroughFloat((1 << 53) + 1)).contains("ThroughFloat(9007199254740993) would be restored"));
     assert!(encode_position(&ThroughFloat(1 << 53)).is_ok());
 }
 
-/// Written as a number, read as a text.
+/// Serializes as a number, but deserializes from a string.
 #[derive(Debug, PartialEq, Deserialize)]
 struct OneWay(String);
 
@@ -180,17 +180,17 @@ impl Serialize for Unwritable {
 struct Nested(Option<Box<Nested>>);
 
 #[test]
-fn what_cannot_be_written_or_read_is_told_before_it_is_stored() {
-    let refused = refusal(&OneWay("x".repeat(2000)));
-    assert!(refused.contains("xx... would not deserialize after a restart: invalid type: integer `7`"), "{refused}");
-    assert!(refused.len() < 1200);
+fn serialization_and_deserialization_errors_are_reported_before_the_position_is_stored() {
+    let message = encode_error(&OneWay("x".repeat(2000)));
+    assert!(message.contains("xx... would not deserialize after a restart: invalid type: integer `7`"), "{message}");
+    assert!(message.len() < 1200);
     assert_eq!(
-        refusal(&Unwritable(Cell::new(1))),
+        encode_error(&Unwritable(Cell::new(1))),
         "the position Unwritable(Cell { value: 1 }) cannot be stored: it is being read; fix its Serialize implementation"
     );
     let nested = |depth: u32| (0..depth).fold(Nested(None), |inner, _| Nested(Some(Box::new(inner))));
     assert!(encode_position(&nested(49)).is_ok());
-    assert!(refusal(&nested(50)).contains("values are nested more than 100 deep"));
+    assert!(encode_error(&nested(50)).contains("values are nested more than 100 deep"));
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn a_version_1_position_is_read_as_json() {
 }
 
 #[test]
-fn what_was_stored_by_another_version_is_refused() {
+fn an_unknown_version_or_invalid_encoding_is_rejected() {
     for (bytes, why) in [
         (&b"\x05[3]"[..], "version 5 is unknown"),
         (b"", "it is empty"),
@@ -238,9 +238,9 @@ fn what_was_stored_by_another_version_is_refused() {
         (b"\x02\x0e\x03\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02\x10", "a number is out of range"),
         (b"\x02\x0e\x0a\x01a\x10", "invalid type: string \"a\", expected u8"),
     ] {
-        let refused = decode_position::<Vec<u8>>(bytes).unwrap_err().to_string();
+        let message = decode_position::<Vec<u8>>(bytes).unwrap_err().to_string();
         assert_eq!(
-            refused,
+            message,
             format!(
                 "the stored position cannot be read by this version of the job: {why}; use the source and version that wrote it"
             )

@@ -9,7 +9,7 @@ use super::{
     FileRecord, FileSourceError,
     facts::FileFacts,
     input::Input,
-    json_objects::Gathered,
+    json_objects::BufferedObjects,
     record::Origin,
     run::{Accepted, LineSpan},
     typed::Demand,
@@ -159,7 +159,8 @@ impl Blocks {
         let file = input.facts().clone();
         let run = input.run()?;
         let first_line = run.first_line;
-        let mut objects = self.has_objects.then(|| Gathered::of(run.bytes, max_line_bytes, max_lines, max_bytes));
+        let mut objects =
+            self.has_objects.then(|| BufferedObjects::of(run.bytes, max_line_bytes, max_lines, max_bytes));
         let (text, spans) = match &mut objects {
             Some(objects) => (objects.text.as_slice(), std::mem::take(&mut objects.spans)),
             None => {

@@ -1,4 +1,4 @@
-//! Files that are no text, or text of another encoding: known by how they begin.
+//! Detects files that are not UTF-8 text by their first bytes, so that the error can name the format and the remedy.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ const UNPACK: &str = "unpack it first";
 const TO_UTF8: &str = "convert it to UTF-8 first, with iconv for example";
 const UNMARKED: &str = "convert it to UTF-8 first, or set encoding to utf-16le or utf-16be";
 
-/// How such a file begins, and what it is. The longer of two with the same start comes first.
+/// Each format's magic bytes, name and remedy. If one magic is a prefix of another, the longer one comes first.
 const FORMATS: [(&[u8], &str, &str); 11] = [
     (b"\xff\xfe\0\0", "UTF-32 (little-endian)", TO_UTF8),
     (b"\0\0\xfe\xff", "UTF-32 (big-endian)", TO_UTF8),
@@ -22,10 +22,10 @@ const FORMATS: [(&[u8], &str, &str); 11] = [
     (b"PAR1\x15", "Parquet", "read it with ParquetSource, from the feature `parquet`"),
     (b"SQLite format 3\0", "an SQLite database", "export it as CSV or JSON lines first"),
 ];
-/// So many characters tell UTF-16 without a byte order mark.
+/// The number of characters that are examined to detect UTF-16 without a byte order mark.
 const UTF16_CHARS: usize = 8;
 
-/// Refuses a file that begins like one of those.
+/// Rejects a file whose first bytes show that it is not UTF-8 text.
 pub(super) fn check(path: &Path, start: &[u8]) -> Result<(), FileSourceError> {
     let marked = FORMATS.iter().find(|(mark, ..)| start.starts_with(mark)).map(|(_, found, advice)| (*found, *advice));
     let is_bzip2 = start.starts_with(b"BZh") && start.get(4..10) == Some(b"1AY&SY");
@@ -36,7 +36,7 @@ pub(super) fn check(path: &Path, start: &[u8]) -> Result<(), FileSourceError> {
     }
 }
 
-/// Latin text as UTF-16: every other byte is zero.
+/// Detects Latin text in UTF-16, in which every other byte is zero. Returns the format's name and the remedy.
 fn unmarked_utf16(start: &[u8]) -> Option<(&'static str, &'static str)> {
     let chars = start.get(..2 * UTF16_CHARS)?.as_chunks::<2>().0;
     if chars.iter().all(|[first, second]| *first != 0 && *second == 0) {

@@ -141,7 +141,7 @@ fn classify(found: &[(u64, Option<u64>)], last_line: u64, lines_read: u64, had_m
     let end = ends.last().copied().unwrap_or(lines_read);
     let has_lost_only_its_start =
         matches!(found, [(_, None), .., (_, Some(_))]) && ends.iter().all(|other| *other == end);
-    // A line that is missing before the end may have moved behind it.
+    // A line that is missing before the end may have moved after it.
     let lines = match () {
         () if !is_ordered => last_line,
         () if has_lost_only_its_start => end,

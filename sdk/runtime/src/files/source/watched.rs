@@ -182,7 +182,7 @@ impl WatchedFile {
         }
     }
 
-    /// Whether the path still starts with the bytes read. Costs one `stat` while nobody writes.
+    /// Whether the path still starts with the bytes read. Costs one `stat` if the file has not changed.
     ///
     /// Rereading a large log at every append would take quadratic time, so that is rate-limited unless `is_final`.
     pub(super) fn is_intact(&mut self, is_final: bool) -> io::Result<bool> {

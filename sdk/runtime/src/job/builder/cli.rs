@@ -160,19 +160,19 @@ async fn execute(mut job: DynJob, command: Option<JobCommand>) -> Result<(), Run
         .forward(flags.forward)
         .reason(flags.reason.unwrap_or_default());
     options.is_unattended = flags.yes;
-    let last_question = Arc::new(Mutex::new(None));
-    let question = last_question.clone();
+    let last_prompt = Arc::new(Mutex::new(None));
+    let prompt_slot = last_prompt.clone();
     let show = report_printer(&job);
     let show_preview = show.clone();
     let options = options.confirm(move |preview| {
         show_preview(&CommandReport { notes: Vec::new(), ..preview.clone() });
-        let is_confirmed = flags.yes || ask();
-        *question.lock().unwrap_or_else(PoisonError::into_inner) = Some((preview.changes.clone(), is_confirmed));
+        let is_confirmed = flags.yes || prompt_user();
+        *prompt_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some((preview.changes.clone(), is_confirmed));
         is_confirmed
     });
     let mut report = job.execute(command, options).await?;
-    let last_question = last_question.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let (shown, is_confirmed) = last_question.unwrap_or((Vec::new(), true));
+    let last_prompt = last_prompt.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let (shown, is_confirmed) = last_prompt.unwrap_or((Vec::new(), true));
     // A running job can have changed the numbers since the preview.
     report.changes.retain(|change| !shown.contains(change));
     show(&report);
@@ -199,7 +199,7 @@ fn report_printer(job: &DynJob) -> impl Fn(&CommandReport) + Clone + use<> {
     }
 }
 
-fn ask() -> bool {
+fn prompt_user() -> bool {
     let mut answer = String::new();
     stdin().is_terminal()
         && write!(stderr(), "Apply this? [y/N] ").is_ok()

@@ -1,7 +1,7 @@
 //! Gets a command confirmed without holding a job that could run.
 //!
 //! 1. Preview the command. Beside a working owner, that is a dry run. Otherwise the command has the job while it plans.
-//! 2. Release the job, and ask.
+//! 2. Release the job, and prompt for confirmation.
 //! 3. Take the job, and plan again.
 //! 4. Apply the plan if its effects are of the confirmed kind. Otherwise apply nothing.
 //!
@@ -109,7 +109,7 @@ impl Operator {
         }
         for part in &mut *parts {
             let now = inspector.inspect(&part.client).await?;
-            self.refuse_running(&part.client, &now)?;
+            self.reject_if_running(&part.client, &now)?;
             let last_txn = |found: &Inspection| found.last.as_ref().map(|last| last.txn_id);
             if last_txn(&now) != last_txn(&part.found) || now.newest_record != part.found.newest_record {
                 return Err(changed(&part.client));

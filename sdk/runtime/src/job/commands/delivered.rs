@@ -64,7 +64,7 @@ impl Memory {
             .encode(description))
     }
 
-    pub(super) fn judge(self, delivered: &Delivered, letter: &DeadLetter, is_outdated: bool) -> Verdict {
+    pub(super) fn classify(self, delivered: &Delivered, letter: &DeadLetter, is_outdated: bool) -> Verdict {
         let (key, content) = identity(letter);
         // It may have been sent from a copy without its id.
         let without_id = || delivered.get(&hash(&letter.position)).filter(|(sent, _)| *sent == content);

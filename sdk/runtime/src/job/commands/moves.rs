@@ -325,10 +325,10 @@ impl Operator {
             return Ok(Some(planned));
         }
         // A job meets the destination first, so no error has named a loss of input yet.
-        let asks_source = part.source.is_some() && part.found.problem.is_none();
-        let committed = if asks_source { part.position()? } else { None };
-        let relocation = match part.source.as_mut().filter(|_| asks_source) {
-            Some(source) => source.relocate(&Relocate::PastLoss, committed.as_ref()).await.map_err(refused)?,
+        let consults_source = part.source.is_some() && part.found.problem.is_none();
+        let committed = if consults_source { part.position()? } else { None };
+        let relocation = match part.source.as_mut().filter(|_| consults_source) {
+            Some(source) => source.relocate(&Relocate::PastLoss, committed.as_ref()).await.map_err(move_error)?,
             None => None,
         };
         let planned = self.plan_move(part, "accept", relocation, false).await?;
@@ -465,7 +465,7 @@ pub(super) fn plan_doubt(part: &Part, is_replay: bool) -> Result<Option<Move>, J
     Ok(Some(Move::new(position, IN_DOUBT, repair(part, false, None).filter(|_| is_repair))))
 }
 
-/// A changed input has a remedy of its own.
-pub(super) fn refused(why: crate::error::Cause) -> JobError {
+/// Converts the error of a source that cannot move. A changed input has a remedy of its own.
+pub(super) fn move_error(why: crate::error::Cause) -> JobError {
     if why.replacement().is_some() { JobError::Source(why) } else { JobError::Command(why.to_string()) }
 }

@@ -1,4 +1,5 @@
-//! The steps that all commands share: inspect, refuse a running job, and open on condition.
+//! The steps that all commands share: inspect the job, reject the command if the job is running, and open
+//! conditionally.
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
@@ -195,7 +196,7 @@ impl Operator {
         {
             let found = self.glance().await?;
             let explain = |error| JobError::Command(format!("{error}. Stop all other copies too, because {why}"));
-            self.refuse_running(&self.job.name, &found).map_err(explain)?;
+            self.reject_if_running(&self.job.name, &found).map_err(explain)?;
         }
         boxed(self.change_with_consent(command, parts)).await?;
         let was_paused = self.copies.as_ref().is_some_and(|copies| copies.flags.paused().is_some());
@@ -244,7 +245,7 @@ impl Operator {
                 part.found.pending = 0;
                 part.found.undecided = None;
             } else {
-                self.refuse_running(&part.client, &part.found)?;
+                self.reject_if_running(&part.client, &part.found)?;
                 self.settle(inspector, part).await?;
                 // This opens the pending file, which an owner on this host would have locked.
                 let builder = self.job.sink_builder(part.split.as_ref());
@@ -354,7 +355,7 @@ impl Operator {
         Ok(())
     }
 
-    pub(super) fn refuse_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
+    pub(super) fn reject_if_running(&self, client: &ClientName, found: &Inspection) -> Result<(), JobError> {
         match &found.holder {
             _ if self.overrides_claim(client) => Ok(()),
             Some((Liveness::Running, owner)) => {

@@ -31,7 +31,7 @@ impl Operator {
         let own = part.found.item.as_ref().map(|item| item.epoch);
         if other.ran_after(own) {
             let found = other.inspect()?;
-            self.refuse_running(&part.client, &found)?;
+            self.reject_if_running(&part.client, &found)?;
             part.other_sink = Some(found);
         }
         let Some(error) = other.check(&part.client, own).err().filter(|_| part.source.is_some()) else { return Ok(()) };

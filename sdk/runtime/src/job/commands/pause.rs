@@ -39,14 +39,14 @@ impl Operator {
                  crashed, add --force"
             )));
         }
-        self.refuse_running(&name, &self.glance().await?)?;
+        self.reject_if_running(&name, &self.glance().await?)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
         if !self.is_confirmed().await {
             return Ok(());
         }
         // Other commands and copies may have started during the question.
         self.wait_for_other_commands().await?;
-        self.refuse_running(&name, &self.glance().await?)?;
+        self.reject_if_running(&name, &self.glance().await?)?;
         self.request_job().await?;
         self.store_pause("no reason was given").await?;
         let owner = self.wait_for_owner().await?;

@@ -9,7 +9,7 @@ use std::{
 use ratified_protocol::ClientName;
 
 /// The jobs of a process start at about the same time. If one starts later, the first has the command to itself.
-const GATHERING_TIME: Duration = Duration::from_millis(200);
+const START_WINDOW: Duration = Duration::from_millis(200);
 
 /// The jobs that have received a command.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Recipients {
     /// Succeeds if no other job has received the command.
     pub(in crate::job) async fn claim(&self, job: &ClientName) -> Result<(), String> {
         self.add(job);
-        tokio::time::sleep(GATHERING_TIME).await;
+        tokio::time::sleep(START_WINDOW).await;
         if !self.are_several() {
             return Ok(());
         }

@@ -178,7 +178,7 @@ impl Operator {
         let (mut selected, mut repeated) = (Vec::new(), 0);
         for letter in letters {
             let Some((contents, is_current)) = versions.remove(&identity(&letter).0) else { continue };
-            let why = match memory.judge(delivered, &letter, !is_current) {
+            let why = match memory.classify(delivered, &letter, !is_current) {
                 _ if contents.len() > 1 => "it is listed twice with different content; keep one version",
                 Verdict::Delivered => {
                     repeated += 1;

@@ -119,7 +119,7 @@ impl Operator {
         Ok(is_running || self.watch_owner(Until::NextBeat).await? == Owner::Running)
     }
 
-    /// Steps 1 to 3. A preview displaces nobody.
+    /// Steps 1 to 3. A preview displaces no owner.
     pub(super) async fn take_job(&mut self, command: &Command) -> Result<(), JobError> {
         let is_preview = self.is_preview();
         let Some(copies) = &mut self.copies else { return Ok(()) };
@@ -224,7 +224,7 @@ impl Operator {
         async move { opening.await?.close().await }
     }
 
-    /// Whether the command ignores a claim on this part, instead of refusing to run.
+    /// Whether the command ignores a claim on this part, instead of failing.
     pub(super) fn overrides_claim(&self, client: &ClientName) -> bool {
         *client == self.job.name && self.copies.as_ref().is_some_and(|copies| copies.yield_to_commands)
     }

@@ -3,7 +3,7 @@
 use super::{
     SeekTarget,
     consent::Consent,
-    moves::{Move, refused, resolving},
+    moves::{Move, move_error, resolving},
     operator::{Operator, Part},
 };
 use crate::{
@@ -42,7 +42,7 @@ impl Operator {
         let (committed, is_start) = (part.position().ok(), request == Relocate::Start);
         let mut relocation = match &mut part.source {
             Some(source) => {
-                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(refused)?
+                source.relocate(&request, committed.as_ref().and_then(Option::as_ref)).await.map_err(move_error)?
             }
             None => None,
         };

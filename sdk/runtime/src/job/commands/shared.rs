@@ -6,7 +6,7 @@ use ratified_protocol::{ClientName, MaybeKnown, TxnState};
 
 use super::{
     confirmation::changed,
-    moves::{Move, gone_before, refused, repair, resolving},
+    moves::{Move, gone_before, move_error, repair, resolving},
     operator::{Operator, Part},
     returns::{accept_partial, is_partial, loss_of, unknown_end},
 };
@@ -137,7 +137,7 @@ impl Operator {
         let Some(shared) = &self.shared else { return Ok(()) };
         let sources = parts.iter().filter(|part| part.source.is_some());
         let stored: Vec<_> = sources.map(|part| (part.client.clone(), part.position().ok().flatten())).collect();
-        let resolved = shared.resolve(&stored).map_err(refused)?;
+        let resolved = shared.resolve(&stored).map_err(move_error)?;
         let sources = parts.iter_mut().filter(|part| part.source.is_some());
         for ((part, (_, stored)), own) in sources.zip(stored).zip(resolved) {
             part.is_lead = stored.as_ref().is_some_and(|stored| shared.is_lead(stored));
@@ -198,7 +198,7 @@ impl Operator {
             records.push(split);
             commits.push(published);
         }
-        let Some(positions) = shared.restore(&records).map_err(refused)? else { return Ok(None) };
+        let Some(positions) = shared.restore(&records).map_err(move_error)? else { return Ok(None) };
         let mut moves = Vec::new();
         let sources = parts.iter_mut().filter(|part| part.source.is_some());
         for ((part, published), position) in sources.zip(commits).zip(positions) {

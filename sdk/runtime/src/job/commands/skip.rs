@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use super::{
     confirmation::changed,
     consent::Effect,
-    moves::{Move, refused},
+    moves::{Move, move_error},
     operator::{Operator, Part},
 };
 use crate::{
@@ -122,7 +122,7 @@ impl Operator {
     async fn plan_aside(&mut self, part: &mut Part) -> Result<Option<Move>, JobError> {
         let committed = part.position()?;
         let Some(source) = &mut part.source else { return Ok(None) };
-        let relocation = source.relocate(&Relocate::PastFailure, committed.as_ref()).await.map_err(refused)?;
+        let relocation = source.relocate(&Relocate::PastFailure, committed.as_ref()).await.map_err(move_error)?;
         self.plan_move(part, "skip", relocation, false).await
     }
 

@@ -104,7 +104,7 @@ impl DeadLetterBudget {
     }
 
     /// Only a checkpoint that is bad in itself stops the job, so that it resumes once the cause is fixed.
-    pub(super) fn judge(self, recent: RecentRejections, tally: Tally, load: Load) -> Verdict {
+    pub(super) fn evaluate(self, recent: RecentRejections, tally: Tally, load: Load) -> Verdict {
         if self.max_percent >= 100 {
             return Verdict::Commit(RecentRejections::default());
         }
@@ -150,7 +150,7 @@ impl DeadLetterBudget {
             let minimum = self.min_records.saturating_sub(recent.inputs).max(index + 1);
             for inputs in [index + 1, minimum].into_iter().filter(|inputs| *inputs <= whole.inputs) {
                 let tally = Tally { inputs, has_accepted_output: prefix.rejected < inputs, ..prefix };
-                let verdict = self.judge(recent, tally, Load::Established);
+                let verdict = self.evaluate(recent, tally, Load::Established);
                 if matches!(verdict, Verdict::Stop { .. }) {
                     stop = Some(verdict);
                 }
@@ -171,7 +171,7 @@ mod tests {
     /// The index of the checkpoint that stops the job.
     fn stops_at(budget: DeadLetterBudget, tallies: impl IntoIterator<Item = Tally>) -> Option<usize> {
         let mut recent = RecentRejections::default();
-        tallies.into_iter().position(|tally| match budget.judge(recent, tally, Load::Established) {
+        tallies.into_iter().position(|tally| match budget.evaluate(recent, tally, Load::Established) {
             Verdict::Commit(next) => {
                 recent = next;
                 false
@@ -215,11 +215,11 @@ mod tests {
 
     #[test]
     fn a_first_load_commits_only_with_an_accepted_input() {
-        let judge = |tally, load| DeadLetterBudget::default().judge(RecentRejections::default(), tally, load);
-        assert_eq!(judge(unreadable(3, 3), Load::First), Verdict::Postpone);
-        assert_eq!(judge(unreadable(3, 3), Load::FirstAndComplete), Verdict::Stop { rejected: 3, records: 3 });
+        let evaluate = |tally, load| DeadLetterBudget::default().evaluate(RecentRejections::default(), tally, load);
+        assert_eq!(evaluate(unreadable(3, 3), Load::First), Verdict::Postpone);
+        assert_eq!(evaluate(unreadable(3, 3), Load::FirstAndComplete), Verdict::Stop { rejected: 3, records: 3 });
         for healthy in [unreadable(2, 3), unreadable(0, 0), Tally { inputs: 9, rejected: 1, ..Tally::default() }] {
-            assert_eq!(judge(healthy, Load::FirstAndComplete), Verdict::Commit(RecentRejections::default()));
+            assert_eq!(evaluate(healthy, Load::FirstAndComplete), Verdict::Commit(RecentRejections::default()));
         }
     }
 }

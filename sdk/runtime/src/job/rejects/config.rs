@@ -15,7 +15,7 @@ pub(in crate::job) struct RejectsConfig {
     pub(in crate::job) write_time: Option<Duration>,
     pub(in crate::job) is_per_input: bool,
     pub(in crate::job) describes_positions: bool,
-    /// Of the source's capabilities.
+    /// From the source's capabilities.
     pub(in crate::job) is_bounded: bool,
     pub(in crate::job) splits_records: bool,
 }

@@ -65,12 +65,12 @@ impl Rejects {
         causes: impl FnOnce() -> Causes,
     ) -> Result<Option<RecentRejections>, JobError> {
         let budget = self.config.budget;
-        let finding = self.config.siblings.topics().judge(&topics, budget);
+        let finding = self.config.siblings.topics().evaluate(&topics, budget);
         // `skip` sees one partition at a time, so all that it finds would look like a burst.
         let is_burst = finding == Finding::Burst && self.config.allowance.is_none();
         let mut verdict = match finding {
             Finding::Exceeded { rejected, records } => Verdict::Stop { rejected, records },
-            _ => budget.judge(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
+            _ => budget.evaluate(recent, self.config.siblings.add_to(Tally { is_burst, ..tally }), load),
         };
         // The job may have stopped at a smaller checkpoint than `skip` takes.
         if self.config.allowance.is_some() && matches!(verdict, Verdict::Commit(_)) {

@@ -44,7 +44,7 @@ impl Siblings {
         self.excluded.rejected.store(self.all.rejected.load(Relaxed), Relaxed);
     }
 
-    /// Adds the other splits' inputs. A checkpoint without rejections is judged alone, so it never stops the job.
+    /// Adds the other splits' inputs. A checkpoint without rejections is evaluated alone, so it never stops the job.
     pub(super) fn add_to(&self, own: Tally) -> Tally {
         if own.rejected == 0 {
             return own;
@@ -63,14 +63,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_split_is_judged_with_what_the_others_received_during_its_checkpoint() {
+    fn a_split_is_evaluated_with_the_inputs_of_the_others_during_its_checkpoint() {
         let job = Siblings::default();
         let (first, second) = (job.member(), job.member());
         second.receive(7, 7);
         first.start_checkpoint();
         first.receive(120, 120);
         second.receive(5000, 3);
-        let judged = |rejected| first.add_to(Tally { inputs: 120, rejected, ..Tally::default() });
-        assert_eq!([judged(120), judged(0)].map(|tally| (tally.inputs, tally.rejected)), [(5120, 123), (120, 0)]);
+        let combined = |rejected| first.add_to(Tally { inputs: 120, rejected, ..Tally::default() });
+        assert_eq!([combined(120), combined(0)].map(|tally| (tally.inputs, tally.rejected)), [(5120, 123), (120, 0)]);
     }
 }

@@ -77,7 +77,7 @@ impl Topics {
         topics
     }
 
-    pub(super) fn judge(&self, checkpoint: &Self, budget: DeadLetterBudget) -> Finding {
+    pub(super) fn evaluate(&self, checkpoint: &Self, budget: DeadLetterBudget) -> Finding {
         let has_several =
             self.0.keys().chain(checkpoint.0.keys()).any(|topic| Some(topic) != checkpoint.0.keys().next());
         let mut are_bursts = None;
@@ -117,7 +117,7 @@ mod tests {
     fn stops_at(runs: &[(&str, u32, usize, bool)], is_shared: bool) -> Option<usize> {
         let (mut topics, budget) = (Topics::default(), DeadLetterBudget::default());
         (1..=2000).find(|_| {
-            let finding = topics.judge(&checkpoint(runs, is_shared), budget);
+            let finding = topics.evaluate(&checkpoint(runs, is_shared), budget);
             topics.commit(checkpoint(runs, is_shared), budget);
             matches!(finding, Finding::Exceeded { .. })
         })
@@ -133,10 +133,10 @@ mod tests {
 
     #[test]
     fn only_rejections_in_one_of_several_partitions_are_a_burst() {
-        let judge =
-            |runs, is_shared| Topics::default().judge(&checkpoint(runs, is_shared), DeadLetterBudget::default());
-        assert_eq!(judge(&[("t", 0, 120, true), ("t", 1, 2, true)], true), Finding::Burst);
-        assert_eq!(judge(&[("t", 0, 120, true)], false), Finding::Nothing);
-        assert_eq!(judge(&[("t", 0, 60, true), ("t", 1, 60, true)], true), Finding::Nothing);
+        let evaluate =
+            |runs, is_shared| Topics::default().evaluate(&checkpoint(runs, is_shared), DeadLetterBudget::default());
+        assert_eq!(evaluate(&[("t", 0, 120, true), ("t", 1, 2, true)], true), Finding::Burst);
+        assert_eq!(evaluate(&[("t", 0, 120, true)], false), Finding::Nothing);
+        assert_eq!(evaluate(&[("t", 0, 60, true), ("t", 1, 60, true)], true), Finding::Nothing);
     }
 }

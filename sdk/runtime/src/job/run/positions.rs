@@ -265,7 +265,7 @@ impl JobStore {
 }
 
 impl Split {
-    /// A partition that runs only if nobody has opened its client since this position was read or written.
+    /// A partition that runs only if its client has not been opened since this position was read or written.
     pub fn continuing<P>(stored: &StoredPosition<P>, stop: StopHandle) -> Self {
         let (epoch, has_resumed) = (stored.revision.epoch, Some(stored.has_resumed));
         Self { epoch, has_resumed, ..Self::new(stored.client.clone(), stop) }

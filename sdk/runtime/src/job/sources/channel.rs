@@ -1,4 +1,4 @@
-//! Records from a producer in the same process, which learns what is durable.
+//! A source that a producer in the same process feeds. The producer learns which records are durable.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -28,7 +28,7 @@ pub(super) enum Fault {
     HandleLosesAField,
     HandleIsHuge,
     CommitRepeats,
-    CommitSaysNowAgain,
+    CommitReturnsNowAgain,
     OnlyTheLastCommitIsProved,
     StagedInTheProcess,
     CommitRaces,
@@ -192,7 +192,7 @@ impl BrokenSink {
         let is_last = committed.last().is_some_and(|(last, _)| *last == key(txn));
         match self.fault {
             Some(Fault::OnlyTheLastCommitIsProved) if !is_last => return Err(SinkError::lost("no proof")),
-            Some(Fault::CommitSaysNowAgain) => return Ok(Committed::Now),
+            Some(Fault::CommitReturnsNowAgain) => return Ok(Committed::Now),
             Some(Fault::CommitRepeats) => {
                 let again = committed.into_iter().filter(|(known, _)| *known == key(txn));
                 self.edit(|contents| contents.committed.extend(again));

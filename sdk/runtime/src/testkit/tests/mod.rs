@@ -1,4 +1,4 @@
-//! The checks must be able to fail: each is shown a sink that is broken in just its way.
+//! Proves that the checks can fail: each one runs against a sink with exactly the fault that it targets.
 
 mod broken;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::{BEHAVIOURS, Report, run_all};
 use broken::{Fault, Harness};
 
-/// Every way to break the sink, and the check that is there for it.
+/// Every fault, and the check that must catch it.
 const CAUGHT_BY: &[(Fault, &str)] = &[
     (Fault::StagedIsVisible, "staged_data_is_invisible"),
     (Fault::CommitLosesARecord, "commit_makes_exactly_its_records_visible"),
@@ -16,7 +16,7 @@ const CAUGHT_BY: &[(Fault, &str)] = &[
     (Fault::HandleLosesAField, "handle_survives_its_encoding"),
     (Fault::HandleIsHuge, "handle_survives_its_encoding"),
     (Fault::CommitRepeats, "commit_twice_is_already"),
-    (Fault::CommitSaysNowAgain, "commit_twice_is_already"),
+    (Fault::CommitReturnsNowAgain, "commit_twice_is_already"),
     (Fault::OnlyTheLastCommitIsProved, "an_older_commit_is_still_already"),
     (Fault::StagedInTheProcess, "commit_from_another_instance_makes_the_records_visible"),
     (Fault::StagedInTheProcess, "commit_after_a_crash_makes_the_records_visible"),
@@ -67,7 +67,7 @@ async fn a_check_that_the_harness_cannot_support_is_skipped() {
 }
 
 #[tokio::test]
-async fn each_broken_sink_is_caught_by_the_check_that_is_there_for_it() {
+async fn each_broken_sink_is_caught_by_its_own_check() {
     for (fault, behaviour) in CAUGHT_BY {
         let report = report_of(Some(*fault)).await;
         assert!(report.failed(behaviour), "{fault:?} was not caught by {behaviour}: {report}");
@@ -86,7 +86,7 @@ async fn a_failure_carries_the_name_of_its_check_and_no_other() {
 }
 
 #[test]
-fn every_check_is_there_for_some_broken_sink() {
+fn every_check_has_a_broken_sink() {
     let caught: BTreeSet<_> = CAUGHT_BY.iter().map(|(_, behaviour)| *behaviour).collect();
     assert_eq!(caught, BEHAVIOURS.iter().copied().collect());
 }

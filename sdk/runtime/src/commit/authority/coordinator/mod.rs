@@ -126,7 +126,7 @@ impl Authority for Coordinator {
         })
     }
 
-    /// The id goes to the pending store first, so that a restart can ask for its outcome.
+    /// Stores the id in the pending store first, so that a restarted job can look up its outcome.
     async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError> {
         self.note_store(owner).await?;
         owner.pending.begin(id).await?;

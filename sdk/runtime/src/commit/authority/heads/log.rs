@@ -21,7 +21,7 @@ use crate::{
 /// A running job replaces its records between a listing and the reads that follow it.
 const MAX_READINGS: usize = 20;
 
-/// What the destination says in place of a coordinator.
+/// The state that the destination's records hold in place of a coordinator.
 #[derive(Debug, Default)]
 pub(crate) struct Recorded {
     pub(crate) lists: Vec<Records>,

@@ -1,4 +1,4 @@
-//! A composite keeps the contract of a two-phase sink, whatever it is made of.
+//! A composite passes the testkit with each combination of members.
 
 use std::{
     collections::BinaryHeap,
@@ -24,14 +24,14 @@ use crate::{
     },
 };
 
-/// Which members.
-enum Made {
+/// The members of the composite under test.
+enum Members {
     /// Everything goes to two directories.
     TwoFiles,
     /// Everything goes to memory and to a directory.
     MemoryAndFile,
     /// Each record goes to one of two directories.
-    Parted,
+    Split,
 }
 
 struct Place {
@@ -70,7 +70,7 @@ fn all(number: &u64, out: &mut Vec<u64>) {
 }
 
 #[async_trait]
-impl SinkHarness for Made {
+impl SinkHarness for Members {
     type Sink = Composite<u64>;
     type Location = Place;
 
@@ -84,7 +84,7 @@ impl SinkHarness for Made {
         let builder = match self {
             Self::TwoFiles => builder.member("first", at.file("first")?, all),
             Self::MemoryAndFile => builder.member("memory", at.memory.clone(), all),
-            Self::Parted => {
+            Self::Split => {
                 let high = |n: &u64, out: &mut Vec<u64>| out.extend(Some(*n).filter(|n| *n >= 1000));
                 let low = |n: &u64, out: &mut Vec<u64>| out.extend(Some(*n).filter(|n| *n < 1000));
                 return Ok(builder
@@ -105,9 +105,9 @@ impl SinkHarness for Made {
         let first = match self {
             Self::TwoFiles => read(&at.root("first"))?,
             Self::MemoryAndFile => at.memory.visible(),
-            Self::Parted => return Ok([read(&at.root("low"))?, second].concat()),
+            Self::Split => return Ok([read(&at.root("low"))?, second].concat()),
         };
-        // In which order two clients are read is each member's own.
+        // Each member may return the records of two clients in a different order.
         let sorted = |numbers: &[u64]| numbers.iter().copied().collect::<BinaryHeap<_>>().into_sorted_vec();
         let is_same = first == second || (matches!(self, Self::MemoryAndFile) && sorted(&first) == sorted(&second));
         if is_same { Ok(second) } else { Err(format!("{first:?} in one, {second:?} in the other").into()) }
@@ -116,7 +116,7 @@ impl SinkHarness for Made {
     async fn break_medium(&self, at: &Place) -> Result<Medium, HarnessError> {
         at.full.store(true, Ordering::SeqCst);
         // A small number goes to the directory that still works.
-        Ok(if matches!(self, Self::Parted) { Medium::Unbreakable } else { Medium::Broken })
+        Ok(if matches!(self, Self::Split) { Medium::Unbreakable } else { Medium::Broken })
     }
 
     fn large_records(&self) -> u64 {
@@ -125,7 +125,7 @@ impl SinkHarness for Made {
 }
 
 #[async_trait]
-impl KillHarness for Made {
+impl KillHarness for Members {
     type Address = PathBuf;
 
     fn address(&self, at: &Place) -> PathBuf {
@@ -139,30 +139,30 @@ impl KillHarness for Made {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_composite_survives_kills_and_cancellations() {
-    let kills = run_kills(&Made::TwoFiles).await;
+    let kills = run_kills(&Members::TwoFiles).await;
     assert_eq!(kills.held, KILL_CHECKS, "{kills}");
-    let cancellations = run_cancellations(&Made::TwoFiles).await;
+    let cancellations = run_cancellations(&Members::TwoFiles).await;
     assert_eq!(cancellations.held, CANCELLATION_CHECKS, "{cancellations}");
-    run_optional_methods(&Made::TwoFiles).await.assert();
+    run_optional_methods(&Members::TwoFiles).await.assert();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_composite_of_two_directories_passes_the_testkit() {
-    let report = run_all(&Made::TwoFiles).await;
+    let report = run_all(&Members::TwoFiles).await;
     report.assert();
     assert_eq!(report.held, BEHAVIOURS);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_composite_of_memory_and_a_directory_passes_the_testkit() {
-    let report = run_all(&Made::MemoryAndFile).await;
+    let report = run_all(&Members::MemoryAndFile).await;
     report.assert();
     assert_eq!(report.held, BEHAVIOURS);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_composite_that_parts_its_records_passes_the_testkit() {
-    let report = run_all(&Made::Parted).await;
+async fn a_composite_that_splits_its_records_passes_the_testkit() {
+    let report = run_all(&Members::Split).await;
     report.assert();
     assert_eq!(report.skipped, ["write_error_surfaces_at_pre_commit"]);
 }

@@ -1,4 +1,4 @@
-//! What a composite adds to its members: routing, one outcome for all, and errors that say which of them.
+//! Tests of a composite sink: routing, one outcome for all members, and errors that name the failed member.
 
 mod contract;
 mod places;
@@ -35,7 +35,7 @@ async fn stage(sink: &Composite<u64>, numbers: &[u64]) -> CompositeHandle {
     handle
 }
 
-fn again(handle: &CompositeHandle) -> CompositeHandle {
+fn round_trip(handle: &CompositeHandle) -> CompositeHandle {
     serde_json::from_slice(&serde_json::to_vec(handle).unwrap()).unwrap()
 }
 
@@ -45,11 +45,11 @@ fn without(handle: &CompositeHandle, name: &str) -> CompositeHandle {
 }
 
 #[tokio::test]
-async fn each_member_gets_what_its_route_makes_and_commits_in_its_turn() {
+async fn each_member_gets_its_routed_records_and_commits_in_order() {
     let a = Scripted::new("a");
     let b = Scripted::sharing("b", &a);
     let sink = composite(&a, &b);
-    let handle = again(&stage(&sink, &[1, 2, 3]).await);
+    let handle = round_trip(&stage(&sink, &[1, 2, 3]).await);
     assert_eq!((a.visible(), b.visible()), (vec![], vec![]));
     a.forget_calls();
     let committer = sink.committer().await.unwrap();
@@ -70,12 +70,12 @@ async fn a_member_without_records_is_not_written_to_and_still_takes_part() {
 }
 
 #[tokio::test]
-async fn already_needs_every_member_to_say_so() {
+async fn a_commit_returns_already_only_if_every_member_does() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
     let committer = sink.committer().await.unwrap();
-    // As after a crash between the two.
+    // Leaves the same state as a crash between the two members' commits.
     b.fail(SinkMethod::Commit, SinkError::indeterminate("crash"));
     committer.commit(&txn(), &handle).await.unwrap_err();
     assert_eq!((a.visible(), b.visible()), (vec![1], vec![]));
@@ -85,7 +85,7 @@ async fn already_needs_every_member_to_say_so() {
 }
 
 #[tokio::test]
-async fn a_member_that_cannot_commit_for_now_does_not_keep_the_others_from_it() {
+async fn a_temporary_commit_failure_of_one_member_does_not_block_the_others() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
@@ -103,7 +103,7 @@ async fn a_member_that_cannot_commit_for_now_does_not_keep_the_others_from_it() 
 }
 
 #[tokio::test]
-async fn a_refusal_after_the_decision_names_its_member_once_the_others_have_committed() {
+async fn a_rejection_after_the_decision_names_its_member_once_the_others_have_committed() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let handle = stage(&sink, &[1]).await;
@@ -122,7 +122,7 @@ async fn a_refusal_after_the_decision_names_its_member_once_the_others_have_comm
 #[tokio::test]
 async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
     type Left = fn(&CompositeHandle) -> Option<CompositeHandle>;
-    let left: [Left; 3] = [|_| None, |all| Some(without(all, "a")), |all| Some(again(all))];
+    let left: [Left; 3] = [|_| None, |all| Some(without(all, "a")), |all| Some(round_trip(all))];
     for left in left {
         let (a, b) = (Scripted::new("a"), Scripted::new("b"));
         let sink = composite(&a, &b);
@@ -132,7 +132,7 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
         a.fail(SinkMethod::Abort, SinkError::indeterminate("reset"));
         let error = committer.abort(&txn(), handle.as_ref()).await.unwrap_err();
         assert!(error.to_string().contains("member a failed temporarily: reset"), "{error}");
-        // What is staged in one is enough for the transaction to be listed.
+        // The transaction is listed as long as one member has it staged.
         assert_eq!((a.staged(), b.staged()), (1, 0));
         assert_eq!(committer.list_staged(&txn().client).await.unwrap(), [txn().txn_id]);
         committer.abort(&txn(), handle.as_ref()).await.unwrap();
@@ -142,7 +142,7 @@ async fn an_abort_reaches_every_member_whatever_is_left_of_the_handle() {
 }
 
 #[tokio::test]
-async fn every_member_is_fenced_and_a_list_that_fails_is_none() {
+async fn every_member_is_fenced_and_one_failed_listing_fails_the_whole_listing() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let committer = composite(&a, &b).committer().await.unwrap();
     a.fail(SinkMethod::Fence, SinkError::determinate("busy"));
@@ -154,7 +154,7 @@ async fn every_member_is_fenced_and_a_list_that_fails_is_none() {
 }
 
 #[tokio::test]
-async fn only_members_that_failed_are_asked_again() {
+async fn only_members_that_failed_are_retried() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let sink = composite(&a, &b);
     let mut writer = sink.writer().await.unwrap();
@@ -172,7 +172,7 @@ async fn only_members_that_failed_are_asked_again() {
 }
 
 #[tokio::test]
-async fn a_write_that_fails_in_one_member_says_in_which() {
+async fn a_failed_write_names_its_member() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
     let mut writer = composite(&a, &b).writer().await.unwrap();
     let mut handle = writer.begin(&txn()).await.unwrap();
@@ -182,9 +182,9 @@ async fn a_write_that_fails_in_one_member_says_in_which() {
 }
 
 #[tokio::test]
-async fn a_removed_member_is_missed_loudly_and_an_added_one_takes_no_part() {
+async fn a_removed_member_is_an_error_and_an_added_one_takes_no_part() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b"));
-    let handle = again(&stage(&composite(&a, &b), &[1]).await);
+    let handle = round_trip(&stage(&composite(&a, &b), &[1]).await);
     let only_b = Composite::builder().member("b", b.sink(), |n: &u64, out| out.push(*n)).build().unwrap();
     let committer = only_b.committer().await.unwrap();
     let expected =
@@ -201,7 +201,7 @@ async fn a_removed_member_is_missed_loudly_and_an_added_one_takes_no_part() {
 }
 
 #[tokio::test]
-async fn handles_that_are_too_large_together_are_refused_with_their_names() {
+async fn handles_that_are_too_large_together_are_rejected_with_their_names() {
     let (a, b) = (Scripted::new("a"), Scripted::new("b").with_handles_of(30));
     let mut writer = composite(&a.with_handles_of(64_500), &b).writer().await.unwrap();
     let error = writer.begin(&txn()).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Members that would meet are refused, by whatever path they are reached.
+//! Two members in the same location are rejected, whichever paths lead there.
 
 use std::{
     os::unix::fs::symlink,
@@ -17,12 +17,12 @@ fn in_both(first: &Path, second: &Path) -> Result<Composite<u64>, CompositeError
 }
 
 #[test]
-fn two_members_in_one_directory_are_refused_however_it_is_named() {
+fn two_members_in_one_directory_are_rejected_however_it_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().canonicalize().unwrap();
     std::fs::create_dir(root.join("real")).unwrap();
     symlink(root.join("real"), root.join("link")).unwrap();
-    // Neither of the last two exists: what does not is below what does.
+    // The last two cases name directories that do not exist yet. They resolve through their existing ancestors.
     for (first, second, place) in [
         ("real", "real", "real"),
         ("real", "real/", "real"),
@@ -31,26 +31,26 @@ fn two_members_in_one_directory_are_refused_however_it_is_named() {
         ("later", "real/../later", "later"),
     ] {
         let (first, second) = (root.join(first), PathBuf::from(format!("{}/{second}", root.display())));
-        let told = in_both(&first, &second).map(drop).unwrap_err().to_string();
+        let message = in_both(&first, &second).map(drop).unwrap_err().to_string();
         let directory = root.join(place);
         let expected = format!(
             "first and second are both in directory {}: give each member its own location",
             directory.display()
         );
-        assert!(told.starts_with(&expected), "{}: {told}", second.display());
+        assert!(message.starts_with(&expected), "{}: {message}", second.display());
     }
     in_both(&root.join("real"), &root.join("other")).unwrap();
 }
 
 #[tokio::test]
-async fn a_link_that_is_turned_after_the_composite_was_built_is_met_when_it_is_opened() {
+async fn a_link_created_after_the_composite_was_built_is_detected_at_open() {
     let dir = tempfile::tempdir().unwrap();
     let (real, link) = (dir.path().join("real"), dir.path().join("link"));
     let sink = in_both(&real, &link).unwrap();
     std::fs::create_dir(&real).unwrap();
     symlink(&real, &link).unwrap();
-    let refused = sink.committer().await.map(drop).unwrap_err();
-    assert!(refused.to_string().contains("first and second are both in directory"), "{refused}");
+    let error = sink.committer().await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("first and second are both in directory"), "{error}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ impl Scripted {
         Self { name, memory: MemorySink::new(), calls: Arc::default() }
     }
 
-    /// With a list of calls shared with another one.
+    /// Creates a member that logs to the same list of calls as `other`.
     pub(super) fn sharing(name: &'static str, other: &Self) -> Self {
         Self { calls: other.calls.clone(), ..Self::new(name) }
     }

@@ -94,7 +94,7 @@ pub(super) struct Found {
     /// Other files are read only if they are rotated parts of selected ones.
     pub(super) is_selected: bool,
     pub(super) relative: Relative,
-    /// Of an object in a bucket.
+    /// Set for an object in a bucket.
     pub(super) etag: Option<Arc<str>>,
 }
 

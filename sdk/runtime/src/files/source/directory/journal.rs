@@ -13,7 +13,7 @@ pub(super) struct Visit {
     /// The end of the records returned so far.
     pub(super) reached: FilePosition,
     pub(super) stamp: u64,
-    /// Of an object in a bucket.
+    /// Set for an object in a bucket.
     pub(super) etag: Option<Arc<str>>,
     /// The size on disk.
     pub(super) size: u64,

@@ -27,7 +27,7 @@ pub(super) struct Plan {
     /// The first file last.
     pub(super) queue: Vec<Found>,
     /// The errors that some of those visits raise.
-    pub(super) refused: HashMap<String, FileSourceError>,
+    pub(super) visit_errors: HashMap<String, FileSourceError>,
     /// The files whose last record, or all of whose content, is left for later.
     pub(super) waiting: Vec<String>,
     pub(super) is_settling: bool,
@@ -254,7 +254,8 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         Ok(())
     }
 
-    /// Whether a file without a successor is gone for good. Otherwise its name continues it, waits, or is refused.
+    /// Whether a file without a successor is gone for good. Otherwise the file that now has its name continues it,
+    /// waits, or is rejected.
     fn is_gone(&mut self, old: &Departed<'a>) -> Result<bool, FileSourceError> {
         let is_explained = |file: &&Found| self.arrivals.taken.contains(&*file.name) || self.held.contains(&*file.name);
         let Some(file) = old.holder.filter(|file| file.is_selected && !is_explained(file)) else { return Ok(true) };
@@ -267,7 +268,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                 let earlier = old.entry.traits.first;
                 let first = if first != earlier && self.files.widens(file, earlier) { earlier } else { first };
                 let content = Content { starts_as_read: self.files.holds(file, &old.entry.end)?, length, first };
-                match rule.judge(&old.entry, file, content) {
+                match rule.classify(&old.entry, file, content) {
                     Verdict::Continue => return Ok(false),
                     Verdict::New => {
                         if lines > 0 && self.arrivals.has_generations(&old.entry) {
@@ -287,7 +288,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
             Err(error) => Some(error),
         };
         if let Some(error) = error {
-            self.plan.refused.insert(file.name.clone(), error);
+            self.plan.visit_errors.insert(file.name.clone(), error);
         } else {
             self.held.insert(&file.name);
             self.plan.waiting.push(file.name.clone());

@@ -40,7 +40,7 @@ pub(super) struct DirectoryReader<T> {
     planner: Planner,
     /// The files to visit, the first one last.
     pub(super) queue: Vec<Found>,
-    refused: HashMap<String, FileSourceError>,
+    visit_errors: HashMap<String, FileSourceError>,
     waiting: Vec<String>,
     is_settling: bool,
     next_listing: Instant,
@@ -90,7 +90,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                 failure: None,
             }));
         }
-        let (planner, queue, refused, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
+        let (planner, queue, visit_errors, waiting, is_settling, decoder, is_stepping, bytes_read) = Default::default();
         let (next_listing, total_bytes) = (Instant::now(), survey.total_bytes);
         Ok(Self {
             files,
@@ -100,7 +100,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             finished,
             planner,
             queue,
-            refused,
+            visit_errors,
             waiting,
             is_settling,
             next_listing,
@@ -202,7 +202,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             self.journal.push(Step::Entries(plan.entries));
         }
         self.queued_bytes = plan.queue.iter().map(|file| file.size).sum();
-        (self.queue, self.refused) = (plan.queue, plan.refused);
+        (self.queue, self.visit_errors) = (plan.queue, plan.visit_errors);
         (self.waiting, self.is_settling) = (plan.waiting, plan.is_settling);
         if !plan.is_stale {
             self.total_bytes = plan.total_bytes;
@@ -321,26 +321,27 @@ impl<T: Send + 'static> DirectoryReader<T> {
         }
         let Some(file) = self.queue.pop() else { return Ok(None) };
         self.queued_bytes -= file.size;
-        let visit = match self.refused.remove(&file.name).map_or_else(|| self.files.begin(&file, &self.finished), Err) {
-            Ok(Some((visit, decoder))) => {
-                self.decoder = Some(decoder);
-                visit
-            }
-            Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
-                self.files.failed_visit(&file, &self.finished, &error)
-            }
-            Err(error) if !error.is_moved() => return Err(error),
-            moved => {
-                if matches!(moved, Err(FileSourceError::Changed { .. })) {
-                    self.planner.overwritten.insert(file.name);
-                } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
-                    tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
+        let visit =
+            match self.visit_errors.remove(&file.name).map_or_else(|| self.files.begin(&file, &self.finished), Err) {
+                Ok(Some((visit, decoder))) => {
+                    self.decoder = Some(decoder);
+                    visit
                 }
-                // The rest of the listing may be out of order now.
-                (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
-                return Ok(None);
-            }
-        };
+                Err(error) if error.is_of_one_file() && self.files.settings.sets_aside => {
+                    self.files.failed_visit(&file, &self.finished, &error)
+                }
+                Err(error) if !error.is_moved() => return Err(error),
+                moved => {
+                    if matches!(moved, Err(FileSourceError::Changed { .. })) {
+                        self.planner.overwritten.insert(file.name);
+                    } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
+                        tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
+                    }
+                    // The rest of the listing may be out of order now.
+                    (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
+                    return Ok(None);
+                }
+            };
         let current = visit.start.clone();
         self.journal.push(Step::Visit(visit));
         Ok(Some(current))

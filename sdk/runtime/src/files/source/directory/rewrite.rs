@@ -54,7 +54,7 @@ pub(super) enum Verdict {
 
 impl OnRewrite {
     /// An upload replaces an object as a whole, and a repeated one is no new delivery.
-    pub(super) fn judge_object(self, old: &Entry, content: Content) -> Verdict {
+    pub(super) fn classify_object(self, old: &Entry, content: Content) -> Verdict {
         match self {
             _ if old.end.offset == 0 => Verdict::New,
             Self::ReadAgain if content.length > old.end.offset => Verdict::New,
@@ -65,7 +65,7 @@ impl OnRewrite {
         }
     }
 
-    pub(super) fn judge(self, old: &Entry, file: &Found, content: Content) -> Verdict {
+    pub(super) fn classify(self, old: &Entry, file: &Found, content: Content) -> Verdict {
         let (is_in_place, has_inode) =
             (file.is(identity(old.stamp), old.traits), file.traits.inode == old.traits.inode);
         let may_start_alike = content.first == old.traits.first || content.first == 0 || old.traits.first == 0;
@@ -126,7 +126,7 @@ mod tests {
                 etag: None,
             };
             let content = Content { starts_as_read, length, first };
-            assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.judge(&old, &file, content)), expected, "{what}");
+            assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.classify(&old, &file, content)), expected, "{what}");
         }
     }
 }

@@ -148,14 +148,14 @@ pub(super) fn precedes_object(input: &mut Input) -> Result<bool, FileSourceError
 
 /// Buffered objects, each as one line.
 #[derive(Default)]
-pub(super) struct Gathered {
+pub(super) struct BufferedObjects {
     pub(super) text: Vec<u8>,
     pub(super) spans: Vec<LineSpan>,
     /// For each object, the length of the input up to the next.
     pub(super) ends: Vec<usize>,
 }
 
-impl Gathered {
+impl BufferedObjects {
     /// Stops at anything that is not an object within the limit, and leaves it to [`take`].
     pub(super) fn of(input: &[u8], limit: usize, max_objects: usize, max_bytes: usize) -> Self {
         let mut objects = Self { text: Vec::with_capacity(input.len().min(max_bytes)), ..Self::default() };

@@ -122,7 +122,7 @@ async fn lines_above_the_header_are_never_loaded_as_the_table() {
 }
 
 #[tokio::test]
-async fn other_encodings_are_read_or_refused_whole() {
+async fn other_encodings_are_read_or_rejected_whole() {
     let text = format!("id,name\r\n{}1,René\r\n2,München €\r\n", "0,Ada\r\n".repeat(12_000));
     let expected = rows::<(u8, String)>(&text, |csv| csv).await;
     let utf16 =

@@ -33,7 +33,8 @@ fn file(content: impl AsRef<[u8]>) -> (TempDir, PathBuf) {
     (dir, path)
 }
 
-/// Everything from a position on, `batch` records at a time, and the position behind each batch.
+/// Reads everything from a position on, `batch` records at a time. Returns the records and the position after each
+/// batch.
 async fn read_all<S: Source>(
     source: &mut S,
     from: Option<&S::Position>,
@@ -54,7 +55,8 @@ async fn read_all<S: Source>(
     }
 }
 
-/// From every position the rest comes, and the positions are the same ones.
+/// Asserts that a restart at any position returns the remaining records and the same positions. Returns the number of
+/// records.
 async fn resumes_everywhere<S: Source>(new: impl Fn() -> S) -> usize
 where
     S::Record: PartialEq + std::fmt::Debug,
@@ -98,7 +100,7 @@ async fn lines_come_in_order_and_bad_ones_with_their_numbers() {
 }
 
 #[tokio::test]
-async fn a_line_is_taken_up_to_its_bound_whatever_its_end() {
+async fn a_line_is_accepted_up_to_its_size_limit_with_any_line_ending() {
     for (content, is_whole) in [
         ("12345", true),
         ("12345\n", true),
@@ -118,7 +120,7 @@ async fn a_line_is_taken_up_to_its_bound_whatever_its_end() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_the_one_that_was_read_is_refused() {
+async fn a_file_that_changed_before_the_position_is_rejected() {
     let (_dir, path) = file("one\ntwo\nthree\n");
     let (_, positions) = read_all(&mut LineSource::new(&path), None, 1).await.unwrap();
     assert_eq!(positions[1], FilePosition { offset: 8, lines: 2, crc32: crc32fast::hash(b"one\ntwo\n") });
@@ -158,15 +160,15 @@ async fn a_line_may_end_in_three_ways_and_each_counts_as_one() {
 }
 
 #[tokio::test]
-async fn a_byte_order_mark_is_one_at_the_start_of_the_file_only() {
+async fn a_byte_order_mark_counts_only_at_the_start_of_the_file() {
     let (_dir, path) = file("\u{feff}a\n\u{feff}b\n");
     let (lines, _) = read_all(&mut LineSource::new(&path), None, 1).await.unwrap();
     assert_eq!(lines, [line(1, "a"), line(2, "\u{feff}b")]);
     assert_eq!(resumes_everywhere(|| LineSource::new(&path)).await, 2);
-    // A job that has read nothing yet stands behind the mark, or before it.
-    let behind = LineReader::open(&path, &FilePosition::default(), 10).unwrap().position();
-    assert_eq!((behind.offset, behind.lines), (3, 0));
-    for position in [FilePosition::default(), behind] {
+    // The position of a job that has read nothing yet may be before or after the mark.
+    let after_mark = LineReader::open(&path, &FilePosition::default(), 10).unwrap().position();
+    assert_eq!((after_mark.offset, after_mark.lines), (3, 0));
+    for position in [FilePosition::default(), after_mark] {
         let (lines, _) = read_all(&mut LineSource::new(&path), Some(&position), 1).await.unwrap();
         assert_eq!(lines[0], line(1, "a"));
     }
@@ -182,7 +184,7 @@ async fn a_line_end_that_is_completed_later_is_still_one() {
 }
 
 #[tokio::test]
-async fn what_is_no_utf8_text_is_refused_by_its_name() {
+async fn a_file_that_is_not_utf8_text_is_rejected_with_the_name_of_its_format() {
     let utf16 = |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
     let export = "id,name\r\n1,anna\r\n";
     for (content, found) in [
@@ -213,7 +215,7 @@ async fn what_is_no_utf8_text_is_refused_by_its_name() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_again_is_refused_and_not_waited_for() {
+async fn input_that_cannot_be_replayed_is_rejected_without_blocking() {
     let dir = TempDir::new().unwrap();
     let pipe = dir.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -230,7 +232,7 @@ async fn what_cannot_be_read_again_is_refused_and_not_waited_for() {
 }
 
 #[tokio::test]
-async fn what_is_kept_of_a_bad_line_is_bounded_and_its_length_is_told() {
+async fn a_bad_line_is_truncated_and_its_full_length_is_reported() {
     let long = "\u{1}".repeat(3 << 20);
     let not_utf8 = [&[b'x'; 100_000][..], b"\xff\n"].concat();
     let (_dir, path) = file([long.as_bytes(), b"\n", &not_utf8].concat());

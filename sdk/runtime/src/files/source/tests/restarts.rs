@@ -1,4 +1,4 @@
-//! What is read never depends on where reading began: files of the nasty kind, read in one go and from every position.
+//! The records never depend on where reading began. The tests read awkward files in one pass and from every position.
 
 use std::sync::LazyLock;
 
@@ -55,7 +55,7 @@ fn valid_file() -> impl Strategy<Value = (u8, Vec<u8>)> {
     })
 }
 
-/// Reads everything, seeking anew behind every `step` records.
+/// Reads everything, and restarts with a new source after every `step` records.
 async fn restarted<S: Source>(new: &impl Fn() -> S, step: usize) -> Result<Vec<S::Record>, String> {
     let (mut records, mut at) = (Vec::new(), None);
     loop {
@@ -82,7 +82,7 @@ where
     Ok(at_once.ok())
 }
 
-/// The lines of a text as its definition has them, byte by byte.
+/// Splits a text into lines byte by byte, as a reference for the source.
 fn lines_by_definition(content: &[u8]) -> Vec<Vec<u8>> {
     let text = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
     let (mut lines, mut line, mut bytes) = (Vec::new(), Vec::new(), text.iter().copied().peekable());
@@ -150,7 +150,7 @@ proptest! {
         for (bytes, lines) in [(bytes, lines), (1000, 100)] {
             let new = || CsvSource::<Vec<String>>::new(&path).max_record_bytes(bytes.max(3)).max_record_lines(lines);
             let rows = check(&content, || Ended(new()))?.unwrap_or_default();
-            // No row is lost: each begins behind the one before it.
+            // No row is lost: each one begins on a later line than the previous one.
             let numbers: Vec<u64> = rows.iter().map(|(line, _)| *line).collect();
             prop_assert!(numbers.is_sorted_by(|one, next| one < next), "{:?}", numbers);
         }
@@ -159,7 +159,7 @@ proptest! {
     }
 }
 
-/// Rows as what they say and where they are.
+/// A CSV source that returns each row as its line number and its `Debug` text.
 struct Ended(CsvSource<Vec<String>>);
 
 #[async_trait::async_trait]
@@ -172,12 +172,12 @@ impl Source for Ended {
     }
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Self::Record>, crate::Cause> {
-        let told = |row: Result<super::super::csv::Row<Vec<String>>, super::super::csv::BadRow>| match row {
+        let describe = |row: Result<super::super::csv::Row<Vec<String>>, super::super::csv::BadRow>| match row {
             Ok(row) => (row.line, format!("{row:?}")),
             Err(bad) => (bad.line, format!("{bad:?}")),
         };
         Ok(match self.0.read(max_records).await? {
-            Read::Records(rows) => Read::Records(rows.into_iter().map(told).collect()),
+            Read::Records(rows) => Read::Records(rows.into_iter().map(describe).collect()),
             Read::Idle => Read::Idle,
             Read::End => Read::End,
         })

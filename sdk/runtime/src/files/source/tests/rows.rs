@@ -16,12 +16,12 @@ fn item(line: u64, id: u64, name: &str) -> Result<Row<Item>, BadRow> {
 
 fn bad(line: u64, fault: RowFault, fields: &[&str]) -> Result<Row<Item>, BadRow> {
     let fields: Vec<_> = fields.iter().map(|&field| field.to_owned()).collect();
-    // What is replaced had one byte.
+    // Each replacement character stands for one byte of the input.
     let length = fields.join(",").chars().count() as u64;
     Err(BadRow { line, fault, fields, length, end: FilePosition::default() })
 }
 
-/// Rows without where they end, as they are expected, and where they end.
+/// Splits rows into their content and their end positions. The content has a default position, for comparisons.
 fn parted(rows: &[Result<Row<Item>, BadRow>]) -> (Vec<Result<Row<Item>, BadRow>>, Vec<FilePosition>) {
     let part = |row: &Result<Row<Item>, BadRow>| match row.clone() {
         Ok(Row { end, line, value }) => (Ok(Row { line, value, end: FilePosition::default() }), end),
@@ -131,7 +131,7 @@ async fn a_position_before_the_first_row_is_the_beginning() {
 }
 
 #[tokio::test]
-async fn quotes_are_taken_as_other_readers_take_them() {
+async fn quotes_are_parsed_as_other_readers_parse_them() {
     let (_dir, path) = file("name,id\n\"a\"\"b\",1\n5\" pipe,2\n\"c d\" ,3\n\"\",4\n\"e,\",5\n");
     let (rows, _) = read_all(&mut CsvSource::<Item>::new(&path), None, 9).await.unwrap();
     let names = [item(2, 1, "a\"b"), item(3, 2, "5\" pipe"), item(4, 3, "c d"), item(5, 4, ""), item(6, 5, "e,")];
@@ -233,7 +233,7 @@ async fn with_single_line_records_a_stray_quote_is_one_bad_row() {
 }
 
 #[tokio::test]
-async fn what_is_kept_of_a_bad_row_is_bounded_and_its_length_is_told() {
+async fn a_bad_row_is_truncated_and_its_full_length_is_reported() {
     let many = vec!["x"; 60_000].join(",");
     let (_dir, path) = file(format!("name,id\n{}\n{many}\nz\n", "y".repeat(2_000_000)));
     let (rows, _) = read_all(&mut CsvSource::<Item>::new(&path), None, 1).await.unwrap();
@@ -243,7 +243,7 @@ async fn what_is_kept_of_a_bad_row_is_bounded_and_its_length_is_told() {
 }
 
 #[tokio::test]
-async fn a_changed_file_is_refused() {
+async fn a_changed_file_is_rejected() {
     let (_dir, path) = file("name,id\na,1\nb,2\n");
     let (_, positions) = read_all(&mut CsvSource::<Item>::new(&path), None, 1).await.unwrap();
     fs::write(&path, "name,id\na,7\nb,2\n").unwrap();

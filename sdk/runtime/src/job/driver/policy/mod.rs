@@ -33,7 +33,7 @@ const GROWTH: u32 = 5;
 /// proportional to the input.
 const INPUT_PER_STATE: u64 = 8;
 const LARGE_STATE_BYTES: u64 = 1 << 20;
-/// A checkpoint of this many inputs is large enough to judge a rejection.
+/// A checkpoint of this many inputs is large enough to evaluate a rejection.
 const EVIDENCE_INPUTS: u64 = 100;
 
 /// Why a checkpoint is due.

@@ -434,7 +434,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         self.rejects.diverted.1.clone().with(self.rejected.values().chain(of_outputs))
     }
 
-    /// The share covers the checkpoint so far, since its pieces are arbitrary. The sink is judged by this piece.
+    /// The share covers the checkpoint so far, since its pieces are arbitrary. The sink is evaluated by this piece.
     fn tally(&self, end: usize) -> Tally {
         let errors = || self.rejected.values().chain(self.rejected_outputs(end).flat_map(|(_, errors)| errors));
         let without_output = self.rejected_outputs(end).filter(|(input, _)| self.has_only_letters(**input));

@@ -94,7 +94,7 @@ impl<C: Checkpoints> Search<'_, C> {
         if let Ok(postponed) = staged {
             staged = self.sift(input, &mut outputs, postponed, false).await;
         }
-        self.gather(input, outputs);
+        self.store_outputs(input, outputs);
         staged.map(drop)
     }
 
@@ -166,7 +166,7 @@ impl<C: Checkpoints> Search<'_, C> {
         }
         let (mut outputs, _) = self.spread(input);
         let replaced = self.replace(input, &mut outputs, passing, error).await;
-        self.gather(input, outputs);
+        self.store_outputs(input, outputs);
         Ok(replaced?)
     }
 
@@ -182,7 +182,7 @@ impl<C: Checkpoints> Search<'_, C> {
         (outputs, count)
     }
 
-    fn gather(&mut self, input: usize, mut outputs: Slots) {
+    fn store_outputs(&mut self, input: usize, mut outputs: Slots) {
         let Some(group) = self.groups.get_mut(input) else { return };
         let records = outputs.take(0..group.count);
         group.is_present = records.len() == group.count;

@@ -34,7 +34,7 @@ const DEFAULT_PAGE_BYTES: usize = 16 << 20;
 const SUSPICIOUS_EMPTY_PAGES: u64 = 64;
 /// A page that comes back so often with new cursors is the last. Fewer repeats can be those of a list that shifts.
 const FINAL_REPEATS: u8 = 3;
-/// A cycle of up to so many pages is detected.
+/// A cycle of up to this many pages is detected.
 const REMEMBERED_CURSORS: usize = 256;
 
 trait Record: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}

@@ -1,4 +1,4 @@
-//! Refuses the files of Delta Lake and Iceberg tables, which include deleted rows.
+//! Rejects the files of Delta Lake and Iceberg tables, which include deleted rows.
 
 use std::collections::BTreeSet;
 

@@ -34,7 +34,7 @@ use crate::files::source::{
 const UNAVAILABLE: &str = "the store lists this object, but it cannot be downloaded. Its key may start or end with a slash, or \
     have a control character or a `.` segment; move the object to a plain key with another file name";
 
-/// After a denial, so many other objects are tried before all count as denied.
+/// After a denial, this many other objects are tried before all count as denied.
 const MAX_PROBES: usize = 64;
 
 /// One reader's view of a bucket.
@@ -180,7 +180,7 @@ impl Objects {
             let length = if starts_as_read { text_length(files, listed, &old.end).unwrap_or(length) } else { length };
             let content = Content { starts_as_read, length, first };
             let (path, lines) = (files.path(&listed.name), old.end.lines);
-            match files.settings.on_rewrite.judge_object(&old, content) {
+            match files.settings.on_rewrite.classify_object(&old, content) {
                 Verdict::Continue => at = old.end,
                 Verdict::Ambiguous => return Err(FileSourceError::Redelivered { path, lines }),
                 Verdict::Overwritten => return Err(FileSourceError::Replaced { path, lines }),

@@ -73,7 +73,8 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has no id of its own.
 /// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
 ///
-/// The source polls the stream only while the job has room, and keeps up to 32 MiB of uncommitted pages for a restart.
+/// The source polls the stream only while the job has capacity, and keeps up to 32 MiB of uncommitted pages for a
+/// restart.
 ///
 /// # Errors
 ///
@@ -262,7 +263,7 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
             ending = Some(Ending::Failed(Cause::new(why).with_remedy(SEEK_TO_CURSOR)));
         }
         self.has_ended = flow == Flow::End;
-        // After an error, the stream cannot continue without the page that was refused.
+        // After an error, the stream cannot continue without the page that was rejected.
         if self.error.is_some() || flow != Flow::Continue {
             self.disconnect();
         } else if let Some(ending) = ending {
