@@ -1,4 +1,5 @@
-//! What a store must offer: stage a file unseen, show it, remove it, and say what is there.
+//! The interface between the sink and a kind of store. A [`Backend`] stages a file invisibly, publishes it, removes it
+//! and lists existing files. `multipart.rs` implements it for S3, and `local.rs` for a local directory.
 
 use std::{io, sync::Arc};
 
@@ -14,7 +15,7 @@ use super::{
     names::ObjectKey,
 };
 
-/// What is staged here, in texts.
+/// The word for a staged file in error messages.
 pub(super) const OBJECT: &str = "object";
 
 /// A store operation that is about to happen; see `ObjectStoreSinkBuilder::on_step`.
@@ -67,20 +68,20 @@ pub enum ObjectStep<'a> {
     },
 }
 
-/// Is told each step; an error is taken for the step's own.
-pub(super) type Watch = Arc<dyn Fn(&ObjectStep<'_>) -> io::Result<()> + Send + Sync>;
+/// A hook that is called before each step. If it returns an error, the step fails with that error.
+pub(super) type StepHook = Arc<dyn Fn(&ObjectStep<'_>) -> io::Result<()> + Send + Sync>;
 
-/// The steps of a sink and who watches them.
+/// The sink's step hook, if it has one.
 #[derive(Clone, Default)]
-pub(super) struct Steps(Option<Watch>);
+pub(super) struct Steps(Option<StepHook>);
 
 impl Steps {
-    pub(super) fn new(watch: Option<Watch>) -> Self {
-        Self(watch)
+    pub(super) fn new(hook: Option<StepHook>) -> Self {
+        Self(hook)
     }
 
     pub(super) fn pass(&self, step: &ObjectStep<'_>) -> Result<(), SinkError> {
-        self.0.as_ref().map_or(Ok(()), |watch| watch(step)).map_err(SinkError::indeterminate)
+        self.0.as_ref().map_or(Ok(()), |hook| hook(step)).map_err(SinkError::indeterminate)
     }
 }
 
@@ -95,25 +96,25 @@ pub(super) struct Place {
 /// One kind of store.
 #[async_trait]
 pub(super) trait Backend: Send + Sync + 'static {
-    /// Where everything of the sink is.
+    /// Returns the location of the sink's output.
     fn place(&self) -> ratified_runtime::Place;
 
-    /// How many parts of a transaction may be on their way at once, at most. With one they arrive in order.
+    /// Returns how many parts of a transaction may be in flight at once. With 1, parts arrive in order.
     fn max_parallel_parts(&self) -> usize;
 
-    /// Begins to stage a file, so that it can be found by its transaction before it holds anything.
+    /// Begins to stage a file. The file can be found by its transaction id before it holds any data.
     async fn create(&self, place: &Place) -> Result<Box<dyn Upload>, SinkError>;
 
-    /// How what is at the key of a file compares to it. A look that fails says nothing.
-    async fn look(&self, file: &ObjectFile) -> Result<Found, SinkError>;
+    /// Compares the object at the file's key with the staged file. An error does not imply that the object is missing.
+    async fn inspect(&self, file: &ObjectFile) -> Result<Found, SinkError>;
 
-    /// Makes a file visible that was not a moment ago; false if somebody else did.
+    /// Publishes a file that `inspect` just found missing. Returns false if another committer published it first.
     async fn reveal(&self, txn: &TxnContext, file: &ObjectFile, index: usize) -> Result<bool, SinkError>;
 
-    /// All files of a commit are visible: makes that last, and removes what is left in the staging area.
+    /// Makes a commit durable once all its files are visible, and removes its leftovers from the staging area.
     async fn settle(&self, txn: &TxnContext, handle: &ObjectHandle) -> Result<(), SinkError>;
 
-    /// Removes all that is staged under this id, known by the handle or not.
+    /// Removes everything that is staged under the transaction's id, including files that the handle does not list.
     async fn discard(&self, txn: &TxnContext, handle: Option<&ObjectHandle>) -> Result<(), SinkError>;
 
     /// Visits the keys that may be published objects. False if a foreign key made the listing incomplete.
@@ -122,7 +123,7 @@ pub(super) trait Backend: Send + Sync + 'static {
     /// Where manifests are kept. A `put` is atomic and durable.
     fn store(&self) -> &dyn ObjectStore;
 
-    /// The transactions of a client that have something staged.
+    /// Returns the client's transactions that have staged data.
     async fn staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;
 
     /// The client's claim records. They are in the staging area, which readers already skip.
@@ -135,7 +136,7 @@ pub(super) trait Backend: Send + Sync + 'static {
 /// A file being staged.
 #[async_trait]
 pub(super) trait Upload: Send + Sync {
-    /// Stages a part. All but the last have one length.
+    /// Stages a part. All parts but the last have the same length.
     async fn put(&self, part: usize, data: Bytes) -> Result<(), SinkError>;
 
     /// Called after the last part's `put`, to release a file descriptor early.
@@ -143,11 +144,11 @@ pub(super) trait Upload: Send + Sync {
         Ok(())
     }
 
-    /// All parts were put: makes them last.
+    /// Makes the parts durable. Called after the last `put`.
     async fn seal(&self, crc32: u32) -> Result<Staged, SinkError>;
 }
 
-/// An upload that is begun by its first part, whichever task brings it.
+/// An upload that is created when its first part arrives, from whichever task.
 pub(super) struct LazyUpload {
     backend: Arc<dyn Backend>,
     place: Place,

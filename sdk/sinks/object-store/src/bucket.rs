@@ -35,7 +35,7 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_runtime::job::MAX_BUCKET_OBJECTS) may
 /// match.
 ///
-/// Each object is downloaded to the temporary directory, which needs room for the largest one and 64 MiB more.
+/// Each object is downloaded to the temporary directory, which needs space for the largest one and 64 MiB more.
 ///
 /// On S3, a key such as `a//b` is read, and a glob sees it as `a/b`. Each such key adds two requests to a listing. In other
 /// stores it fails the listing. A key cannot be downloaded if it starts with a slash, or has a control character or a `.`
@@ -93,7 +93,7 @@ pub async fn s3_from_env(url: &str) -> Result<AmazonS3, Cause> {
     if env::var("AWS_SKIP_SIGNATURE").is_err()
         && let Err(error) = store.credentials().get_credential().await
     {
-        // A configured provider may be down. Without one, only an EC2 instance would have answered.
+        // A configured provider may be down. Without one, only an EC2 instance would have responded.
         let is_provider =
             |name: &str| name.starts_with("AWS_CONTAINER_CREDENTIALS") || name == "AWS_WEB_IDENTITY_TOKEN_FILE";
         let why = format!(

@@ -1,4 +1,4 @@
-//! Parquet: records gathered into batches of columns, batches into row groups.
+//! The Parquet format. It converts records to Arrow batches, and writes the batches as row groups.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -362,7 +362,7 @@ struct ParquetEncoder<R> {
 }
 
 impl<R> ParquetEncoder<R> {
-    fn gather(&mut self) -> Result<(), Cause> {
+    fn flush_rows(&mut self) -> Result<(), Cause> {
         if self.rows.is_empty() {
             return Ok(());
         }
@@ -395,7 +395,7 @@ impl<R> ParquetEncoder<R> {
     }
 
     fn take_output(&mut self, out: &mut Vec<u8>) {
-        // Its offsets count what was written, not what is still there.
+        // The writer's offsets count all bytes written so far, so taking them out of its buffer is safe.
         append(out, mem::take(self.writer.output()));
     }
 }
@@ -404,14 +404,14 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     fn write(&mut self, record: R, out: &mut Vec<u8>) -> Result<(), Cause> {
         self.rows.push(record);
         if self.rows.len() >= self.batch_rows || self.as_batch.is_some() {
-            self.gather()?;
+            self.flush_rows()?;
             self.take_output(out);
         }
         Ok(())
     }
 
     fn write_borrowed(&mut self, records: &[R], out: &mut Vec<u8>) -> Result<(), Cause> {
-        self.gather()?;
+        self.flush_rows()?;
         self.push(convert(&self.to_batch, self.as_batch, &self.schema, records)?)?;
         self.take_output(out);
         Ok(())
@@ -419,7 +419,7 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
 
     fn write_block(&mut self, block: &EncodedBlock, out: &mut Vec<u8>) -> Result<(), Cause> {
         let batch = block.content::<RecordBatch>().ok_or_else(|| misconfigured("a block has another format"))?;
-        self.gather()?;
+        self.flush_rows()?;
         self.push(batch.clone())?;
         self.take_output(out);
         Ok(())
@@ -434,7 +434,7 @@ impl<R: Send> Encoder<R> for ParquetEncoder<R> {
     }
 
     fn finish(mut self: Box<Self>, out: &mut Vec<u8>) -> Result<(), Cause> {
-        self.gather()?;
+        self.flush_rows()?;
         self.write_pending()?;
         self.writer.finish().map_err(misconfigured)?;
         self.take_output(out);
@@ -459,7 +459,7 @@ mod tests {
         })
     }
 
-    /// Encodes numbers, the bytes taken away after each as a sink does.
+    /// Encodes numbers, and takes the output after each one, as a sink does.
     fn encode(format: &Parquet<u64>, numbers: impl IntoIterator<Item = u64>) -> Result<(Vec<usize>, Vec<u8>), Cause> {
         let mut encoder = format.encoder()?;
         let (mut whole, mut lengths) = (Vec::new(), Vec::new());
@@ -514,18 +514,18 @@ mod tests {
 
     #[test]
     fn a_batch_of_other_rows_or_columns_is_an_error() {
-        let told = |change: fn(&[u64]) -> Vec<u64>| {
+        let error_for = |change: fn(&[u64]) -> Vec<u64>| {
             let right = numbers().batch_rows(2);
             let to_batch = right.to_batch.clone();
             let wrong = Parquet { to_batch: Arc::new(move |rows: &[u64]| to_batch(&change(rows))), ..right };
             encode(&wrong, 0..2).unwrap_err().to_string()
         };
         assert_eq!(
-            told(|rows| [rows, rows].concat()),
+            error_for(|rows| [rows, rows].concat()),
             "to_batch returned 4 rows for 2 records; return one row per record"
         );
         assert_eq!(
-            told(|rows| rows[1..].to_vec()),
+            error_for(|rows| rows[1..].to_vec()),
             "to_batch returned 1 rows for 2 records; return one row per record"
         );
         let schema = Arc::new(Schema::new(vec![Field::new("other", DataType::Utf8, false)]));
@@ -534,10 +534,10 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
+    fn settings_are_accepted_up_to_their_bounds() {
         let rows = |rows| numbers().batch_rows(rows).encoder().err().map(|e| e.to_string());
         let bytes = |bytes| numbers().row_group_bytes(bytes).encoder().err().map(|e| e.to_string());
-        for (refused, taken, max) in [
+        for (rejected, taken, max) in [
             (
                 [rows(0), rows(MAX_BATCH_ROWS + 1)],
                 [rows(1), rows(MAX_BATCH_ROWS)],
@@ -549,7 +549,7 @@ mod tests {
                 "row_group_bytes must be between 1 and 1073741824",
             ),
         ] {
-            assert_eq!(refused, [Some(max.to_owned()), Some(max.to_owned())]);
+            assert_eq!(rejected, [Some(max.to_owned()), Some(max.to_owned())]);
             assert_eq!(taken, [None, None]);
         }
     }

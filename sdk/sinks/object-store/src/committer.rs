@@ -1,4 +1,4 @@
-//! Makes staged objects visible, or removes them.
+//! The committer, which publishes or removes staged objects.
 
 use std::{fmt, sync::Arc};
 
@@ -15,8 +15,8 @@ use super::{
     names::{Layout, ObjectKey},
 };
 
-/// How many objects are looked at at once.
-const LOOKS_IN_FLIGHT: usize = 8;
+/// How many objects are inspected concurrently.
+const INSPECTIONS_IN_FLIGHT: usize = 8;
 
 /// Publishes or removes staged objects.
 #[derive(Clone)]
@@ -48,8 +48,8 @@ impl SinkCommitter for ObjectCommitter {
                 None => return self.backend.discard(txn, None).await.map(|()| Committed::Already),
             }
         }
-        // Everything is looked at before anything is shown: a stranger's object in the place of one stops all.
-        let found = self.look(txn, &handle).await?;
+        // Inspect all objects before publishing any. A foreign object at one key then stops the whole commit.
+        let found = self.inspect_all(txn, &handle).await?;
         let mut committed = Committed::Already;
         for (index, (file, is_visible)) in handle.files.iter().zip(found).enumerate() {
             if !is_visible && self.backend.reveal(txn, file, index).await? {
@@ -92,17 +92,17 @@ impl ObjectCommitter {
         Self { backend, layout }
     }
 
-    /// Which of the objects are visible already.
-    async fn look(&self, txn: &TxnContext, handle: &ObjectHandle) -> Result<Vec<bool>, SinkError> {
-        let looks = handle.files.iter().map(|file| self.look_at(txn, file));
-        stream::iter(looks.collect::<Vec<_>>()).buffered(LOOKS_IN_FLIGHT).try_collect().await
+    /// Returns for each object whether it is already visible.
+    async fn inspect_all(&self, txn: &TxnContext, handle: &ObjectHandle) -> Result<Vec<bool>, SinkError> {
+        let inspections = handle.files.iter().map(|file| self.is_published(txn, file));
+        stream::iter(inspections.collect::<Vec<_>>()).buffered(INSPECTIONS_IN_FLIGHT).try_collect().await
     }
 
-    async fn look_at(&self, txn: &TxnContext, file: &ObjectFile) -> Result<bool, SinkError> {
+    async fn is_published(&self, txn: &TxnContext, file: &ObjectFile) -> Result<bool, SinkError> {
         if !file.key.belongs_to(txn) {
             return Err(SinkError::rejected(format!("{} is not an object of {}", file.key, txn.txn_id)));
         }
-        match self.backend.look(file).await? {
+        match self.backend.inspect(file).await? {
             Found::Missing => Ok(false),
             Found::Same => Ok(true),
             Found::Different(why) => Err(not_as_staged(&file.key, OBJECT, &why)),

@@ -1,4 +1,4 @@
-//! How a sink of objects is set up, and its bounds.
+//! The builder of the object store sink, and the limits of its settings.
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
@@ -86,7 +86,7 @@ pub enum ObjectStoreSinkError {
     Url,
 }
 
-/// What the writers of one sink share.
+/// The settings that the writers of one sink share.
 pub(super) struct Settings<R> {
     pub(super) format: Arc<dyn Format<R>>,
     pub(super) extension: Extension,
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
+    fn settings_are_accepted_up_to_their_bounds() {
         type Set = fn(ObjectStoreSinkBuilder<u64>, u64) -> ObjectStoreSinkBuilder<u64>;
         let settings: [(&str, u64, u64, Set); 6] = [
             ("part_bytes", 5 << 20, 512 << 20, |b, v| b.part_bytes(usize::try_from(v).unwrap())),
@@ -354,12 +354,12 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_that_climbs_is_refused() {
+    fn a_prefix_that_leaves_the_root_is_rejected() {
         assert_eq!(builder().prefix("a/../b").build().err(), Some(ObjectStoreSinkError::Prefix));
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_refused_with_its_name() {
+    fn a_missing_directory_is_rejected_with_its_name() {
         let sink = ObjectStoreSink::<u64>::local("/nowhere/at/all", "t".parse().unwrap(), JsonLines::new());
         let error = sink.build().unwrap_err().to_string();
         assert!(error.starts_with("/nowhere/at/all is not a usable directory; create or mount it: "), "{error}");

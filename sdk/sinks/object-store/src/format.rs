@@ -1,4 +1,4 @@
-//! How records become the bytes of a file.
+//! File formats, which encode records as the bytes of a file.
 
 use std::marker::PhantomData;
 
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_a_line_up_to_its_longest() {
+    fn a_record_is_one_line_up_to_its_size_limit() {
         let format = JsonLines::new().max_record_bytes(6);
         let mut encoder = format.encoder().unwrap();
         let mut out = Vec::new();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_json_would_change_is_refused() {
+    fn a_record_that_json_would_change_is_rejected() {
         let mut encoder = JsonLines::new().encoder().unwrap();
         let error = encoder.write(f64::NAN, &mut Vec::new()).unwrap_err().to_string();
         assert_eq!(error, "NaN is not valid JSON; convert it to a string or to None");

@@ -1,4 +1,4 @@
-//! What another process needs to finish a transaction of objects.
+//! The handle: the list of a transaction's staged objects, with which any process can commit or abort it.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -56,13 +56,13 @@ pub(super) struct ObjectFile {
     pub(super) staged: Staged,
 }
 
-/// How it was staged, and what proves that an object is it.
+/// How a file was staged, and the value that identifies its published object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Staged {
     /// As the parts of an upload.
     Upload {
-        /// The store's name of the upload.
+        /// The store's id of the upload.
         id: String,
         /// Written to the object's metadata, and to no other object's.
         mark: Uuid,
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_or_a_reserved_key_is_refused() {
+    fn an_unknown_version_or_a_reserved_key_is_rejected() {
         let json = serde_json::to_string(&ObjectHandle::listing(vec![file(1)])).unwrap();
         for wrong in [json.replace("\"version\":1", "\"version\":4"), json.replace("/orders/", "/_ratified/")] {
             assert!(serde_json::from_str::<ObjectHandle>(&wrong).is_err(), "{wrong}");

@@ -1,5 +1,5 @@
-//! A local directory as an object store. It has no uploads that another process could complete, so files are staged
-//! under other names and renamed.
+//! The backend for a local directory. A directory has no uploads that another process could complete, so files are
+//! staged under other names and a commit renames them.
 
 use std::{
     fs, io,
@@ -29,7 +29,7 @@ use super::{
     names::{Folder, Layout, ObjectKey},
 };
 
-/// An empty file that is moved as a commit would move one.
+/// The name of an empty file that is renamed to test whether a commit's rename can succeed.
 const PROBE: &str = "_ratified-probe";
 
 /// A directory that outlives the process, shared by writers and committers.
@@ -54,8 +54,8 @@ impl Disk {
         self.store.path_to_filesystem(path).map_err(failed("find", path))
     }
 
-    /// Syncs a directory and those above it, up to the root: an earlier process may have made any of them and died
-    /// before it synced. What is not there is passed over.
+    /// Syncs a directory and its ancestors up to the root, because an earlier process may have created any of them and
+    /// died before syncing. Skips missing directories.
     fn sync_up(&self, from: &FsPath) -> Result<(), FileError> {
         for dir in from.ancestors().take_while(|dir| dir.starts_with(&self.root)) {
             match sync_dir(dir) {
@@ -66,12 +66,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes an applied outcome last. A sync that fails is final for this sink.
+    /// Makes a commit or an abort durable. A failed sync makes this sink unusable.
     fn sync_outcome(&self, from: &FsPath) -> Result<(), SinkError> {
         self.sync_up(from).or_else(|error| self.failed_sync.judge(error))
     }
 
-    /// Whether what is staged can be moved towards a key: as far as its folders are there.
+    /// Checks that a staged file can be renamed into the deepest existing folder of `key`.
     fn try_to_move(&self, layout: &Layout, client: &ClientName, key: &Path) -> Result<(), SinkError> {
         let (staging, target) = (self.path(&layout.client_folder(client))?, self.path(key)?);
         fs::create_dir_all(&staging).map_err(at("create", &staging)).map_err(permanent_or_retry)?;
@@ -84,14 +84,14 @@ impl Disk {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("remove", folder)(error).into()),
             _ => {}
         }
-        // Also when nothing was found: whoever removed it may have died before it synced.
+        // Sync even if the folder was missing: the process that removed it may have died before syncing.
         folder.parent().map_or(Ok(()), |parent| self.sync_outcome(parent))
     }
 }
 
 impl Local {
     /// # Errors
-    /// The root is no directory that can be used.
+    /// The root is not a usable directory.
     pub(super) fn new(root: &FsPath, layout: Layout, steps: Steps) -> Result<Self, StoreError> {
         let store = LocalFileSystem::new_with_prefix(root)?.with_fsync(true);
         let root = store.path_to_filesystem(&Path::from("x"))?.parent().unwrap_or(root).to_owned();
@@ -128,7 +128,7 @@ impl Backend for Local {
         }))
     }
 
-    async fn look(&self, file: &ObjectFile) -> Result<Found, SinkError> {
+    async fn inspect(&self, file: &ObjectFile) -> Result<Found, SinkError> {
         let Staged::File { crc32 } = file.staged else { return Err(staged_elsewhere(&file.key)) };
         let (path, bytes) = (self.disk.path(&file.key.path())?, file.bytes);
         blocking(move || Ok(compare_file(&path, bytes, crc32)?)).await
@@ -140,8 +140,8 @@ impl Backend for Local {
         };
         let (bytes, crc32) = (*bytes, *crc32);
         self.disk.check_usable()?;
-        // A rename replaces what is there: a stranger's file is looked for up to the last moment.
-        match self.look(file).await? {
+        // A rename overwrites its target, so check for a foreign file as late as possible.
+        match self.inspect(file).await? {
             Found::Missing => {}
             Found::Same => return Ok(false),
             Found::Different(why) => return Err(not_as_staged(key, OBJECT, &why)),
@@ -151,14 +151,14 @@ impl Backend for Local {
         match blocking(move || Ok(compare_file(&path, bytes, crc32)?)).await? {
             Found::Same => {}
             Found::Different(why) => return Err(not_as_staged(key, OBJECT, &why)),
-            Found::Missing => return self.shown_by_another(file).await,
+            Found::Missing => return self.published_by_another(file).await,
         }
         self.steps.pass(&ObjectStep::Reveal { key: &key.to_string(), index })?;
         let (staged, target) = (self.disk.path(&from)?, self.disk.path(&key.path())?);
         let is_first = index == 0;
         match blocking(move || put_in_place(&staged, &target, is_first)).await? {
             Moved::Now => Ok(true),
-            Moved::NothingThere => self.shown_by_another(file).await,
+            Moved::NothingThere => self.published_by_another(file).await,
         }
     }
 
@@ -173,7 +173,7 @@ impl Backend for Local {
         let disk = self.disk.clone();
         blocking(move || {
             disk.check_usable()?;
-            // Also when all was in place: whoever put it there may have died before it synced.
+            // Sync even if all files were in place: the process that renamed them may have died before syncing.
             folders.sort_unstable_by(|a, b| a.0.parent().cmp(&b.0.parent()));
             folders.dedup_by(|a, b| a.0.parent() == b.0.parent());
             for (path, _) in &folders {
@@ -186,7 +186,7 @@ impl Backend for Local {
 
     async fn discard(&self, txn: &TxnContext, _: Option<&ObjectHandle>) -> Result<(), SinkError> {
         self.steps.pass(&ObjectStep::Discard { txn_id: txn.txn_id })?;
-        // The handle names at most what is found: a crash may have left files it does not know.
+        // Ignore the handle and remove the whole folder. A crash may have left files that the handle does not list.
         let folder = self.disk.path(&self.layout.txn_folder(&txn.client, txn.txn_id))?;
         let disk = self.disk.clone();
         blocking(move || {
@@ -253,7 +253,7 @@ impl Backend for Local {
             let mut ids = Vec::new();
             for entry in entries {
                 let name = entry.map_err(at("list", &folder))?.file_name();
-                // What has another name is none of ours.
+                // Entries with other names do not belong to this sink.
                 ids.extend(name.to_str().and_then(|name| name.parse::<TxnId>().ok()));
             }
             ids.sort_unstable();
@@ -264,9 +264,9 @@ impl Backend for Local {
 }
 
 impl Local {
-    /// The staged file is gone: another committer has renamed it, or it is lost.
-    async fn shown_by_another(&self, file: &ObjectFile) -> Result<bool, SinkError> {
-        match self.look(file).await? {
+    /// Handles a staged file that is gone: either another committer has renamed it, or it is lost.
+    async fn published_by_another(&self, file: &ObjectFile) -> Result<bool, SinkError> {
+        match self.inspect(file).await? {
             Found::Same => Ok(false),
             Found::Missing => Err(lost(&file.key)),
             Found::Different(why) => Err(not_as_staged(&file.key, OBJECT, &why)),
@@ -299,8 +299,8 @@ enum Moved {
     NothingThere,
 }
 
-/// Renames a staged file to its target, whose folders may be missing. Syncs nothing, and so needs no descriptor: a rename that
-/// is done can only fail to last where [`Local::settle`](Backend::settle) syncs it.
+/// Renames a staged file to its target, and creates missing folders. It syncs nothing and so needs no file descriptor.
+/// [`Local::settle`](Backend::settle) makes the rename durable.
 fn put_in_place(staged: &FsPath, target: &FsPath, is_first: bool) -> Result<Moved, SinkError> {
     let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     let renamed = match fs::rename(staged, target) {
@@ -314,7 +314,7 @@ fn put_in_place(staged: &FsPath, target: &FsPath, is_first: bool) -> Result<Move
         Err(error) if missing(&error) => Ok(Moved::NothingThere),
         Err(error) => {
             let error = at("rename", staged)(error);
-            // With files moved before it the commit has happened in part.
+            // If earlier files were already renamed, the commit has partly happened.
             Err(if is_first { error.of_one_change() } else { error.into() })
         }
     }

@@ -1,4 +1,5 @@
-//! Stores with multipart uploads: S3 and what speaks its protocol. An upload is invisible until it is completed.
+//! The backend for stores with multipart uploads: S3 and compatible servers. An upload is invisible until it is
+//! completed, so a commit completes it. A marker object in the staging area records each upload's id for aborts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,12 +35,13 @@ use super::{
 
 const CLIENT: &str = "ratified-client";
 const TXN_ID: &str = "ratified-txn-id";
-/// Names the upload that made an object: what proves a commit.
+/// The metadata key of a random id that identifies the upload that created an object. A matching id proves a commit.
 const MARK: &str = "ratified-mark";
-/// How often a store must say that an upload is gone while there is no object: the sentence stops the job.
-const SENTENCES: usize = 3;
-const BETWEEN_SENTENCES: Duration = Duration::from_millis(200);
-/// Longest upload id and longest part tag that are taken.
+/// How often a commit tries to complete an upload whose object stays missing. The error that follows stops the job, so
+/// one response is not enough.
+const COMPLETE_ATTEMPTS: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The longest upload id or part tag that is accepted.
 const MAX_TAG_BYTES: usize = 1024;
 /// Longest marker that is read.
 const MAX_MARKER_BYTES: u64 = 16 * 1024;
@@ -52,7 +54,7 @@ pub(super) struct Multipart<S> {
     max_parallel_parts: usize,
 }
 
-/// What tells an abort without a handle which upload to end.
+/// The content of a marker. An abort that has no handle reads it to find the upload.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     version: Version<1>,
@@ -83,7 +85,7 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
         }
     }
 
-    /// `None` if somebody else has removed it.
+    /// Returns `None` if another process has removed the marker.
     async fn read_marker(&self, path: &Path) -> Result<Option<Marker>, SinkError> {
         let found = match self.store.get(path).await {
             Err(StoreError::NotFound { .. }) => return Ok(None),
@@ -99,7 +101,8 @@ impl<S: ObjectStore + MultipartStore> Multipart<S> {
         serde_json::from_slice(&content).map(Some).map_err(|error| unknown(&error.to_string()))
     }
 
-    /// Whether the marker of a file is there: it is written before the first part, and removed when the upload has ended.
+    /// Returns whether a file's marker exists. It is written before the first part, and removed after the upload has
+    /// ended.
     async fn is_marked(&self, txn: &TxnContext, key: &ObjectKey) -> Result<bool, SinkError> {
         let marker = key.staged(&txn.client);
         match self.store.head(&marker).await {
@@ -143,12 +146,12 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         self.steps.pass(&ObjectStep::Create { key: &name })?;
         let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
         let id = self.store.create_multipart_opts(&path, options).await.map_err(failed("begin an upload of", key))?;
-        // Before the first part, so that what is orphaned by a crash in between holds nothing.
+        // Write the marker before the first part, so that a crash in between orphans only an empty upload.
         let marker = Marker { version: Version, key: key.clone(), upload: bounded(&id)?.to_owned() };
         let content = serde_json::to_vec(&marker).map_err(SinkError::unusable)?;
         self.steps.pass(&ObjectStep::PutMarker { key: &name })?;
         if let Err(error) = self.store.put(&key.staged(client), content.into()).await {
-            // As much as can be done: without its marker only a lifecycle rule finds it.
+            // Best effort. Without its marker, only a lifecycle rule can find the upload.
             let _ = self.abort_upload(key, &id).await;
             return Err(failed("write the marker of", key)(error));
         }
@@ -163,7 +166,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         Ok(Box::new(upload))
     }
 
-    async fn look(&self, file: &ObjectFile) -> Result<Found, SinkError> {
+    async fn inspect(&self, file: &ObjectFile) -> Result<Found, SinkError> {
         let Staged::Upload { mark, .. } = &file.staged else { return Err(staged_elsewhere(&file.key)) };
         let options = GetOptions { head: true, ..GetOptions::default() };
         let found = match self.store.get_opts(&file.key.path(), options).await {
@@ -186,24 +189,24 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         Ok(Found::Different(why))
     }
 
-    /// Whether it is done is decided by looking, never by the answer: stores answer a repeated completion with success,
-    /// `NoSuchUpload`, `InternalError` or `AccessDenied`, and success may mean an object that was removed since.
+    /// Decides success by inspecting the object, never by the response. Stores respond to a repeated completion with
+    /// success, `NoSuchUpload`, `InternalError` or `AccessDenied`, and success may refer to an object deleted since.
     async fn reveal(&self, txn: &TxnContext, file: &ObjectFile, index: usize) -> Result<bool, SinkError> {
         let ObjectFile { key, staged, .. } = file;
         let Staged::Upload { id, parts, .. } = staged else { return Err(staged_elsewhere(key)) };
-        for sentence in 1..=SENTENCES {
+        for attempt in 1..=COMPLETE_ATTEMPTS {
             self.steps.pass(&ObjectStep::Reveal { key: &key.to_string(), index })?;
             let parts = parts.iter().map(|tag| PartId { content_id: tag.clone() }).collect();
-            let answer = self.store.complete_multipart(&key.path(), id, parts).await;
-            match self.look(file).await? {
-                Found::Same => return Ok(answer.is_ok()),
+            let response = self.store.complete_multipart(&key.path(), id, parts).await;
+            match self.inspect(file).await? {
+                Found::Same => return Ok(response.is_ok()),
                 Found::Different(why) => return Err(not_as_staged(key, OBJECT, &why)),
                 Found::Missing => {}
             }
-            match answer {
+            match response {
                 // A store may respond like this while another committer completes the upload, so check again first.
                 Err(error) if remedy(&error).is_some() => {
-                    if sentence == SENTENCES {
+                    if attempt == COMPLETE_ATTEMPTS {
                         return Err(failed("complete the upload of", key)(error));
                     }
                 }
@@ -212,12 +215,12 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
                 Err(error) if self.is_marked(txn, key).await? => {
                     return Err(failed("complete the upload of", key)(error));
                 }
-                // An abort or a commit has ended it, whatever the store calls that.
+                // The marker is gone, so an abort or a commit has ended the upload, whichever error the store returns.
                 Err(_) => {}
             }
-            // Another committer may have ended the upload and not have shown the object yet.
-            if sentence < SENTENCES {
-                tokio::time::sleep(BETWEEN_SENTENCES).await;
+            // Another committer may have completed the upload, and its object may not be visible yet.
+            if attempt < COMPLETE_ATTEMPTS {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
         Err(lost(key))
@@ -253,7 +256,8 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         }
         for file in handle.iter().flat_map(|handle| &handle.files) {
             if let Staged::Upload { id, .. } = &file.staged {
-                // Without a marker it has ended, unless a stranger removed the marker: then this is all that can be done.
+                // An upload without a marker has ended, unless another program removed the marker. This best-effort
+                // abort covers that case.
                 let _ = self.abort_upload(&file.key, id).await;
             }
         }
@@ -294,7 +298,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         for location in self.list(&folder).await? {
             let Some(rest) = location.prefix_match(&folder) else { continue };
             let names: Vec<String> = rest.map(|part| part.as_ref().to_owned()).collect();
-            // What has another name is none of ours.
+            // Objects with other names do not belong to this sink.
             if let [txn_id, number] = names.as_slice()
                 && (FileNumber::parse(number).is_some() || number == MANIFEST)
             {
@@ -305,7 +309,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
     }
 }
 
-/// An upload on its way.
+/// An upload in progress.
 struct MultipartUpload<S> {
     store: Arc<S>,
     steps: Steps,

@@ -1,4 +1,4 @@
-//! Keys of objects and markers: parsed once, formatted in one place.
+//! Formats and parses the keys of objects and markers.
 
 use std::{fmt, sync::Arc};
 
@@ -10,7 +10,7 @@ use ratified_runtime::{
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The first part of every key that is not for readers. No target is named so: targets start with a letter or digit.
+/// The folder of all keys that readers must ignore. No target has this name: targets start with a letter or digit.
 const RESERVED: &str = "_ratified";
 /// The name of a transaction's manifest in its staging folder.
 pub(super) const MANIFEST: &str = "manifest";
@@ -18,7 +18,7 @@ pub(super) const MANIFEST: &str = "manifest";
 pub(super) const MAX_PREFIX_BYTES: usize = 256;
 const TXN_ID_CHARS: usize = 36;
 
-/// Where a sink lies in its store.
+/// The folders of a sink under its key prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
     prefix: Arc<str>,
@@ -31,12 +31,12 @@ impl Layout {
         Some(Self { prefix: Arc::from(path.as_ref()) })
     }
 
-    /// Everything that is staged.
+    /// Returns the folder of all staged data.
     pub(super) fn staging(&self) -> Path {
         self.path(RESERVED)
     }
 
-    /// What a client has staged: one folder per transaction.
+    /// Returns a client's staging folder, which has one folder per transaction.
     pub(super) fn client_folder(&self, client: &ClientName) -> Path {
         self.path(&format!("{RESERVED}/{client}"))
     }
@@ -51,7 +51,7 @@ impl Layout {
         self.path(&format!("{RESERVED}/.state"))
     }
 
-    /// What a transaction has staged: one marker, or one staged file, per file.
+    /// Returns a transaction's staging folder, which has one marker or one staged file per output file.
     pub(super) fn txn_folder(&self, client: &ClientName, txn_id: TxnId) -> Path {
         self.path(&format!("{RESERVED}/{client}/{txn_id}"))
     }
@@ -65,13 +65,12 @@ impl Layout {
         self.path(&format!("{RESERVED}/{}/{}/{MANIFEST}", txn.client, txn.txn_id))
     }
 
-    /// Where the objects of a target are.
+    /// Returns the folder of a target's objects.
     pub(super) fn target_folder(&self, target: &TargetName) -> Path {
         self.path(target.as_str())
     }
 
-    /// Names are taken as they are: every legal name is a legal segment.
-    /// What all keys are under.
+    /// Returns the prefix of all keys. Names need no escaping, because every legal name is a legal segment.
     pub(super) fn root(&self) -> Path {
         Path::parse(&self.prefix).unwrap_or_default()
     }
@@ -113,7 +112,7 @@ impl fmt::Display for Folder {
     }
 }
 
-/// Which of the files of its transaction, counted from 0 in the order in which they were begun.
+/// The index of a file in its transaction, counted from 0 in the order in which the files were begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct FileNumber(u32);
 
@@ -137,9 +136,9 @@ impl fmt::Display for FileNumber {
 
 /// The key of one object: `<prefix>/<folder>/<slot>-<txnId>-<crc32 of the client>-<number>.<extension>`.
 ///
-/// Only client and id together name a transaction; the checksum stands for the client, whose name may be long. Two
-/// clients that share checksum, slot, id and target would meet in a refused commit, not in lost data. The order within a
-/// target is that of the output.
+/// Only client and id together identify a transaction. The checksum stands for the client, whose name may be long. If
+/// two clients shared checksum, slot, id and target, a commit would be rejected and no data would be lost. Within a
+/// target, keys sort in output order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(super) struct ObjectKey {
@@ -193,7 +192,7 @@ impl ObjectKey {
         self.layout.path(&format!("{}/{}", self.folder, self.name()))
     }
 
-    /// The marker, or the staged file, that goes with it.
+    /// Returns the key of this object's marker or staged file.
     pub(super) fn staged(&self, client: &ClientName) -> Path {
         self.layout.staged(client, self.txn_id, self.number)
     }
@@ -296,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_taken_up_to_their_bound() {
+    fn prefixes_are_accepted_up_to_their_length_limit() {
         let longest = "p".repeat(MAX_PREFIX_BYTES);
         for good in ["", "a", "a/b", "/a/", longest.as_str()] {
             assert!(Layout::new(good).is_some(), "{good:?}");
@@ -316,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_no_keys() {
+    fn other_texts_are_not_keys() {
         let good = key("p", "c", 7, "orders", 1).to_string();
         assert!(ObjectKey::parse(&good).is_some());
         for wrong in [

@@ -1,4 +1,4 @@
-//! Finding what was committed, for tests, examples and small jobs.
+//! Lists committed objects, for tests, examples and small jobs.
 
 use std::collections::BTreeMap;
 

@@ -18,10 +18,10 @@ use super::{
 };
 use ratified_runtime::{Cause, ErrorScope, SinkError, TxnContext};
 
-/// Most parts of one file: what S3 allows.
+/// The most parts that S3 allows in one file.
 const MAX_PARTS: usize = 10_000;
 
-/// Dropped, it gives up what is on its way.
+/// The files of an open transaction. Dropping it cancels the uploads in flight.
 pub(super) struct Staging<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,
@@ -42,7 +42,7 @@ struct OpenFile<R> {
     output: Output,
 }
 
-/// The bytes of a file on their way into parts.
+/// The encoded bytes of one file, which are split into parts.
 struct Output {
     upload: Arc<LazyUpload>,
     /// Encoded and not yet sent.
@@ -112,7 +112,7 @@ impl<R: 'static> Staging<R> {
         Some((output.upload.clone(), part, data))
     }
 
-    /// Ends every file, and waits until all is staged.
+    /// Ends every file, and waits until all parts are staged.
     pub(super) async fn seal(&mut self) -> Result<ObjectHandle, SinkError> {
         let targets: Vec<_> = self.open.keys().cloned().collect();
         for target in targets {
@@ -135,8 +135,8 @@ impl<R: 'static> Staging<R> {
         Ok(handle.referring_to(manifest))
     }
 
-    /// Waits until nothing is on its way any longer, however it ends: what arrived behind an abort would stay staged. Takes
-    /// as long as the store's timeouts allow.
+    /// Waits until no upload is in flight, whatever its result. A part that arrived after an abort would stay staged.
+    /// This takes as long as the store's timeouts allow.
     pub(super) async fn drain(&mut self) {
         while self.uploads.join_next().await.is_some() {}
     }
@@ -190,7 +190,7 @@ impl<R: 'static> Staging<R> {
         Ok(())
     }
 
-    /// Sends a part on its way, once there is room.
+    /// Starts the upload of a part, once the number in flight is below the limit.
     async fn send(&mut self, upload: Arc<LazyUpload>, part: usize, data: Bytes) -> Result<(), SinkError> {
         check_part(&upload, part)?;
         self.spawn(async move { upload.put(part, data).await }).await
@@ -221,7 +221,7 @@ impl<R> OpenFile<R> {
 }
 
 impl Output {
-    /// All parts but the last have one length: some stores insist on it.
+    /// Takes a full part, if there is one. Some stores require that all parts but the last have the same length.
     fn full_part(&mut self, part_bytes: usize) -> Option<(usize, Bytes)> {
         if self.buffer.len() < part_bytes {
             return None;
@@ -232,7 +232,7 @@ impl Output {
         Some(self.take_part(rest))
     }
 
-    /// What is left. A file has at least one part.
+    /// Takes the remaining bytes as the last part. A file has at least one part.
     fn last_part(&mut self) -> Option<(usize, Bytes)> {
         (!self.buffer.is_empty() || self.parts == 0).then(|| self.take_part(Vec::new()))
     }

@@ -1,4 +1,4 @@
-//! Stages records as objects that nobody sees.
+//! The writer, which stages records as objects that stay invisible until the commit.
 
 use std::{fmt, mem, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! A local directory on a disk that is full, foreign or short of descriptors.
+//! The sink on a local directory, with a full disk, a second file system or too few file descriptors.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 mod support;
@@ -40,10 +40,10 @@ async fn visible(dir: &Path) -> String {
 
 const FULL_DIR: &str = "OBJECT_SINK_FULL_DIR";
 
-/// Stages 8 MiB where a file may have 4: the kernel takes a part of a write and refuses the rest.
+/// Stages 8 MiB under a file size limit of 4 MiB. The kernel accepts part of a write and rejects the rest.
 #[tokio::test]
 #[ignore = "run as a process of its own, with a limit on its files, by the other test"]
-async fn child_with_little_room() {
+async fn child_with_a_file_size_limit() {
     let dir = PathBuf::from(env::var_os(FULL_DIR).unwrap());
     let sink = ObjectStoreSink::local(&dir, "texts".parse().unwrap(), JsonLines::new().max_record_bytes(9 << 20));
     let sink = sink.prefix("out").build().unwrap();
@@ -59,9 +59,9 @@ async fn child_with_little_room() {
 }
 
 #[tokio::test]
-async fn a_disk_that_takes_no_more_is_told_at_pre_commit_and_what_it_took_is_removed() {
+async fn a_file_size_limit_is_reported_at_pre_commit_and_the_abort_removes_the_partial_file() {
     let dir = TempDir::new().unwrap();
-    let shell = "trap '' XFSZ; ulimit -f 4096; exec \"$0\" child_with_little_room --exact --ignored";
+    let shell = "trap '' XFSZ; ulimit -f 4096; exec \"$0\" child_with_a_file_size_limit --exact --ignored";
     let output = Command::new("bash")
         .args(["-c", shell])
         .arg(env::current_exe().unwrap())
@@ -77,7 +77,7 @@ async fn a_disk_that_takes_no_more_is_told_at_pre_commit_and_what_it_took_is_rem
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_at_pre_commit_and_takes_the_next_transaction_once_the_first_one_is_aborted() {
+async fn a_full_disk_is_reported_at_pre_commit_and_takes_the_next_transaction_once_the_first_one_is_aborted() {
     let disk = SmallDisk::mount(4 << 20);
     let sink = ObjectStoreSink::local(disk.path(), "odd".parse().unwrap(), JsonLines::new().max_record_bytes(9 << 20));
     let sink = sink.prefix("out").build().unwrap();
@@ -101,14 +101,14 @@ async fn a_full_disk_is_told_at_pre_commit_and_takes_the_next_transaction_once_t
 }
 
 #[tokio::test]
-async fn a_target_on_another_file_system_is_told_before_anything_is_staged() {
+async fn a_target_on_another_file_system_is_reported_before_anything_is_staged() {
     let (dir, disk) = (TempDir::new().unwrap(), SmallDisk::mount(1 << 20));
     fs::create_dir(dir.path().join("out")).unwrap();
     symlink(disk.path(), dir.path().join("out/odd")).unwrap();
     let sink = sink(dir.path());
     let mut writer = sink.writer().await.unwrap();
     let mut handle = writer.begin(&txn(0)).await.unwrap();
-    let told = match writer.write(&txn(0), &mut handle, vec![1]).await {
+    let message = match writer.write(&txn(0), &mut handle, vec![1]).await {
         Ok(()) => writer.pre_commit(&txn(0), &mut handle).await.unwrap_err().to_string(),
         Err(error) => error.to_string(),
     };
@@ -118,13 +118,13 @@ async fn a_target_on_another_file_system_is_told_before_anything_is_staged() {
          system): Invalid cross-device link",
         place.display()
     );
-    assert!(told.contains(&expected), "{told}");
+    assert!(message.contains(&expected), "{message}");
     assert_eq!(fs::read_dir(disk.path()).unwrap().count(), 0);
 }
 
-/// As on a file system that does not tell names apart by case: both names lead to one directory.
+/// Simulates a case-insensitive file system: both client names lead to one directory.
 #[tokio::test]
-async fn a_client_whose_directory_is_another_ones_is_refused_at_open_naming_both() {
+async fn a_client_that_shares_a_directory_with_another_is_rejected_at_open_naming_both() {
     let dir = TempDir::new().unwrap();
     let sink = sink(dir.path());
     let mut writer = sink.writer().await.unwrap();
@@ -134,9 +134,9 @@ async fn a_client_whose_directory_is_another_ones_is_refused_at_open_naming_both
     let staging = dir.path().canonicalize().unwrap().join("out/_ratified");
     symlink(staging.join("shop.sink.0"), staging.join("SHOP.sink.0")).unwrap();
     let committer = sink.committer().await.unwrap();
-    let told = committer.list_staged(&"SHOP.sink.0".parse().unwrap()).await.unwrap_err().to_string();
+    let message = committer.list_staged(&"SHOP.sink.0".parse().unwrap()).await.unwrap_err().to_string();
     let expected = format!("{} belongs to client shop.sink.0, not SHOP.sink.0", staging.join("SHOP.sink.0").display());
-    assert!(told.contains(&expected), "{told}");
+    assert!(message.contains(&expected), "{message}");
     assert_eq!(committer.list_staged(&"sink.0".parse().unwrap()).await.unwrap(), []);
 }
 
@@ -155,7 +155,7 @@ async fn child_with_few_files() {
 }
 
 #[tokio::test]
-async fn an_outcome_that_lacks_descriptors_is_tried_again_and_no_failed_sync() {
+async fn a_commit_or_abort_without_descriptors_is_retryable_and_not_a_failed_sync() {
     let dir = TempDir::new().unwrap();
     run_with_few_files("child_with_few_files", dir.path());
     assert_eq!(visible(dir.path()).await.lines().next(), Some("1"), "an odd one was committed");
@@ -179,8 +179,8 @@ async fn child_that_commits_until_it_is_done() {
 }
 
 #[tokio::test]
-async fn a_descriptor_that_is_missing_only_where_a_commit_syncs_is_no_failed_sync() {
-    // The n-th time that a thread opens the directory.
+async fn running_out_of_descriptors_at_a_commits_sync_is_retryable_and_not_a_failed_sync() {
+    // Fail the n-th time that a thread opens the directory.
     for nth in 1..4 {
         let dir = TempDir::new().unwrap();
         let synced = dir.path().join("out/odd");

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{
     COLUMN_DEFAULT,
     checked::Column,
-    table_rules::{Verdict, default_of, judge, static_name},
+    table_rules::{Verdict, apply_policy, default_of, static_name},
 };
 
 /// The serializer of a struct, list or map.
@@ -55,7 +55,7 @@ impl<'a, C> Nested<'a, C> {
             format!("field {name:?} has no column among {names:?}")
         };
         let Some(policy) = self.column.conversion.unknown_fields else { return Err(self.column.mismatch(fact())) };
-        match judge(policy, || Shape::of(value)) {
+        match apply_policy(policy, || Shape::of(value)) {
             Verdict::Skip => Ok(()),
             Verdict::Reject(remedy) => Err(E::custom(format_args!("{}; {remedy}", fact()))),
             Verdict::Stop => Err(self.stop(format!("{}; {}", fact(), UnknownFields::REMEDY))),

@@ -32,7 +32,7 @@ pub(crate) struct Parallel {
     /// Empty between row groups, and while `encoding` has them.
     columns: Vec<ArrowColumnWriter>,
     encoding: Option<Task<Result<Vec<ArrowColumnWriter>>>>,
-    /// Of the open row group.
+    /// The number of rows in the open row group.
     rows: usize,
     /// The row group's encoded size, plus the plain size of the batch in `encoding`.
     bytes: usize,

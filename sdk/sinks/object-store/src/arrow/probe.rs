@@ -86,7 +86,7 @@ enum Probe<'a> {
 
 impl<'de> Probe<'_> {
     /// Reports the request at the end of the path, and otherwise takes the next step.
-    fn answer<V: Visitor<'de>>(self, request: Request, visitor: V) -> Result<V::Value, Error> {
+    fn respond<V: Visitor<'de>>(self, request: Request, visitor: V) -> Result<V::Value, Error> {
         let route = match self {
             Self::Along(route) => route,
             Self::Beside(sample) => return visit_sample(sample, &request, visitor),
@@ -140,7 +140,7 @@ impl IntoDeserializer<'_> for Probe<'_> {
 macro_rules! requests {
     ($($method:ident($($argument:tt: $kind:ty),*) => $request:expr;)*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $kind,)* visitor: V) -> Result<V::Value, Error> {
-            self.answer($request, visitor)
+            self.respond($request, visitor)
         }
     )*};
 }
@@ -177,7 +177,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.answer(Request::Unsupported(type_name::<V::Value>()), visitor)
+        self.respond(Request::Unsupported(type_name::<V::Value>()), visitor)
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {

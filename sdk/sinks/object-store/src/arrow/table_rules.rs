@@ -19,7 +19,7 @@ pub(super) enum Verdict {
     Stop,
 }
 
-pub(super) fn judge(policy: UnknownFields, shape: impl FnOnce() -> Shape) -> Verdict {
+pub(super) fn apply_policy(policy: UnknownFields, shape: impl FnOnce() -> Shape) -> Verdict {
     match policy {
         UnknownFields::Ignore => Verdict::Skip,
         UnknownFields::Reject => Verdict::Reject(UnknownFields::REMEDY),

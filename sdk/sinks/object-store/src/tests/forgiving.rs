@@ -1,5 +1,5 @@
-//! A store in memory that answers every completion with success: S3 does so to a repeated one, even if the object has been
-//! removed since.
+//! An in-memory store that reports success for every multipart completion. S3 does so for a repeated completion, even
+//! if the object has been deleted since.
 
 use std::fmt;
 

@@ -75,18 +75,18 @@ async fn the_newest_objects_are_found_without_listing_the_old_ones() {
 
 #[tokio::test]
 async fn a_commit_is_found_among_more_than_a_hundred_thousand_keys() {
-    let room = Room::new(Kind::Memory);
+    let fixture = Fixture::new(Kind::Memory);
     for key in (0..=MAX_LISTED_OBJECTS).map(|n| format!("p/a/{n}")).chain([key("z", 1, 0)]) {
-        room.memory.put(&Path::parse(key).unwrap(), "".into()).await.unwrap();
+        fixture.memory.put(&Path::parse(key).unwrap(), "".into()).await.unwrap();
     }
-    assert_eq!(committer(&room.sink()).await.list_visible(&client()).await.unwrap(), Some(vec![id(1)]));
+    assert_eq!(committer(&fixture.sink()).await.list_visible(&client()).await.unwrap(), Some(vec![id(1)]));
 }
 
 #[tokio::test]
 async fn foreign_local_files_and_link_loops_are_ignored() {
-    let room = Room::new(Kind::Local);
-    room.store().put(&key("a", 1, 0).into(), "".into()).await.unwrap();
-    std::fs::write(room.dir.path().join("p/a/Icon\r"), "").unwrap();
-    std::os::unix::fs::symlink(".", room.dir.path().join("p/loop")).unwrap();
-    assert_eq!(committer(&room.sink()).await.list_visible(&client()).await.unwrap(), Some(vec![id(1)]));
+    let fixture = Fixture::new(Kind::Local);
+    fixture.store().put(&key("a", 1, 0).into(), "".into()).await.unwrap();
+    std::fs::write(fixture.dir.path().join("p/a/Icon\r"), "").unwrap();
+    std::os::unix::fs::symlink(".", fixture.dir.path().join("p/loop")).unwrap();
+    assert_eq!(committer(&fixture.sink()).await.list_visible(&client()).await.unwrap(), Some(vec![id(1)]));
 }

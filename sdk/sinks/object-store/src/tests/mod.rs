@@ -1,4 +1,4 @@
-//! The sink on a store in memory and on a real disk; failures are put in through the step hook.
+//! Tests of the sink on an in-memory store and on a real disk. The `on_step` hook injects failures.
 
 mod committing;
 mod forgiving;
@@ -44,12 +44,12 @@ pub(super) fn txn(number: u8) -> TxnContext {
     txn.with_slot(Slot::new(3)).with_checkpoint(Some(CheckpointId::new(1)))
 }
 
-/// The key of a file of a transaction, under the prefix of these tests.
+/// Returns the key of a transaction's file, under the prefix of these tests.
 pub(super) fn key(target: &str, number: u8, file: u32) -> String {
     format!("p/{target}/00003-{}-{CLIENT_CRC}-{file:05}.bin", id(number))
 }
 
-/// Texts, as they are; the first letter of one chooses its target.
+/// A format that writes strings unchanged. [`Fixture`] routes each string by its first letter.
 pub(super) struct Raw;
 
 struct RawEncoder;
@@ -77,15 +77,15 @@ impl Encoder<String> for RawEncoder {
     }
 }
 
-/// Which kind of store.
+/// The kind of store under test.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     Memory,
     Local,
 }
 
-/// A store for one test, and the steps taken in it.
-pub(super) struct Room {
+/// A store for one test. It records the sink's steps and can make one of them fail.
+pub(super) struct Fixture {
     pub(super) dir: TempDir,
     pub(super) memory: InMemory,
     pub(super) kind: Kind,
@@ -93,7 +93,7 @@ pub(super) struct Room {
     failing: Arc<Mutex<Option<(String, usize)>>>,
 }
 
-impl Room {
+impl Fixture {
     pub(super) fn new(kind: Kind) -> Self {
         let (dir, memory) = (TempDir::new().unwrap(), InMemory::new());
         Self { dir, memory, kind, steps: Arc::default(), failing: Arc::default() }
@@ -127,12 +127,12 @@ impl Room {
         self.builder().build().unwrap()
     }
 
-    /// The next step that begins like this fails, after `passed` others.
+    /// Makes one step fail: of the steps whose name starts with `step`, the one after the next `passed`.
     pub(super) fn fail(&self, step: &str, passed: usize) {
         *self.failing.lock().unwrap() = Some((step.to_owned(), passed));
     }
 
-    /// The steps since they were asked for last.
+    /// Returns the steps since the previous call.
     pub(super) fn steps(&self) -> Vec<String> {
         std::mem::take(&mut *self.steps.lock().unwrap())
     }
@@ -144,7 +144,7 @@ impl Room {
         }
     }
 
-    /// The keys of all objects, sorted.
+    /// Returns the keys of all objects, sorted.
     pub(super) async fn keys(&self) -> Vec<String> {
         let mut keys: Vec<String> =
             self.store().list(None).map_ok(|object| object.location.to_string()).try_collect().await.unwrap();
@@ -172,7 +172,7 @@ fn short(step: &ObjectStep<'_>) -> String {
     }
 }
 
-/// Stages these records up to and with `pre_commit`.
+/// Stages these records, including `pre_commit`.
 pub(super) async fn stage(sink: &ObjectStoreSink<String>, number: u8, records: &[&str]) -> ObjectHandle {
     let mut writer = sink.writer().await.unwrap();
     let mut handle = writer.begin(&txn(number)).await.unwrap();
@@ -189,14 +189,14 @@ pub(super) async fn committer(sink: &ObjectStoreSink<String>) -> ObjectCommitter
     sink.committer().await.unwrap()
 }
 
-/// The first sentence of a permanent error.
+/// Returns the first sentence of a permanent error.
 pub(super) fn rejected(error: &SinkError) -> String {
     let SinkError::Rejected(cause) = error else { panic!("{error}") };
     cause.to_string().split(". ").next().unwrap().to_owned()
 }
 
 #[test]
-fn sinks_of_one_place_say_so() {
+fn sinks_with_the_same_location_report_the_same_place() {
     let dir = tempfile::tempdir().unwrap();
     let memory = || ObjectStoreSink::multipart(InMemory::new(), target("o"), Raw);
     let local = || ObjectStoreSink::local(dir.path(), target("o"), Raw);

@@ -1,5 +1,4 @@
-//! The sink of object stores keeps the contract of a two-phase sink, in memory and in a local directory, whatever its
-//! setup.
+//! The object store sink passes the testkit in every setup, in memory and in a local directory.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
 use crate::support;
@@ -10,10 +9,10 @@ use ratified_object_store::{
     JsonLines, ObjectStep, ObjectStoreSink, committed_objects,
     store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, memory::InMemory},
 };
-use support::contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions};
+use support::contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions};
 
 enum Objects {
-    /// One store; each place is a prefix of its own.
+    /// One shared store. Each test location has its own prefix.
     Memory(InMemory),
     MemoryTwoTargets(InMemory),
     Local,
@@ -32,7 +31,7 @@ fn prefix(at: &Place) -> String {
 impl Setup for Objects {
     type Sink = ObjectStoreSink<u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> ObjectStoreSink<u64> {
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> ObjectStoreSink<u64> {
         let memory = |store: &InMemory| ObjectStoreSink::multipart(store.clone(), target("numbers"), JsonLines::new());
         let local = || ObjectStoreSink::local(at.dir.path(), target("numbers"), JsonLines::new());
         let builder = match self {
@@ -45,7 +44,7 @@ impl Setup for Objects {
             Self::LocalSmallFiles => local().file_bytes(100).max_files(128),
         };
         let full = move |step: &ObjectStep<'_>| match step {
-            ObjectStep::PutPart { .. } => room.check(),
+            ObjectStep::PutPart { .. } => disk_space.check(),
             _ => Ok(()),
         };
         builder.prefix(&prefix(at)).on_step(full).build().unwrap()

@@ -1,5 +1,4 @@
-//! Parquet files in an object store keep the contract of a two-phase sink: in memory, in a local directory, and in
-//! SeaweedFS.
+//! The object store sink passes the testkit with Parquet files: in memory, in a local directory and in SeaweedFS.
 #![cfg(feature = "parquet")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test that cannot go on must panic")]
 
@@ -35,7 +34,7 @@ use ratified_object_store::{
     },
 };
 use ratified_servers::SeaweedFs;
-use support::contract::{Place, Room, Setup, passes_the_testkit};
+use support::contract::{DiskSpace, Place, Setup, passes_the_testkit};
 
 const BUCKET: &str = "lake";
 
@@ -57,7 +56,7 @@ fn bucket(address: SocketAddr) -> AmazonS3 {
 }
 
 enum Objects {
-    /// One store; each place is a prefix of its own.
+    /// One shared store. Each test location has its own prefix.
     Memory(InMemory),
     Local,
     S3(SocketAddr),
@@ -71,7 +70,7 @@ fn prefix(at: &Place) -> String {
 impl Setup for Objects {
     type Sink = ObjectStoreSink<u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> ObjectStoreSink<u64> {
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> ObjectStoreSink<u64> {
         let target = "numbers".parse().unwrap();
         let builder = match self {
             Self::Memory(store) => ObjectStoreSink::multipart(store.clone(), target, numbers()),
@@ -79,7 +78,7 @@ impl Setup for Objects {
             Self::S3(address) => ObjectStoreSink::multipart(bucket(*address), target, numbers()),
         };
         let full = move |step: &ObjectStep<'_>| match step {
-            ObjectStep::PutPart { .. } => room.check(),
+            ObjectStep::PutPart { .. } => disk_space.check(),
             _ => Ok(()),
         };
         // One partition keeps the order that the testkit expects.

@@ -1,5 +1,5 @@
-//! The sink of object stores against servers that speak S3: SeaweedFS, and moto as a second opinion. They differ in what
-//! they answer to a repeated completion; the sink must not.
+//! The object store sink against two S3 servers, SeaweedFS and moto. They respond differently to a repeated multipart
+//! completion, but the sink must behave the same on both.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "helpers of a test are tests")]
 
 use crate::support;
@@ -29,7 +29,7 @@ use ratified_object_store::{
 };
 use ratified_servers::{Cutter, Moto, SeaweedFs, cutter::Side, process::PATIENCE, tally};
 use support::{
-    contract::{Place, Room, Setup, passes_the_testkit, survives_interruptions},
+    contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions},
     descriptors::client,
 };
 
@@ -40,7 +40,7 @@ fn txn() -> TxnContext {
     TxnContext::new(client(), ID.parse().unwrap(), ratified::Epoch::FIRST)
 }
 
-/// A bucket with little patience, so that a test meets its faults soon.
+/// Returns a bucket client with few retries and short timeouts, so that a test sees its faults quickly.
 pub(crate) fn bucket(address: SocketAddr) -> AmazonS3 {
     client_of(address).build().unwrap()
 }
@@ -58,7 +58,7 @@ pub(crate) fn target(name: &str) -> TargetName {
     name.parse().unwrap()
 }
 
-/// Numbers as JSON lines; the even and the odd ones are targets of their own.
+/// Returns a sink that writes numbers as JSON lines, with separate targets for even and odd numbers.
 pub(crate) fn sink(address: SocketAddr, prefix: &str) -> ObjectStoreSinkBuilder<u64> {
     ObjectStoreSink::multipart(bucket(address), target("odd"), JsonLines::new())
         .route(|number| target(if number % 2 == 0 { "even" } else { "odd" }))
@@ -84,16 +84,16 @@ async fn stage(sink: &ObjectStoreSink<u64>, txn: &TxnContext, numbers: &[u64]) -
     Ok(handle)
 }
 
-/// A server under the testkit; each place is a prefix of its own.
+/// A server under the testkit. Each test location has its own prefix.
 struct Server(SocketAddr);
 
 #[async_trait]
 impl Setup for Server {
     type Sink = ObjectStoreSink<u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> ObjectStoreSink<u64> {
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> ObjectStoreSink<u64> {
         let full = move |step: &ObjectStep<'_>| match step {
-            ObjectStep::PutPart { .. } => room.check(),
+            ObjectStep::PutPart { .. } => disk_space.check(),
             _ => Ok(()),
         };
         let builder = sink(self.0, &format!("place/{}", at.number)).route(|_| target("numbers"));
@@ -128,8 +128,8 @@ struct LazyServer(OnceLock<SeaweedFs>);
 impl Setup for LazyServer {
     type Sink = ObjectStoreSink<u64>;
 
-    fn sink(&self, at: &Place, room: Room) -> ObjectStoreSink<u64> {
-        Server(at.server.unwrap()).sink(at, room)
+    fn sink(&self, at: &Place, disk_space: DiskSpace) -> ObjectStoreSink<u64> {
+        Server(at.server.unwrap()).sink(at, disk_space)
     }
 
     async fn visible(&self, at: &Place) -> Result<String, HarnessError> {
@@ -151,29 +151,30 @@ async fn seaweedfs_survives_kills_and_cancellations() {
     survives_interruptions(LazyServer::default()).await;
 }
 
-/// What a store answers to completions that have nothing to complete.
+/// A store's response to a request to complete a multipart upload.
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
+enum Response {
     Success,
     NoSuchUpload,
     SomethingElse,
 }
 
-async fn complete(store: &AmazonS3, path: &Path, id: &String, tag: &str) -> Answer {
+async fn complete(store: &AmazonS3, path: &Path, id: &String, tag: &str) -> Response {
     let part = ratified_object_store::store::multipart::PartId { content_id: tag.to_owned() };
     match store.complete_multipart(path, id, vec![part]).await {
-        Ok(_) => Answer::Success,
-        Err(StoreError::NotFound { .. }) => Answer::NoSuchUpload,
-        Err(_) => Answer::SomethingElse,
+        Ok(_) => Response::Success,
+        Err(StoreError::NotFound { .. }) => Response::NoSuchUpload,
+        Err(_) => Response::SomethingElse,
     }
 }
 
-/// After a completion; when the object has been removed since; and after an abort.
-async fn answers(address: SocketAddr) -> [Answer; 3] {
+/// Returns the store's responses to three completions: a repeated one, one after the object was deleted, and one after
+/// an abort.
+async fn completion_responses(address: SocketAddr) -> [Response; 3] {
     let (store, path) = (bucket(address), Path::from("answers/x"));
     let id = store.create_multipart(&path).await.unwrap();
     let tag = store.put_part(&path, &id, 0, "x".into()).await.unwrap().content_id;
-    assert_eq!(complete(&store, &path, &id, &tag).await, Answer::Success);
+    assert_eq!(complete(&store, &path, &id, &tag).await, Response::Success);
     let again = complete(&store, &path, &id, &tag).await;
     store.delete(&path).await.unwrap();
     let removed = complete(&store, &path, &id, &tag).await;
@@ -183,8 +184,8 @@ async fn answers(address: SocketAddr) -> [Answer; 3] {
     [again, removed, complete(&store, &path, &id, &tag).await]
 }
 
-/// What happens to committed and to decided data behind the sink's back is told, with the key, by every store.
-async fn tells_what_happened_behind_its_back(address: SocketAddr) {
+/// Asserts that the sink reports, with the key, a committed object that another program deleted or replaced.
+async fn assert_external_changes_are_reported(address: SocketAddr) {
     let key = format!("back/even/00000-{ID}-{:08x}-00000.jsonl", crc32fast::hash(b"shop.sink.0"));
     let (store, path) = (bucket(address), Path::from(key.as_str()));
     let sink = sink(address, "back").build().unwrap();
@@ -203,8 +204,9 @@ async fn tells_what_happened_behind_its_back(address: SocketAddr) {
     store.delete(&path).await.unwrap();
 }
 
-/// Ends the upload of a staged transaction as a stranger would; what a commit says then, and once its marker is gone, too.
-async fn upload_aborted_behind_its_back(address: SocketAddr) -> [SinkError; 2] {
+/// Aborts the upload of a staged transaction, as another program would. Returns the errors of two commits: one while
+/// the upload's marker exists, and one after it was deleted.
+async fn commit_after_external_abort(address: SocketAddr) -> [SinkError; 2] {
     let sink = sink(address, "aborted").build().unwrap();
     let handle = stage(&sink, &txn(), &[2]).await.unwrap();
     let (store, path) = (bucket(address), Path::from(handle.keys().remove(0)));
@@ -222,8 +224,8 @@ fn lost(error: &SinkError) -> bool {
     matches!(error, SinkError::Rejected(cause) if cause.to_string().starts_with(&format!("{key} is lost")))
 }
 
-/// A file of several parts is the records that were written.
-async fn parts_are_put_together(address: SocketAddr) {
+/// Asserts that a file of several parts contains exactly the records that were written.
+async fn assert_parts_are_joined(address: SocketAddr) {
     let store = bucket(address);
     let sink = ObjectStoreSink::multipart(store, target("texts"), JsonLines::new().max_record_bytes(13 << 20));
     let sink = sink.prefix("parts").part_bytes(MIN_PART_BYTES).build().unwrap();
@@ -239,32 +241,39 @@ async fn parts_are_put_together(address: SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn seaweedfs_is_asked_for_the_object_and_not_for_an_answer() {
+async fn seaweedfs_commits_are_verified_by_the_object_and_not_by_the_response() {
     let server = SeaweedFs::start();
     server.make_bucket(BUCKET);
     let address = server.address();
-    assert_eq!(answers(address).await, [Answer::Success, Answer::NoSuchUpload, Answer::NoSuchUpload]);
-    tells_what_happened_behind_its_back(address).await;
-    let [marked, unmarked] = upload_aborted_behind_its_back(address).await;
+    assert_eq!(
+        completion_responses(address).await,
+        [Response::Success, Response::NoSuchUpload, Response::NoSuchUpload]
+    );
+    assert_external_changes_are_reported(address).await;
+    let [marked, unmarked] = commit_after_external_abort(address).await;
     assert!(lost(&marked) && lost(&unmarked), "{marked}, {unmarked}");
-    parts_are_put_together(address).await;
+    assert_parts_are_joined(address).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn moto_is_asked_for_the_object_and_not_for_an_answer() {
+async fn moto_commits_are_verified_by_the_object_and_not_by_the_response() {
     let server = Moto::start();
     server.make_bucket(BUCKET);
     let address = server.address();
-    assert_eq!(answers(address).await, [Answer::Success, Answer::SomethingElse, Answer::SomethingElse]);
-    tells_what_happened_behind_its_back(address).await;
-    // It answers 500 for an upload that is gone, which may pass: only without the marker it is told as lost.
-    let [marked, unmarked] = upload_aborted_behind_its_back(address).await;
+    assert_eq!(
+        completion_responses(address).await,
+        [Response::Success, Response::SomethingElse, Response::SomethingElse]
+    );
+    assert_external_changes_are_reported(address).await;
+    // Moto returns 500 for a missing upload, which looks temporary. The sink reports a loss only once the marker is
+    // gone.
+    let [marked, unmarked] = commit_after_external_abort(address).await;
     assert!(matches!(marked, SinkError::Retry { .. }) && lost(&unmarked), "{marked}, {unmarked}");
-    parts_are_put_together(address).await;
+    assert_parts_are_joined(address).await;
 }
 
-/// One transaction during which the server is killed before the n-th step. Says whether that step was reached, and whether
-/// it was decided by then.
+/// Runs one transaction and kills the server before the n-th step. Returns whether that step was reached, and whether
+/// the transaction was decided by then.
 async fn with_a_crash_at(server: &Arc<Mutex<SeaweedFs>>, nth: usize) -> (bool, bool) {
     let (address, prefix) = (server.lock().unwrap().address(), format!("crash/{nth}"));
     let (steps, killed) = (Arc::new(AtomicUsize::new(0)), server.clone());
@@ -294,7 +303,7 @@ async fn with_a_crash_at(server: &Arc<Mutex<SeaweedFs>>, nth: usize) -> (bool, b
     };
     let undecided = steps.load(Ordering::SeqCst);
     let _ = until_done(|| committer.commit(&context, &handle)).await;
-    // After a restart it answers before it has found its volumes.
+    // After a restart, SeaweedFS serves requests before it has found its volumes.
     let read = || async { visible(address, &prefix, &["odd", "even"]).await.map_err(SinkError::indeterminate) };
     assert_eq!(until_done(read).await, "1\n3\n2\n4\n", "step {nth}");
     assert_eq!(committer.commit(&context, &handle).await.unwrap(), Committed::Already, "step {nth}");
@@ -302,7 +311,7 @@ async fn with_a_crash_at(server: &Arc<Mutex<SeaweedFs>>, nth: usize) -> (bool, b
     (steps.load(Ordering::SeqCst) > nth, nth >= undecided)
 }
 
-/// As the runtime does: what may pass is asked again.
+/// Retries temporary errors, as the runtime does.
 async fn until_done<T, F: Future<Output = Result<T, SinkError>>>(call: impl Fn() -> F) -> T {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -315,7 +324,7 @@ async fn until_done<T, F: Future<Output = Result<T, SinkError>>>(call: impl Fn()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_killed_and_restarted_at_any_step_loses_and_doubles_nothing() {
+async fn a_server_killed_and_restarted_at_any_step_loses_and_duplicates_nothing() {
     let server = SeaweedFs::start();
     server.make_bucket(BUCKET);
     let server = Arc::new(Mutex::new(server));
@@ -323,7 +332,8 @@ async fn a_server_killed_and_restarted_at_any_step_loses_and_doubles_nothing() {
     for nth in 0.. {
         let (is_reached, is_decided) = with_a_crash_at(&server, nth).await;
         if !is_reached {
-            // Two files: begun, marked and filled; completed; the markers removed, and once more by the repeated commit.
+            // Each of the two files has three steps before the decision (create, marker, part) and one completion after
+            // it. The commit and its repetition each remove the markers.
             assert_eq!((nth, decided), (10, 4));
             return;
         }
@@ -331,7 +341,8 @@ async fn a_server_killed_and_restarted_at_any_step_loses_and_doubles_nothing() {
     }
 }
 
-/// One transaction through connections that are cut when one side has sent so many bytes. Whether they were.
+/// Runs one transaction through connections that are cut once `side` has sent `bytes`. Returns whether the cut
+/// happened.
 async fn with_a_cut_at(address: SocketAddr, side: Side, bytes: u64) -> bool {
     let (txn, prefix) = (txn(), format!("cut/{side:?}/{bytes}"));
     let cutter = Cutter::start(address);
@@ -357,7 +368,7 @@ async fn with_a_cut_at(address: SocketAddr, side: Side, bytes: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_cut_in_the_middle_of_any_request_or_answer_loses_and_doubles_nothing() {
+async fn a_connection_cut_in_the_middle_of_any_request_or_response_loses_and_duplicates_nothing() {
     let server = SeaweedFs::start();
     server.make_bucket(BUCKET);
     for side in [Side::Caller, Side::Server] {

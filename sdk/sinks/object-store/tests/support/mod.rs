@@ -1,4 +1,4 @@
-//! What these tests share with those of the SDK's own sinks.
+//! Helpers that these tests share with the tests of the SDK's own sinks.
 #![allow(dead_code, reason = "each test file uses its part")]
 
 #[path = "../../../../tests/support/contract.rs"]

@@ -27,9 +27,9 @@ const SPARK_KEY_PREFIX: &str = "org.apache.spark.";
 
 pub(super) struct Types {
     pub(super) metadata: Arc<ParquetMetaData>,
-    /// What the reader is asked for.
+    /// The schema that is requested from the Parquet reader.
     pub(super) decoded: Schema,
-    /// What its batches are converted to.
+    /// The schema to which its batches are converted.
     pub(super) returned: Schema,
 }
 
