@@ -59,9 +59,9 @@ impl SetupError {
 
 /// The error with its causes, or with the server's SQLSTATE, detail and hint.
 pub fn describe(error: &Error) -> String {
-    let Some(said) = error.as_db_error() else { return with_causes(error) };
-    let mut text = format!("{}: {} (SQLSTATE {})", said.severity(), said.message(), said.code().code());
-    for (what, more) in [("detail", said.detail()), ("hint", said.hint()), ("where", said.where_())] {
+    let Some(db_error) = error.as_db_error() else { return with_causes(error) };
+    let mut text = format!("{}: {} (SQLSTATE {})", db_error.severity(), db_error.message(), db_error.code().code());
+    for (what, more) in [("detail", db_error.detail()), ("hint", db_error.hint()), ("where", db_error.where_())] {
         if let Some(more) = more {
             // Writing to a string cannot fail.
             let _ = write!(text, "; {what}: {more}");

@@ -13,7 +13,7 @@ pub fn qualified(schema: Option<&str>, name: &str) -> String {
     }
 }
 
-/// A text constant. Whatever `standard_conforming_strings` says, a backslash is one.
+/// Quotes a string literal. Backslashes keep their value with any setting of `standard_conforming_strings`.
 pub fn literal(text: &str) -> String {
     if text.contains('\\') {
         format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))

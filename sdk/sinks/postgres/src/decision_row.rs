@@ -1,4 +1,4 @@
-//! The outcome of a local transaction, written down in the database that it changes.
+//! Records the outcome of a half message's local transaction in the database that the transaction changes.
 
 use std::{
     fmt,
@@ -19,9 +19,9 @@ use crate::database::{Database, Failure, PostgresError, Session, checked_name, i
 
 /// How long [`DecisionRow::answer`] waits for a local transaction that is running, unless set otherwise.
 pub const DEFAULT_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most rows that one [`DecisionRow::tend`] looks at, and most that it removes.
+/// The most rows that one [`DecisionRow::tend`] checks, and the most that it removes.
 const PAGE: i64 = 1000;
-/// How many messages are asked about at once.
+/// How many message states are requested concurrently.
 const AT_ONCE: usize = 64;
 /// A release that changes the table incompatibly puts this and a number above 1 in the table's comment. Added columns need no
 /// new version.
@@ -40,11 +40,11 @@ const FORMAT_TAG: &str = "ratified-format=";
 /// # let sink = FileSink::json_lines("out", "payments".parse()?).build()?;
 /// let decisions = DecisionRow::new(Database::new("postgresql://me@db/shop")?, "payments")?;
 /// decisions.make().await?;
-/// let asked = decisions.clone();
+/// let checker = decisions.clone();
 /// let messages = HalfMessages::builder("payments".parse()?, "host-7", sink, coordinator)
 ///     .serve_checks(move |check| {
-///         let asked = asked.clone();
-///         async move { asked.answer(&check).await }
+///         let checker = checker.clone();
+///         async move { checker.answer(&check).await }
 ///     })
 ///     .open()
 ///     .await?;
@@ -171,7 +171,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
             return Ok(Verdict::Unknown);
         }
         written?;
-        // A statement of its own: what was committed while the one before waited is not in that one's snapshot.
+        // Read in a separate statement. The insert's snapshot lacks a row that was committed while the insert waited.
         let (doing, read) = ("read the decision", format!("SELECT outcome FROM {} WHERE txn_id = $1", self.table));
         let row = session.query_typed(doing, &read, &[(&id, Type::UUID)]).await?.pop();
         let outcome: Option<String> = row.map(|row| text(&row, 0, doing)).transpose()?;
@@ -193,12 +193,12 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         let session = self.begin().await.map_err(failed)?;
         let rows = self.unsettled(&session).await.map_err(failed)?;
         self.end(session, "COMMIT").await.map_err(failed)?;
-        let judged = stream::iter(rows).map(|(id, is_commit)| async move {
+        let compared = stream::iter(rows).map(|(id, is_commit)| async move {
             let agrees = agrees(messages.state_of(&id).await, is_commit)?;
             Ok::<_, HalfError>((id, agrees))
         });
-        let judged: Vec<_> = judged.buffer_unordered(AT_ONCE).try_collect().await?;
-        let of = |wanted| judged.iter().filter(move |(_, agrees)| *agrees == Some(wanted)).map(|(id, _)| id);
+        let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).try_collect().await?;
+        let of = |wanted| compared.iter().filter(move |(_, agrees)| *agrees == Some(wanted)).map(|(id, _)| id);
         let session = self.begin().await.map_err(failed)?;
         let settled = self.note(&session, "SETTLED", of(true)).await.map_err(failed)?;
         self.note(&session, "DIFFERS", of(false)).await.map_err(failed)?;
@@ -227,7 +227,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
         let mut found = Vec::with_capacity(rows.len());
         for row in &rows {
             let txn_id: Uuid = row.try_get(2).map_err(|error| Failure::new(doing, error))?;
-            // A row that somebody else wrote names no message.
+            // A row that another program wrote may not name a message.
             if let (Ok(client), Ok(txn_id)) = (text(row, 0, doing)?.parse(), TxnId::try_from(txn_id)) {
                 found.push((HalfId::new(client, txn_id), text(row, 1, doing)? == "COMMIT"));
             }
@@ -279,7 +279,7 @@ CREATE INDEX IF NOT EXISTS half_decision_unsettled ON {table} (written_at) WHERE
     }
 }
 
-/// Whether row and message say the same; nothing as long as the message is undecided.
+/// Returns whether the row and the message have the same outcome, or `None` while the message is undecided.
 fn agrees(state: Result<HalfState, HalfError>, is_commit: bool) -> Result<Option<bool>, HalfError> {
     match state {
         Ok(HalfState::Unknown) => Ok(None),

@@ -83,7 +83,7 @@ impl Memory {
         inbox
             .borrow()
             .iter()
-            .filter(|request| !request.is_answered && !self.handled.contains(&request.id))
+            .filter(|request| !request.has_response && !self.handled.contains(&request.id))
             .cloned()
             .collect()
     }

@@ -93,7 +93,7 @@ pub(super) struct Repair {
     pub(super) doubts: Doubts,
     pub(super) requests: Vec<Request>,
     /// How long to wait for open transactions, if the span can be left for later.
-    pub(super) patience: Option<Duration>,
+    pub(super) max_wait: Option<Duration>,
 }
 
 impl Repair {
@@ -127,7 +127,7 @@ impl Repair {
 
     async fn with_snapshot(&self, control: &mut Control) -> Result<Option<(Span, Option<Box<Snapshot>>)>, Cause> {
         control.require_slots(1).await?;
-        let Some(mut frozen) = Frozen::begin(&self.settings, control, self.patience).await? else { return Ok(None) };
+        let Some(mut frozen) = Frozen::begin(&self.settings, control, self.max_wait).await? else { return Ok(None) };
         let (span, findings) = self.examine(control, frozen.catalog.clone(), Some(frozen.reading.clone())).await?;
         if !frozen.lock(&self.settings, control, &span.scopes).await? {
             return Ok(None);

@@ -137,17 +137,17 @@ pub(super) async fn create(
     control: &Control,
     name: &str,
     options: &str,
-    patience: Option<Duration>,
+    max_wait: Option<Duration>,
 ) -> Result<Lsn, Cause> {
     let (pid, limit) = (connection.pid, control.publication.database.timeout / 2);
     let command = format!("CREATE_REPLICATION_SLOT {} {options}", identifier(name));
     let mut created = pin!(connection.query_without_limit(&command));
     let mut blocked = (None, Instant::now());
     loop {
-        if let Ok(row) = timeout(patience.unwrap_or(limit.min(REPORT_INTERVAL)), &mut created).await {
+        if let Ok(row) = timeout(max_wait.unwrap_or(limit.min(REPORT_INTERVAL)), &mut created).await {
             return row?.get(1);
         }
-        if patience.is_some() && control.is_true(&format!("cardinality(pg_blocking_pids({pid})) > 0")).await? {
+        if max_wait.is_some() && control.is_true(&format!("cardinality(pg_blocking_pids({pid})) > 0")).await? {
             let oldest = control.reading().await?.oldest;
             // The server process would outlive its connection for as long as it waits.
             control.is_true(&format!("pg_terminate_backend({pid})")).await?;

@@ -40,17 +40,17 @@ pub(super) struct Frozen {
 
 impl Frozen {
     /// Returns `None` if DDL came between the snapshot and the reading of the catalog.
-    /// With `patience`, it gives up once an open transaction has blocked it for that long.
+    /// With `max_wait`, it gives up once an open transaction has blocked it for that long.
     pub(super) async fn begin(
         settings: &Settings,
         control: &Control,
-        patience: Option<Duration>,
+        max_wait: Option<Duration>,
     ) -> Result<Option<Self>, Cause> {
         let (mut connection, name) =
             (slot::connect(settings, control).await?, format!("ratified_snapshot_{}", uuid::Uuid::new_v4().simple()));
         connection.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
         let options = "TEMPORARY LOGICAL pgoutput USE_SNAPSHOT";
-        let flushed = slot::create(&mut connection, control, &name, options, patience).await?;
+        let flushed = slot::create(&mut connection, control, &name, options, max_wait).await?;
         connection.query(&format!("DROP_REPLICATION_SLOT {name}")).await?;
         // Functions such as format_type ignore the snapshot, so the definitions must still be the present ones.
         let catalog = Arc::new(control.catalog().await?);

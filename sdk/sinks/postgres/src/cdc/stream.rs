@@ -40,8 +40,8 @@ const ADVANCE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long a mirror pauses for the open transactions that block a verification's snapshot. It grows with each attempt,
 /// so that overlapping transactions do not prevent the verification.
-const PATIENCE: Duration = Duration::from_secs(1);
-const MAX_PATIENCE_STEPS: u32 = 9;
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(1);
+const MAX_SNAPSHOT_WAIT_STEPS: u32 = 9;
 
 /// The reason why decoding paused.
 enum Need {
@@ -471,9 +471,9 @@ impl Stream {
         let requests = memory.requests();
         let can_wait =
             !self.tracker.needs_span && memory.doubts.is_empty() && requests.iter().all(Request::is_verification);
-        let attempts = memory.postponed.map_or(0, |(_, count)| count).min(MAX_PATIENCE_STEPS);
+        let attempts = memory.postponed.map_or(0, |(_, count)| count).min(MAX_SNAPSHOT_WAIT_STEPS);
         let repair = Repair {
-            patience: can_wait.then(|| PATIENCE * (attempts + 1)),
+            max_wait: can_wait.then(|| SNAPSHOT_WAIT * (attempts + 1)),
             settings: self.settings.clone(),
             baseline: self.tracker.baseline.clone(),
             start: self.position.lsn,

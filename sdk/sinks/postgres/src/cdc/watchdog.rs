@@ -20,7 +20,7 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(250);
 /// A short copy ends by itself within this time.
-const PATIENCE: &str = "500 ms";
+const GRACE_PERIOD: &str = "500 ms";
 /// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout` applies.
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ async fn poll(database: &Database, pid: i32, guard_task: &mut Option<Task<()>>) 
     let sql = format!(
         "SELECT json_build_array(blocked, pg_terminate_backend(pid))::text FROM pg_stat_activity, LATERAL ( \
            SELECT min(waiting.pid) FROM pg_locks AS waiting WHERE locktype = 'relation' AND NOT granted \
-             AND waitstart < now() - interval '{PATIENCE}' AND {pid} = ANY (pg_blocking_pids(waiting.pid))) AS found (blocked) \
+             AND waitstart < now() - interval '{GRACE_PERIOD}' AND {pid} = ANY (pg_blocking_pids(waiting.pid))) AS found (blocked) \
          WHERE pid = {pid} AND backend_type = 'walsender' AND blocked IS NOT NULL"
     );
     loop {

@@ -1,4 +1,4 @@
-//! What a database says when something fails, and what that means.
+//! Classifies the errors of database calls: permanent or temporary, and whether the call may have taken effect.
 
 use std::{io, time::Duration};
 
@@ -91,25 +91,26 @@ impl Failure {
         self.db_error().is_some_and(|error| error.code() == state)
     }
 
-    /// Whether it may pass, and if so whether it is known to have changed nothing; `None`: it never passes.
+    /// Returns `None` for a permanent failure. For a temporary one, returns whether it is known to have changed
+    /// nothing.
     pub(crate) fn certainty(&self) -> Option<Certainty> {
         match &self.why {
             Why::Closed(_) | Why::Timeout { .. } => Some(Certainty::Indeterminate),
             Why::Moved | Why::Temporary(_) => Some(Certainty::Determinate),
             Why::Permanent(_) => None,
-            // Without an SQLSTATE it is the connection that failed, or a bad configuration of it.
             // Two sessions that change one catalog row at once get an internal error.
             Why::Server(error)
-                if error.as_db_error().is_some_and(|said| said.message().starts_with("tuple concurrently")) =>
+                if error.as_db_error().is_some_and(|db_error| db_error.message().starts_with("tuple concurrently")) =>
             {
                 Some(Certainty::Determinate)
             }
             // A missing replica identity needs an ALTER TABLE, so a retry cannot succeed.
             Why::Server(error)
-                if error.as_db_error().and_then(|said| said.routine()) == Some("CheckCmdReplicaIdentity") =>
+                if error.as_db_error().and_then(|db_error| db_error.routine()) == Some("CheckCmdReplicaIdentity") =>
             {
                 None
             }
+            // Without an SQLSTATE, the connection has failed or is misconfigured.
             Why::Server(error) => error.code().map_or_else(|| of_driver(error), of_state),
         }
     }
@@ -120,7 +121,7 @@ impl Failure {
         if self.certainty().is_some() { Cause::temporary(self.to_string()) } else { Cause::new(self.to_string()) }
     }
 
-    /// The same for a step that can only fail as a whole: what may pass is known to have changed nothing.
+    /// Converts the failure of an atomic step. A temporary failure of such a step is known to have changed nothing.
     pub(crate) fn into_determinate(self) -> SinkError {
         match self.certainty() {
             Some(_) => SinkError::determinate(self.to_string()),
@@ -157,7 +158,8 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// A certificate that is refused is refused again; anything else about a connection may pass.
+/// Classifies an error without an SQLSTATE. A TLS error, such as a rejected certificate, is permanent. Any other
+/// connection error is temporary.
 fn of_driver(error: &Error) -> Option<Certainty> {
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
@@ -181,7 +183,8 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
     match state.code().get(..2).unwrap_or_default() {
         // Connection, operator intervention, system error. An internal error or corrupt data (XX) recurs.
         "08" | "57" | "58" => Some(Certainty::Indeterminate),
-        // Rolled back, resources, not now: told by a server that has undone the statement.
+        // Transaction rollback, insufficient resources, object not in prerequisite state. The server has undone the
+        // statement.
         "40" | "53" | "55" => Some(Certainty::Determinate),
         // The server has ended the session. It may have done so before the statement arrived, or after a lost response.
         "25" if *state == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => Some(Certainty::Indeterminate),
@@ -196,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_are_told_apart_by_whether_they_may_pass_and_have_happened() {
+    fn sql_states_are_classified_by_whether_they_are_temporary_and_may_have_taken_effect() {
         for (state, expected) in [
             (SqlState::ADMIN_SHUTDOWN, Some(Certainty::Indeterminate)),
             (SqlState::CONNECTION_FAILURE, Some(Certainty::Indeterminate)),

@@ -232,7 +232,7 @@ impl Database {
         }
     }
 
-    /// Whether a refused password may be accepted, or replaced, soon.
+    /// Whether a rejected password may be accepted, or replaced, soon.
     pub(crate) fn may_be_rotating(&self) -> bool {
         self.password.as_ref().is_some_and(RotatingPassword::may_be_rotating)
     }
@@ -246,7 +246,7 @@ impl Database {
         }
     }
 
-    /// Where a sink of this name is. One server under two host names is not recognised.
+    /// Returns the location of a sink of this name. One server under two host names counts as two locations.
     pub(crate) fn place(&self, sink: &str) -> Place {
         Place::named(format!("database {} under the sink's name {sink:?}", self.address()))
     }
@@ -261,9 +261,9 @@ impl Database {
     /// # Errors
     /// The database's error. After a timeout or a lost connection the statements may have run.
     pub async fn run(&self, statements: &str) -> Result<(), Cause> {
-        let told = |failure: Failure| Cause::new(failure.to_string());
-        let session = Session::connect(self, "ratified-setup").await.map_err(told)?;
-        session.run("run the statements", statements).await.map_err(told)
+        let to_cause = |failure: Failure| Cause::new(failure.to_string());
+        let session = Session::connect(self, "ratified-setup").await.map_err(to_cause)?;
+        session.run("run the statements", statements).await.map_err(to_cause)
     }
 }
 
@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_read_and_its_password_never_told() {
+    fn a_url_is_parsed_and_its_password_is_never_shown() {
         let database = Database::new("postgresql://me:secret@db:5433/orders").unwrap();
         let text = format!("{database:?}");
         assert!(text.contains("\"orders\"") && !text.contains("secret"), "{text}");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_taken_up_to_their_bound() {
+    fn names_are_accepted_up_to_their_length_limit() {
         let longest = "n".repeat(63);
         for good in ["a", "Order Lines", "ä", "a\"b", longest.as_str()] {
             assert_eq!(checked_name("table", good).unwrap(), good);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_taken_up_to_its_bounds() {
+    fn a_timeout_is_accepted_up_to_its_bounds() {
         let database = || Database::new("host=db").unwrap();
         for (timeout, taken) in [
             (Duration::ZERO, false),

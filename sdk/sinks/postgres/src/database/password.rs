@@ -56,7 +56,7 @@ impl RotatingPassword {
         self.has_worked.store(true, Relaxed);
     }
 
-    /// After the first login, a refusal usually means that the server or the password's origin has changed first.
+    /// After the first login, a rejection usually means that the server or the password's origin has changed first.
     pub(super) fn may_be_rotating(&self) -> bool {
         self.has_worked.load(Relaxed)
     }

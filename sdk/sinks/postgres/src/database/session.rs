@@ -1,4 +1,4 @@
-//! One connection, and the calls on it, each within its time.
+//! One database connection. Every call on it has a timeout.
 
 use std::{
     future::{Future, poll_fn},
@@ -46,7 +46,7 @@ pub(crate) struct Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // Nothing that was said and not yet sent may arrive later.
+        // A request that is queued but not yet sent must not reach the server later.
         self.connection.abort();
     }
 }
@@ -103,12 +103,12 @@ impl Session {
         !self.client.is_closed()
     }
 
-    /// How long a call may take, in milliseconds, as the server's settings have it.
+    /// Returns the timeout of a call in milliseconds, the unit of the server's settings.
     pub(crate) fn timeout_ms(&self) -> u128 {
         self.timeout.as_millis()
     }
 
-    /// Waits for a call, but not for ever.
+    /// Waits for a call until the timeout.
     pub(crate) async fn within<T>(
         &self,
         doing: &str,
@@ -129,7 +129,7 @@ impl Session {
                 None => None,
             };
         }
-        // Whatever the server still does is its own; this connection tells nothing more about it.
+        // The server may still be running the call. Close the connection, since its state is unknown.
         self.connection.abort();
         Err(Failure::timeout(doing, &self.address, self.timeout))
     }

@@ -1,7 +1,7 @@
 //! Converts rows from the text format of COPY to binary formats, which cost the server less to parse.
 //!
 //! Only spellings whose meaning no server setting can change are converted. Rows with any other value are sent as text,
-//! so the server remains the judge of what is valid.
+//! so the server still decides what is valid.
 
 use bytes::{Bytes, BytesMut};
 use ratified_runtime::{

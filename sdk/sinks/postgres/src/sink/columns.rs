@@ -47,7 +47,7 @@ pub(super) struct Column {
     pub(super) cast_type: String,
     /// That cast gives the same value as COPY does.
     pub(super) casts_like_copy: bool,
-    /// Of the elements, if it is an array.
+    /// For an array, the kind of its elements.
     pub(super) kind: Kind,
     pub(super) coercion: Coercion,
     /// Separates the elements, if it is an array.

@@ -1,4 +1,4 @@
-//! Outcomes of prepared transactions.
+//! Prepares, commits, aborts and lists PostgreSQL prepared transactions, for `Staging::Prepared`.
 
 use futures_util::future::join;
 use ratified_runtime::{ClientName, Committed, SinkError, TxnContext, TxnId};
@@ -36,7 +36,7 @@ pub(super) async fn prepare<E: From<Failure>>(
         .into())
 }
 
-/// Commits a prepared transaction, or finds the proof that it was.
+/// Commits a prepared transaction, or verifies by its commit marker that it is already committed.
 pub(super) async fn commit(
     connected: &Connected,
     settings: &Settings,
@@ -51,7 +51,8 @@ pub(super) async fn commit(
             settings.step(PostgresStep::Committed);
             Ok(Committed::Now)
         }
-        // Committed, rolled back, lost, never there: the server says the same of all. The marker tells.
+        // The server returns this error whether the transaction was committed, rolled back, lost or never prepared.
+        // Only the commit marker distinguishes them.
         Err(failure) if failure.is(&SqlState::UNDEFINED_OBJECT) => {
             if markers::is_there(session, settings, txn).await? {
                 return Ok(Committed::Already);
@@ -76,7 +77,7 @@ pub(super) async fn is_prepared(connected: &Connected, settings: &Settings, txn:
         .is_empty())
 }
 
-/// Rolls back what is prepared, if it is.
+/// Rolls back the transaction if it is prepared.
 pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     let Connected { session, database, .. } = connected;
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
@@ -94,8 +95,8 @@ pub(super) async fn abort(connected: &Connected, settings: &Settings, txn: &TxnC
     }
 }
 
-/// The ids of this sink and client that are prepared. Refused if another role has prepared one: only that role, or a
-/// superuser, may end it.
+/// Lists the prepared transactions of this sink and client. Fails if another role has prepared one, because only that
+/// role or a superuser may end it.
 pub(super) async fn list(
     connected: &Connected,
     settings: &Settings,

@@ -134,7 +134,7 @@ impl SinkCommitter for PostgresCommitter {
     }
 
     /// # Errors
-    /// [`SinkError::Rejected`] if the marker says that somebody else has committed it.
+    /// [`SinkError::Rejected`] if the marker shows that another process has committed it.
     async fn abort(&self, txn: &TxnContext, handle: Option<&PostgresHandle>) -> Result<(), SinkError> {
         let settings = &self.settings;
         if handle.is_some_and(PostgresHandle::is_direct) {

@@ -1,4 +1,4 @@
-//! How a PostgreSQL sink is set up, and its bounds.
+//! The builder of the PostgreSQL sink, and the limits of its settings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -73,7 +73,7 @@ type Mirrored = std::convert::Infallible;
 
 type Watch = Arc<dyn Fn(PostgresStep) + Send + Sync>;
 
-/// What the writers and committers of one sink share.
+/// The settings that the writers and committers of one sink share.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) database: Database,
@@ -577,29 +577,32 @@ mod tests {
         PostgresSink::builder(database, (0..tables).map(|n| Table::new(format!("t{n}"), ["c"]).unwrap()))
     }
 
-    fn refusal(builder: PostgresSinkBuilder<Nothing>) -> Option<String> {
+    fn build_error(builder: PostgresSinkBuilder<Nothing>) -> Option<String> {
         builder.build().err().map(|error| error.to_string())
     }
 
     #[test]
-    fn settings_are_taken_up_to_their_bounds() {
+    fn settings_are_accepted_up_to_their_bounds() {
         for (value, taken) in [(0, false), (1, true), (67_108_864, true), (67_108_865, false)] {
             for (key, built) in
                 [("buffer_bytes", builder(1).buffer_bytes(value)), ("max_row_bytes", builder(1).max_row_bytes(value))]
             {
                 let expected = (!taken).then(|| format!("{key} must be 1..=67108864"));
-                assert_eq!(refusal(built), expected, "{value}");
+                assert_eq!(build_error(built), expected, "{value}");
             }
         }
         for (tables, taken) in [(0, false), (1, true), (64, true), (65, false)] {
-            assert_eq!(refusal(builder(tables)).is_none(), taken, "{tables} tables");
+            assert_eq!(build_error(builder(tables)).is_none(), taken, "{tables} tables");
         }
         let day = Duration::from_secs(86_400);
-        assert_eq!(refusal(builder(1).keep_markers(1, Duration::ZERO)), None);
-        assert_eq!(refusal(builder(1).keep_markers(0, day)).unwrap(), "the number of kept markers must be at least 1");
-        assert!(refusal(builder(1).keep_markers(1, day * 40_000)).unwrap().contains("hundred years"));
-        assert!(refusal(builder(1).name("a:b")).unwrap().starts_with("the name of a sink must be"));
-        assert!(refusal(builder(1).schema("")).unwrap().starts_with("schema \"\" must be"));
+        assert_eq!(build_error(builder(1).keep_markers(1, Duration::ZERO)), None);
+        assert_eq!(
+            build_error(builder(1).keep_markers(0, day)).unwrap(),
+            "the number of kept markers must be at least 1"
+        );
+        assert!(build_error(builder(1).keep_markers(1, day * 40_000)).unwrap().contains("hundred years"));
+        assert!(build_error(builder(1).name("a:b")).unwrap().starts_with("the name of a sink must be"));
+        assert!(build_error(builder(1).schema("")).unwrap().starts_with("schema \"\" must be"));
     }
 
     #[test]

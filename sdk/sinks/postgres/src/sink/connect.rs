@@ -86,7 +86,7 @@ pub(super) fn connect<'a>(settings: &'a Settings, application: &'a str) -> BoxFu
 /// The start of a prelude.
 fn begin(session: &Session, settings: &Settings, application: &str) -> String {
     let timeout = session.timeout_ms();
-    // A writer's COPY lasts from one checkpoint to the next and has no limit; waiting for a lock has.
+    // A writer's COPY lasts from one checkpoint to the next, so it has no statement timeout. Lock waits still have one.
     let statement = if application == WRITER { 0 } else { timeout };
     // The server must time out before the client does, for the error to name the blocking transaction.
     let lock = if settings.is_keyed() { timeout.div_ceil(2) } else { timeout };
@@ -163,7 +163,7 @@ impl Connected {
         )))
     }
 
-    /// `COMMIT PREPARED` cannot run in a transaction, so it needs session settings, and a session that nobody shares.
+    /// `COMMIT PREPARED` cannot run in a transaction, so it needs session settings, and a session that is not shared.
     pub(super) async fn dedicate(&self, settings: &Settings) -> Result<(), SinkError> {
         let set = || async {
             self.session.require_dedicated(&settings.database).await?;

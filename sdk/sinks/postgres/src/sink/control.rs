@@ -11,7 +11,7 @@ use ratified_runtime::SinkError;
 use tokio_postgres::{Row, error::SqlState};
 
 const TABLES: [&str; 4] = ["marker", "owner", "staged", "staged_id"];
-/// Names the lock under which tables are made, so that two who open at once do not meet: the ASCII codes of "ratified".
+/// The key of the advisory lock that serializes the creation of tables by concurrent opens. It is "ratified" in ASCII.
 pub(crate) const DDL_LOCK: i64 = 0x7261_7469_6669_6564;
 
 /// Idempotent SQL that creates the control tables, for databases where the job's role cannot.
@@ -161,7 +161,7 @@ pub(super) fn hand_over(schema: &str, tables: &[&str]) -> String {
     format!("DO {}", literal(&body))
 }
 
-/// What a table is asked for, and the columns that it was made with, in the order of their names.
+/// A control table: the privileges that the sink needs on it, and its original columns, sorted by name.
 struct Own {
     table: &'static str,
     privileges: &'static [&'static str],
@@ -196,8 +196,8 @@ const OWN_TABLE: &str = "SELECT c.relkind = 'r' AND EXISTS (SELECT FROM pg_index
      substring(obj_description(c.oid, 'pg_class') FROM '^ratified format ([0-9]+)') \
      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
 
-/// Whether the role may do with the sink's own tables what will be done with them, and whether they are what they should
-/// be: an outcome would meet it behind the decision.
+/// Checks that the control tables have the expected definitions, and that the role has the permissions it needs on
+/// them. Otherwise a commit or an abort would fail only after the decision.
 async fn check(session: &Session, settings: &Settings) -> Result<(), SinkError> {
     let (doing, schema) = ("check the control tables", identifier(&settings.schema));
     let query = "SELECT has_schema_privilege($1, 'USAGE'), quote_ident(current_user)";

@@ -1,4 +1,4 @@
-//! Ending what older owners hold open. See the [crate](crate).
+//! Fencing: ends the open transactions of a client's older owners. See the [crate](crate).
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use super::{
 };
 use crate::database::{Failure, Session, TypedValues, literal};
 
-/// How often it is looked whether an ended session has gone.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+/// The interval between checks for whether a terminated session has gone.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Begins a transaction under the owner's name, by which a newer owner finds and ends it. The server ends it too, once it
 /// has been idle for this long; 0 means never.
@@ -31,8 +31,8 @@ pub(super) async fn begin_as_owner(
     session.begin(&local).await
 }
 
-/// Refuses an owner that a newer one has fenced. A writer calls it in its transaction, after it has set its name:
-/// a later owner finds the session by that name.
+/// Rejects an owner that a newer one has fenced. A writer calls it in its transaction, after it has set its name: a
+/// later owner finds the session by that name.
 pub(super) async fn check_owner(
     session: &Session,
     settings: &Settings,
@@ -45,7 +45,7 @@ pub(super) async fn check_owner(
     let found = if session.is_in_transaction() { found } else { control::or_empty(found) };
     match found.map_err(Failure::into_determinate)? {
         None => Ok(()),
-        Some(row) => refuse_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?),
+        Some(row) => reject_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?),
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn fence(
         ("raise the owner's epoch", settings.sink.as_str(), client.as_str(), epoch.to_string());
     let values: TypedValues<'_> = &[(&sink, Type::TEXT), (&name, Type::TEXT), (&own, Type::TEXT)];
     for row in control::write(session, settings, doing, &raise, values).await? {
-        refuse_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?)?;
+        reject_older(client, epoch, row.try_get(0).map_err(|error| Failure::new(doing, error))?)?;
     }
     await_older(session, settings, client, epoch).await
 }
@@ -120,12 +120,12 @@ async fn await_older(
                      pg_signal_backend"
                 )));
             }
-            _ => sleep(LOOK_AGAIN).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-/// Asks the older sessions to end; how many there are.
+/// Signals the older sessions to end, and returns their number.
 async fn end_older(
     session: &Session,
     settings: &Settings,
@@ -135,7 +135,8 @@ async fn end_older(
     let (doing, prefix) = ("end the sessions of older owners", session_prefix(&settings.sink, client));
     let query = "SELECT pid, application_name FROM pg_stat_activity \
          WHERE datname = current_database() AND starts_with(application_name, $1)";
-    // Only if the process still is that session; CASE, because the order of conditions is the planner's.
+    // Terminate the process only if it still runs that session. CASE is needed because the planner may reorder
+    // conditions.
     let terminate = "SELECT CASE WHEN EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND application_name = $2) \
          THEN pg_terminate_backend($1) END";
     let read = |error| Failure::new(doing, error);
@@ -159,8 +160,8 @@ fn is_older(session_name: &str, prefix: &str, epoch: Epoch) -> bool {
     of_session.is_some_and(|of_session| of_session < epoch.as_u64())
 }
 
-fn refuse_older(client: &ClientName, epoch: Epoch, newest: &str) -> Result<(), SinkError> {
-    // Numerics compare as numbers only in the database; an epoch that is no u64 is newer than all.
+fn reject_older(client: &ClientName, epoch: Epoch, newest: &str) -> Result<(), SinkError> {
+    // The column is a numeric, read here as text. An epoch that does not fit a u64 is newer than all others.
     if newest.parse::<u64>().is_ok_and(|newest| newest <= epoch.as_u64()) {
         return Ok(());
     }

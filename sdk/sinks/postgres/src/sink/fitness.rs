@@ -1,5 +1,5 @@
-//! Whether a table can take the rows, as far as the catalogue tells: what the first row, or the move of staged rows behind the
-//! decision, would meet every time is found out at open.
+//! Checks in the catalog whether a table can accept the sink's rows. A problem that would fail the first row, or every
+//! move of staged rows after the commit decision, is thus reported at open.
 
 use ratified_runtime::SinkError;
 use tokio_postgres::{Error, Row};
@@ -16,8 +16,9 @@ const TABLE: &str = "SELECT relkind::text, row_security_active(c.oid), \
      (SELECT string_agg(p.oid::regclass::text, ', ') FROM pg_partition_tree(c.oid) t JOIN pg_class p ON p.oid = t.relid \
       WHERE p.relkind = 'f' OR p.relpersistence <> 'p') \
      FROM pg_class c WHERE c.oid = to_regclass($1)";
-/// A trigger that runs before the insert of a row may fill any column. Of a default, only its sequences ask for a privilege that
-/// the catalogue tells; CASE, because the order of conditions is the planner's.
+/// Describes each column. A BEFORE INSERT row trigger may fill any column, so it excuses a missing default. Of the
+/// privileges that a default needs, this query checks those on sequences. It uses CASE because the planner may reorder
+/// conditions.
 const COLUMNS: &str = "SELECT attname::text, attname = ANY($2), attgenerated <> '', \
      has_column_privilege(attrelid, attnum, 'INSERT'), \
      (attnotnull OR typnotnull) AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL \
@@ -30,8 +31,8 @@ const COLUMNS: &str = "SELECT attname::text, attname = ANY($2), attgenerated <> 
      FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid \
      WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
-/// What the database calls for a row as the role that inserts it. The move of staged rows calls more than COPY to where they are
-/// staged: defaults, generated columns, indexes.
+/// Finds functions that an insert calls and that the role may not execute. Moving staged rows calls more of them than
+/// the COPY into the staging table does: those of defaults, generated columns and indexes.
 const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, ', ') FROM pg_depend d \
      JOIN pg_proc p ON d.refclassid = 'pg_proc'::regclass AND p.oid = d.refobjid \
      WHERE NOT has_function_privilege(p.oid, 'EXECUTE') AND ( \
@@ -42,13 +43,13 @@ const FUNCTIONS: &str = "SELECT string_agg(DISTINCT p.oid::regprocedure::text, '
      OR d.classid = 'pg_constraint'::regclass AND d.objid IN ( \
          SELECT oid FROM pg_constraint WHERE conrelid = to_regclass($1) AND contype = 'c'))";
 
-/// Refuses a table that could never take the rows as they are staged.
+/// Rejects a table that could never accept the rows in this staging mode.
 pub(super) async fn check(session: &Session, table: &Table, staging: Staging) -> Result<(), SinkError> {
     let name = table.quoted();
     let doing = format!("check table {name}");
     let read = |error| SinkError::from(Failure::new(&doing, error));
     for row in session.query(&doing, TABLE, &[&name]).await.map_err(Failure::into_determinate)? {
-        refuse(&name, "", unfit_table(&row, staging).map_err(read)?)?;
+        reject_if_unfit(&name, "", unfit_table(&row, staging).map_err(read)?)?;
     }
     if table.columns.is_empty() || table.mode == Mode::Delete {
         return Ok(());
@@ -56,7 +57,7 @@ pub(super) async fn check(session: &Session, table: &Table, staging: Staging) ->
     let rows = session.query(&doing, COLUMNS, &[&name, &table.columns()]).await.map_err(Failure::into_determinate)?;
     for row in rows {
         let column: String = row.try_get(0).map_err(read)?;
-        refuse(&name, &format!("column {column:?} of "), unfit_column(&row).map_err(read)?)?;
+        reject_if_unfit(&name, &format!("column {column:?} of "), unfit_column(&row).map_err(read)?)?;
     }
     let row = session.query_one(&doing, FUNCTIONS, &[&name, &table.columns()]).await;
     let functions: Option<String> = row.map_err(Failure::into_determinate)?.try_get(0).map_err(read)?;
@@ -66,10 +67,10 @@ pub(super) async fn check(session: &Session, table: &Table, staging: Staging) ->
              ON FUNCTION {functions} to it"
         )
     };
-    refuse(&name, "", functions.map(why))
+    reject_if_unfit(&name, "", functions.map(why))
 }
 
-fn refuse(table: &str, column: &str, why: Option<String>) -> Result<(), SinkError> {
+fn reject_if_unfit(table: &str, column: &str, why: Option<String>) -> Result<(), SinkError> {
     why.map_or(Ok(()), |why| Err(SinkError::rejected(format!("{column}table {table} {why}"))))
 }
 

@@ -1,4 +1,4 @@
-//! What another process needs to finish a transaction of rows.
+//! The handle, with which any process can commit or abort a transaction's rows, and the staging modes.
 
 use ratified_runtime::author::VersionUpTo;
 use serde::{Deserialize, Serialize};
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_is_read_back_and_other_versions_are_refused() {
+    fn a_handle_round_trips_and_other_versions_are_rejected() {
         for (staging, code) in [(Staging::Prepared, "prepared"), (Staging::Ledger, "ledger")] {
             let handle = PostgresHandle { rows: 7, ..PostgresHandle::new("main", Method::Staged(staging)) };
             let json = serde_json::to_string(&handle).unwrap();

@@ -1,5 +1,6 @@
-//! Staging without prepared transactions: rows wait in tables beside their targets, and one transaction of the database
-//! moves them and writes the marker.
+//! Staging without prepared transactions. Rows wait in staging tables, and one database transaction moves them to their
+//! targets and writes the commit marker. A row of the control table `staged` (the note) lists a transaction's staged
+//! rows.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -67,14 +68,14 @@ impl Part {
 
     fn insert(&self, from: &str) -> String {
         let Self { target, columns, .. } = self;
-        // As COPY does, which fills an identity column with what it is given.
+        // Like COPY, fill an identity column with the given value.
         format!(
             "INSERT INTO {target} ({columns}) OVERRIDING SYSTEM VALUE SELECT {columns} {from} ORDER BY ratified_seq"
         )
     }
 }
 
-/// A number for the rows of a transaction.
+/// Returns a new id for the staged rows of a transaction.
 pub(super) async fn draw_id(session: &Session, settings: &Settings) -> Result<i64, Failure> {
     let doing = "allocate a staging id";
     let sequence = settings.own("staged_id");
@@ -82,7 +83,7 @@ pub(super) async fn draw_id(session: &Session, settings: &Settings) -> Result<i6
     row.try_get(0).map_err(|error| Failure::new(doing, error))
 }
 
-/// Notes what is staged, as part of the transaction of the database that stages it.
+/// Writes the note, in the same database transaction that stages the rows.
 pub(super) async fn note_staged(
     session: &Session,
     settings: &Settings,
@@ -105,7 +106,7 @@ pub(super) async fn is_staged(session: &Session, settings: &Settings, txn: &TxnC
     Ok(or_empty(session.query_opt("find the staged transaction", &query, &[&sink, &client, &txn_id]).await)?.is_some())
 }
 
-/// Moves the staged rows to their targets and notes that, all at one instant; or finds the note.
+/// Atomically moves the staged rows to their targets and writes the commit marker, or finds that the marker exists.
 pub(super) async fn commit(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<Committed, SinkError> {
     settings.step(PostgresStep::Commit);
     fence::begin_as_owner(session, settings, txn, session.timeout_ms()).await?;
@@ -138,7 +139,7 @@ fn lost(settings: &Settings, txn: &TxnContext) -> SinkError {
     ))
 }
 
-/// Removes what is staged, if it is.
+/// Removes the transaction's staged rows, if it has any.
 pub(super) async fn abort(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), SinkError> {
     if !is_staged(session, settings, txn).await? {
         return Ok(());
@@ -161,7 +162,7 @@ pub(super) async fn list(session: &Session, settings: &Settings, client: &Client
     rows.iter().map(|row| markers::id_of(row, doing, &settings.own("staged"))).collect()
 }
 
-/// Takes the note of what is staged away; nobody else can then move the same rows.
+/// Deletes and returns the note, so that no other committer can move the same rows.
 async fn take_note(
     session: &Session,
     settings: &Settings,

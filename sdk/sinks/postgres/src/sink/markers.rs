@@ -17,21 +17,22 @@ use crate::database::{Failure, Session, TypedValues};
 
 const FIND_COMMIT: &str = "find the last commit marker";
 
-/// After how many commits old markers are looked for.
+/// The number of commits between two prunings of old markers.
 const PRUNE_EVERY: u32 = 256;
 
-/// Most markers removed at once: a bound on how long that takes.
+/// The most markers that are removed at once, which bounds the time of a pruning.
 const MAX_REMOVED: i64 = 10_000;
 
 /// The fewest markers kept of a client whose commits are concurrent: twice the half messages that can be in flight.
 const MIN_KEPT_CONCURRENT: u32 = 2000;
 
-/// Writes the marker of a transaction, as part of the transaction of the database that is open.
+/// Writes the marker of a transaction in the open database transaction.
 pub(super) async fn write(session: &Session, settings: &Settings, txn: &TxnContext) -> Result<(), Failure> {
     insert(session, settings, txn, "").await.map(drop)
 }
 
-/// As [`write`]; false if it was there. Waits for another transaction of the database that writes the same.
+/// Like [`write`], but returns false if the marker exists. Waits for another database transaction that writes the same
+/// marker.
 pub(super) async fn write_if_missing(
     session: &Session,
     settings: &Settings,
@@ -172,8 +173,9 @@ impl Pruner {
     }
 }
 
-/// Removes markers that nobody can ask for any longer. One that is seen for the first time is stamped: when it was written
-/// says nothing about when it was committed. Records and returns the newest one that it removes, or else `after`.
+/// Removes the markers of commits that can no longer be retried. A marker's age counts from when pruning first sees it,
+/// because it may have been written long before it was committed. Records and returns the newest marker that it
+/// removes, or else `after`.
 async fn prune(session: &Session, settings: &Settings, txn: &TxnContext, after: Uuid) -> Result<Uuid, Failure> {
     let client = txn.client.as_str();
     let (table, doing, sink) = (settings.own("marker"), "remove old markers", settings.sink.as_str());

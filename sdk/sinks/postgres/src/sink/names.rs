@@ -1,4 +1,4 @@
-//! What a transaction and a session are called in the database, so that whoever comes later finds them.
+//! The names of prepared transactions and sessions in the database, by which a later owner of the client finds them.
 
 use std::fmt;
 
@@ -9,31 +9,32 @@ use crate::database::PostgresError;
 
 /// The longest name of a sink, in characters.
 pub const MAX_SINK_NAME_CHARS: usize = 24;
-/// PostgreSQL's `GIDSIZE` is 200, its last byte being the end mark.
+/// PostgreSQL's `GIDSIZE` is 200, including the terminating zero byte.
 const MAX_GID_BYTES: usize = 199;
 const PREFIX: &str = "ratified:";
 /// An SQL condition that holds under a [`session_name`]. Statements that write rows include it, because they may be
 /// pipelined behind `BEGIN`: if that were cancelled, each would commit by itself.
 pub(super) const IN_OWNERS_TRANSACTION: &str =
     "pg_catalog.starts_with(pg_catalog.current_setting('application_name'), 'ratified:')";
-/// What is left for the client besides prefix, sink, database, id and three separators.
+/// The characters left for the client's name after the prefix, sink, database, id and three separators.
 const CLIENT_CHARS: usize = MAX_GID_BYTES - PREFIX.len() - MAX_SINK_NAME_CHARS - 10 - 36 - 3;
 const HASH_CHARS: usize = 32;
 
-/// What tells the transactions of one sink from those of another in the same database: 1..=24 of `A-Z a-z 0-9 _ -`.
+/// The name that distinguishes one sink's transactions from another's in the same database: 1..=24 characters of `A-Z
+/// a-z 0-9 _ -`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SinkId(String);
 
 impl SinkId {
-    /// The name of a sink that is given none.
+    /// Returns the default name.
     pub(super) fn main() -> Self {
         Self("main".to_owned())
     }
 
     pub(super) fn parse(name: &str) -> Result<Self, PostgresError> {
         let legal = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
-        let taken = (1..=MAX_SINK_NAME_CHARS).contains(&name.len()) && name.bytes().all(legal);
-        if taken {
+        let is_valid = (1..=MAX_SINK_NAME_CHARS).contains(&name.len()) && name.bytes().all(legal);
+        if is_valid {
             Ok(Self(name.to_owned()))
         } else {
             let bounds = "1..=24 characters of A-Z a-z 0-9 _ -";
@@ -48,8 +49,8 @@ impl SinkId {
 
 /// The global identifier of a prepared transaction: `ratified:<sink>:<oid of the database>:<txnId>:<client>`.
 ///
-/// It names the database because the server keeps one list for all of them. A client too long for it is cut, and followed
-/// by a slash, which no client's name has, and 128 bits of the SHA-256 of the whole name.
+/// It includes the database because the server keeps one list for all databases. A client name that is too long is
+/// truncated. A slash, which no client name contains, and 128 bits of the SHA-256 of the full name then follow it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Gid(String);
 
@@ -58,12 +59,12 @@ impl Gid {
         Self(format!("{PREFIX}{}:{database}:{txn_id}:{}", sink.0, shortened(client)))
     }
 
-    /// The id in an identifier, if it is one of this sink's and this client's.
+    /// Returns the transaction id in an identifier, if the identifier belongs to this sink and client.
     pub(super) fn parse(text: &str, sink: &SinkId, database: u32, client: &ClientName) -> Option<TxnId> {
         let mut parts = text.strip_prefix(PREFIX)?.splitn(4, ':');
         let (of_sink, of_database) = (parts.next()?, parts.next()?);
         let txn_id = parts.next()?.parse().ok()?;
-        // One transaction has one spelling, so the whole is compared.
+        // A transaction has exactly one spelling, so compare the whole identifier.
         let is_ours = of_sink == sink.0 && of_database == database.to_string();
         (is_ours && Self::new(sink, database, client, txn_id).0 == text).then_some(txn_id)
     }
@@ -92,7 +93,7 @@ fn shortened(client: &ClientName) -> String {
 pub(super) fn hash(texts: &[&str]) -> String {
     let mut hasher = Sha256::new();
     for text in texts {
-        // With its length in front no text can pass for two.
+        // The length prefix keeps different lists of texts from hashing the same bytes.
         hasher.update((text.len() as u64).to_be_bytes());
         hasher.update(text.as_bytes());
     }
@@ -100,7 +101,7 @@ pub(super) fn hash(texts: &[&str]) -> String {
 }
 
 /// The application name of the sessions that write for one owner of a client: `ratified:<hash of sink and client>:<epoch>`.
-/// At most 62 bytes; the server cuts what is longer than 63.
+/// At most 62 bytes; the server truncates names longer than 63.
 pub(super) fn session_name(sink: &SinkId, client: &ClientName, epoch: Epoch) -> String {
     format!("{}{epoch}", session_prefix(sink, client))
 }
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gid_of_the_longest_names_fits_and_is_told_apart() {
+    fn gids_of_the_longest_names_fit_and_stay_distinct() {
         let (name, longest) = ("s".repeat(24), "c".repeat(200));
         let gids: Vec<_> = [longest.clone(), format!("{}d", "c".repeat(199)), "c".repeat(199)]
             .iter()
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_sinks_are_taken_up_to_their_bound() {
+    fn sink_names_are_accepted_up_to_their_length_limit() {
         let longest = "s".repeat(24);
         for good in ["m", "main", "A_b-9", longest.as_str()] {
             assert_eq!(SinkId::parse(good).unwrap().as_str(), good);

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_looks_like_a_mark_is_none() {
+    fn a_text_that_looks_like_a_copy_marker_is_escaped() {
         let fill = |row: &mut CopyRow<'_>| {
             row.text("\\.").text("\\N");
         };
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_with_too_few_or_too_many_values_or_a_nul_is_refused() {
+    fn a_row_with_too_few_or_too_many_values_or_a_nul_is_rejected() {
         assert_eq!(
             row(
                 |row| {

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_that_is_named_twice_is_refused() {
+    fn a_column_that_is_named_twice_is_rejected() {
         let error = Table::new("t", ["a", "b", "a"]).unwrap_err().to_string();
         assert_eq!(error, "column \"a\" of table \"t\" is named twice; list it once");
         assert!(Table::new("t", ["a", "A"]).is_ok());

@@ -1,4 +1,4 @@
-//! The tables as the database has them: found before anything is written, and again after a change.
+//! The target tables as the catalog describes them. They are read before anything is written, and again after a change.
 
 use futures_util::future::BoxFuture;
 use tokio_postgres::Row;
@@ -75,7 +75,7 @@ pub(super) struct Targets {
 }
 
 impl Targets {
-    /// Finds every table, and creates what [`Staging::Ledger`] stages in.
+    /// Finds every table, and creates the staging tables for [`Staging::Ledger`].
     pub(super) async fn find(session: &Session, settings: &Settings, tables: &[Table]) -> Result<Self, SinkError> {
         // Read first, so that a change during the rest is noticed later.
         let fingerprint = Fingerprint::read(session, settings).await.map_err(Failure::into_determinate)?;
@@ -170,7 +170,7 @@ pub(super) fn no_such_table(index: usize, count: usize) -> SinkError {
 pub(super) struct Found {
     /// Quoted, with its schema.
     table: String,
-    /// What the columns that are filled are like, and the checks on them.
+    /// A description of the columns that records fill, and of the checks on them.
     likeness: String,
     /// The other columns, quoted.
     others: Vec<String>,
@@ -225,8 +225,8 @@ fn column(row: &Row) -> Result<(String, String), tokio_postgres::Error> {
     Ok((row.try_get(0)?, row.try_get(1)?))
 }
 
-/// The table that rows for this one are staged in. Its name tells the target's columns, types and checks apart, so that a
-/// target that has changed gets a new one, and what is staged in the old one stays readable.
+/// Returns the staging table for this target, and creates it if needed. Its name is a hash of the target's columns,
+/// types and checks. A target that has changed thus gets a new one, and rows staged in the old one stay readable.
 async fn ensure_stage(session: &Session, settings: &Settings, found: &Found) -> Result<String, SinkError> {
     let hashed = hash(&[&found.table, &found.likeness]);
     let stage = format!("staged_{}", hashed.get(..STAGE_HASH_CHARS).unwrap_or(&hashed));
@@ -260,7 +260,7 @@ const STAGE: &str = "SELECT s.oid IS NOT NULL, s.relpersistence IS DISTINCT FROM
      FROM (VALUES (1)) v LEFT JOIN pg_namespace n ON nspname = $1 \
      LEFT JOIN pg_class s ON s.relnamespace = n.oid AND s.relname = $2";
 
-/// Whether there is a table to stage in, that may be used; if there is none, that it may be made.
+/// Returns whether the staging table exists. Fails if the role may not use it or, if it is missing, may not create it.
 async fn may_stage(session: &Session, settings: &Settings, found: &Found, stage: &str) -> Result<bool, SinkError> {
     let numbers = settings.own("staged_id");
     let (doing, target, quoted) = ("find the staging table", &found.table, settings.own(stage));

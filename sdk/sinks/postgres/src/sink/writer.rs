@@ -40,12 +40,12 @@ pub struct PostgresWriter<R> {
     filled: FilledTables,
     lines: Lines,
     current: Current<Open, u64>,
-    /// Cleared once the server has refused the statements of a small checkpoint.
+    /// Cleared once the server has rejected the statements of a small checkpoint.
     writes_small: bool,
     checked: Option<Checked>,
     staged_bytes: u64,
     is_full: bool,
-    /// When the open transaction should make room for other writers.
+    /// When the open transaction should end, so that it does not block other writers.
     deadline: Option<Instant>,
     encoder: Encoder<R>,
 }
@@ -106,7 +106,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
             return self.add_columns(open, fields).await;
         }
         self.is_full = open.is_full();
-        self.staged_bytes += self.put_back(Stage::Open(Some(open)), written)? as u64;
+        self.staged_bytes += self.store_stage(Stage::Open(Some(open)), written)? as u64;
         Ok(())
     }
 
@@ -119,7 +119,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write(&mut self.encoder, records).await;
-        Ok(self.put_back(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+        Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
     #[doc(hidden)]
@@ -133,7 +133,7 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
         let open = self.current.take_open(txn)?;
         let mut open = self.started(open, txn, handle).await?;
         let tried = open.try_write_except(&mut self.encoder, records, rejected).await;
-        Ok(self.put_back(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
+        Ok(self.store_stage(Stage::Open(Some(open)), tried)?.map(|bytes| self.staged_bytes += bytes as u64))
     }
 
     fn is_full(&self) -> bool {
@@ -160,14 +160,14 @@ impl<R: Send + 'static> SinkWriter for PostgresWriter<R> {
 
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut PostgresHandle) -> Result<(), SinkError> {
         handle.rows = match self.current.take(txn)? {
-            Stage::Prepared(rows) => self.put_back(Stage::Prepared(rows), Ok(rows))?,
+            Stage::Prepared(rows) => self.store_stage(Stage::Prepared(rows), Ok(rows))?,
             Stage::Open(open) => {
                 let mut open = self.started(open, txn, handle).await?;
                 if let Some(fields) = self.encoder.take_new_fields() {
                     return self.add_columns(open, fields).await;
                 }
                 let prepared = open.pre_commit(txn).await;
-                self.put_back(Stage::Prepared(open.rows), prepared)?;
+                self.store_stage(Stage::Prepared(open.rows), prepared)?;
                 self.settings.step(PostgresStep::Prepared);
                 self.lines.prepared(open.line, txn);
                 (self.targets, self.filled, self.is_full) = (open.targets, open.filled, false);
@@ -348,7 +348,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                         self.checked = Some(checked);
                         handle.method = method;
                         self.staged_bytes += bytes as u64;
-                        return self.put_back(Stage::Open(Some(open)), Ok(true));
+                        return self.store_stage(Stage::Open(Some(open)), Ok(true));
                     }
                     Ok(attempt @ (Attempt::Declined | Attempt::Unsupported)) => {
                         self.writes_small = matches!(attempt, Attempt::Declined);
@@ -357,7 +357,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                         return Ok(false);
                     }
                     Ok(Attempt::NotBegun(error)) => error,
-                    Err(fault) => return self.put_back(Stage::Open(None), Err(fault)),
+                    Err(fault) => return self.store_stage(Stage::Open(None), Err(fault)),
                 }
             }
         };
@@ -373,7 +373,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
         self.current.put(Err(error))
     }
 
-    fn put_back<T>(&mut self, stage: Stage<Open, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
+    fn store_stage<T>(&mut self, stage: Stage<Open, u64>, result: Result<T, Fault>) -> Result<T, SinkError> {
         let result = result.map_err(ends_the_transaction);
         self.current.put(result.as_ref().map(|_| stage).map_err(Clone::clone))?;
         result

@@ -1,4 +1,4 @@
-//! What an administrator, a failover or a restore does behind the sink's back is told, exactly and loudly.
+//! The sink reports precisely when an administrator, a failover or a restore has changed its staged data.
 
 use ratified::{Certainty, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
 
@@ -15,7 +15,7 @@ fn rejection<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prepared_transaction_rolled_back_by_hand_is_told_to_be_lost_when_it_was_decided_to_commit_it() {
+async fn committing_a_prepared_transaction_that_was_rolled_back_by_hand_reports_a_loss() {
     let place = Place::new();
     let (committer, mut writer) = open(&place.sink(Staging::Prepared)).await;
     let handle = stage(&mut writer, &txn(1), &[1, 2]).await;
@@ -30,12 +30,12 @@ async fn a_prepared_transaction_rolled_back_by_hand_is_told_to_be_lost_when_it_w
         assert_eq!(loss(committer.commit(&txn(1), &handle).await), expected);
     }
     assert_eq!(place.visible(), Vec::<u64>::new());
-    // Had it been decided to abort it, all would be well.
+    // An abort of the same transaction succeeds.
     committer.abort(&txn(1), Some(&handle)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prepared_transaction_committed_by_hand_is_already_or_told_when_it_was_decided_to_abort_it() {
+async fn a_prepared_transaction_committed_by_hand_counts_as_committed_and_fails_an_abort() {
     let place = Place::new();
     let (committer, mut writer) = open(&place.sink(Staging::Prepared)).await;
     let handle = stage(&mut writer, &txn(1), &[1, 2]).await;
@@ -53,7 +53,7 @@ async fn a_prepared_transaction_committed_by_hand_is_already_or_told_when_it_was
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn staged_rows_removed_by_hand_are_told_to_be_lost_as_a_whole_or_in_part() {
+async fn staged_rows_removed_by_hand_are_reported_as_lost_in_whole_or_in_part() {
     let place = Place::new();
     let (committer, mut writer) = open(&place.sink(Staging::Ledger)).await;
     let handle = stage(&mut writer, &txn(1), &[1, 2, 3]).await;
@@ -96,7 +96,7 @@ async fn transactions_of_others_are_neither_listed_nor_touched() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_prepares_nothing_is_recognised_at_open_and_the_ledger_does_without() {
+async fn a_server_without_prepared_transactions_is_recognised_at_open_and_the_ledger_still_works() {
     let place = Place::in_server(Postgres::start_with(&[("max_prepared_transactions", "0")]).into());
     assert_eq!(
         rejection(place.sink(Staging::Prepared).committer().await),
@@ -153,7 +153,7 @@ async fn settings_of_the_database_that_would_lose_or_end_something_are_overruled
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_staged_one_way_is_finished_by_a_sink_that_stages_the_other_way() {
+async fn a_transaction_staged_in_one_mode_is_finished_by_a_sink_in_the_other_mode() {
     let place = Place::new();
     let [prepared, ledger] = STAGINGS.map(|staging| place.sink(staging));
     let (of_prepared, mut writer) = open(&prepared).await;

@@ -161,8 +161,8 @@ async fn never_reject_covers_the_outputs_of_a_stateful_step() {
             site.finish(job.stateful(State::version(1), add).sink(site.table("totals")), has_letters)
         };
         let stop = job().run().await.unwrap_err().to_string();
-        let refusal = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
-        assert!(stop.contains("never_reject") && refusal.contains("never_reject"), "{stop}\n{refusal}");
+        let skip_error = job().execute(Command::Skip, CommandOptions::default()).await.unwrap_err().to_string();
+        assert!(stop.contains("never_reject") && skip_error.contains("never_reject"), "{stop}\n{skip_error}");
         site.assert_rows(0);
         assert_eq!(site.letters(), []);
     }

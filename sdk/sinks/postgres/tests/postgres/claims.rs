@@ -8,7 +8,7 @@ use crate::site::{Number, Place, client, loss, number, open, stage, txn};
 const SCHEMAS: &str = "SELECT count(*) FROM pg_namespace WHERE nspname = 'own'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_created_by_a_look_or_in_a_database_without_the_target_table() {
+async fn nothing_is_created_by_a_read_or_in_a_database_without_the_target_table() {
     let place = Place::new();
     let table = Table::new("absent", ["n"]).unwrap();
     let database = Database::new(&place.server.url()).unwrap();

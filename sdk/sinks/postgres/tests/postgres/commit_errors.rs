@@ -1,4 +1,5 @@
-//! What the catalogue cannot tell at open: when it is met, in either way to stage, and that a commit goes on once it is mended.
+//! Errors that the catalog checks at open cannot predict. The tests show when each staging mode meets them, and that a
+//! commit succeeds once the cause is fixed.
 
 use std::sync::Arc;
 
@@ -8,82 +9,82 @@ use ratified_servers::Postgres;
 
 use crate::site::{Number, Place, number, stage, txn};
 
-/// Something that is in the way of the row 11 of the table `t`.
+/// A condition that prevents inserting the row 11 into the table `t`.
 struct Obstacle {
-    /// Makes the table `t` of a column `n`, and what may come in the way.
+    /// SQL that creates the table `t` with a column `n`, and any other objects that the case needs.
     before: &'static str,
-    /// What happens once the row is staged; nothing, if it was in the way all along.
+    /// SQL to run after the row is staged. Empty if the obstacle exists from the start.
     after: &'static str,
-    /// How the commit of what a ledger has staged fails.
-    told: &'static str,
-    /// What lets it go on.
-    mend: &'static str,
+    /// Part of the error with which the commit fails under `Staging::Ledger`.
+    expected: &'static str,
+    /// SQL that removes the obstacle.
+    fix: &'static str,
 }
 
 const OBSTACLES: [Obstacle; 10] = [
     Obstacle {
         before: "CREATE TABLE t (n bigint) PARTITION BY RANGE (n); CREATE TABLE p PARTITION OF t FOR VALUES FROM (0) TO (10)",
         after: "",
-        told: "ERROR: no partition of relation \"t\" found for row (SQLSTATE 23514)",
-        mend: "CREATE TABLE q PARTITION OF t FOR VALUES FROM (10) TO (20); GRANT ALL ON q TO job",
+        expected: "ERROR: no partition of relation \"t\" found for row (SQLSTATE 23514)",
+        fix: "CREATE TABLE q PARTITION OF t FOR VALUES FROM (10) TO (20); GRANT ALL ON q TO job",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS \
                  'BEGIN RAISE EXCEPTION ''not %'', NEW.n; END'; CREATE TRIGGER no BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()",
         after: "",
-        told: "ERROR: not 11 (SQLSTATE P0001)",
-        mend: "DROP TRIGGER no ON t",
+        expected: "ERROR: not 11 (SQLSTATE P0001)",
+        fix: "DROP TRIGGER no ON t",
     },
     Obstacle {
         before: "CREATE TABLE parent (n bigint PRIMARY KEY); CREATE TABLE t (n bigint REFERENCES parent)",
         after: "",
-        told: "(SQLSTATE 23503); detail: Key (n)=(11) is not present in table \"parent\".",
-        mend: "INSERT INTO parent VALUES (11)",
+        expected: "(SQLSTATE 23503); detail: Key (n)=(11) is not present in table \"parent\".",
+        fix: "INSERT INTO parent VALUES (11)",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint, most bigint DEFAULT 10, CHECK (n < most))",
         after: "",
-        told: "violates check constraint \"t_check\" (SQLSTATE 23514)",
-        mend: "ALTER TABLE t ALTER most SET DEFAULT 20",
+        expected: "violates check constraint \"t_check\" (SQLSTATE 23514)",
+        fix: "ALTER TABLE t ALTER most SET DEFAULT 20",
     },
     Obstacle {
         before: "CREATE TABLE gate (shut bool); INSERT INTO gate VALUES (false); GRANT SELECT ON gate TO job; \
                  CREATE FUNCTION is_open() RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT NOT shut FROM SCHEMA.gate); END'; \
                  CREATE TABLE t (n bigint CHECK (is_open()))",
         after: "UPDATE gate SET shut = true",
-        told: "violates check constraint \"t_check\" (SQLSTATE 23514)",
-        mend: "UPDATE gate SET shut = false",
+        expected: "violates check constraint \"t_check\" (SQLSTATE 23514)",
+        fix: "UPDATE gate SET shut = false",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint)",
         after: "REVOKE INSERT ON t FROM job",
-        told: "ERROR: permission denied for table t (SQLSTATE 42501)",
-        mend: "GRANT INSERT ON t TO job",
+        expected: "ERROR: permission denied for table t (SQLSTATE 42501)",
+        fix: "GRANT INSERT ON t TO job",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint)",
         after: "ALTER TABLE t RENAME n TO m",
-        told: "ERROR: column \"n\" of relation \"t\" does not exist (SQLSTATE 42703)",
-        mend: "ALTER TABLE t RENAME m TO n",
+        expected: "ERROR: column \"n\" of relation \"t\" does not exist (SQLSTATE 42703)",
+        fix: "ALTER TABLE t RENAME m TO n",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint)",
         after: "ALTER TABLE t ADD must bigint NOT NULL",
-        told: "ERROR: null value in column \"must\" of relation \"t\" violates not-null constraint (SQLSTATE 23502)",
-        mend: "ALTER TABLE t ALTER must SET DEFAULT 0",
+        expected: "ERROR: null value in column \"must\" of relation \"t\" violates not-null constraint (SQLSTATE 23502)",
+        fix: "ALTER TABLE t ALTER must SET DEFAULT 0",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint)",
         after: "ALTER TABLE t RENAME TO u",
-        told: ".t\" does not exist (SQLSTATE 42P01)",
-        mend: "ALTER TABLE u RENAME TO t",
+        expected: ".t\" does not exist (SQLSTATE 42P01)",
+        fix: "ALTER TABLE u RENAME TO t",
     },
     Obstacle {
         before: "CREATE TABLE t (n bigint); ALTER TABLE t ENABLE ROW LEVEL SECURITY; \
                  CREATE POLICY few ON t USING (true) WITH CHECK (n < 10)",
         after: "",
-        told: "ERROR: new row violates row-level security policy for table \"t\" (SQLSTATE 42501)",
-        mend: "DROP POLICY few ON t; CREATE POLICY all_rows ON t USING (true)",
+        expected: "ERROR: new row violates row-level security policy for table \"t\" (SQLSTATE 42501)",
+        fix: "DROP POLICY few ON t; CREATE POLICY all_rows ON t USING (true)",
     },
 ];
 
@@ -110,7 +111,7 @@ fn sink(place: &Place, staging: Staging) -> PostgresSink<Number> {
     builder.staging(staging).build().unwrap()
 }
 
-fn told(error: SinkError) -> String {
+fn rejection(error: SinkError) -> String {
     match error {
         SinkError::Rejected(why) => why.to_string(),
         error => panic!("not rejected: {error}"),
@@ -118,9 +119,9 @@ fn told(error: SinkError) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_ledger_meets_behind_the_decision_loses_nothing_and_goes_on_once_it_is_mended() {
+async fn a_ledger_commit_that_fails_after_the_decision_loses_nothing_and_succeeds_after_the_fix() {
     let server = server_of_job();
-    for Obstacle { before, after, told: expected, mend } in OBSTACLES {
+    for Obstacle { before, after, expected, fix } in OBSTACLES {
         let place = place_of(&server, before);
         let run = |statements: &str| drop(place.server.sql(&format!("SET search_path = {}; {statements}", place.name)));
         let count = || place.server.sql(&format!("SELECT count(*) FROM {}.t WHERE n = 11", place.name));
@@ -129,21 +130,21 @@ async fn what_a_ledger_meets_behind_the_decision_loses_nothing_and_goes_on_once_
         let handle = stage(&mut writer, &txn(1), &[11]).await;
         run(after);
         for _ in 0..2 {
-            let told = told(committer.commit(&txn(1), &handle).await.unwrap_err());
-            assert!(told.contains(&format!("move staged rows to \"{}\".\"t\": ", place.name)), "{told}");
-            assert!(told.contains(expected), "{told}, not {expected}");
+            let message = rejection(committer.commit(&txn(1), &handle).await.unwrap_err());
+            assert!(message.contains(&format!("move staged rows to \"{}\".\"t\": ", place.name)), "{message}");
+            assert!(message.contains(expected), "{message}, not {expected}");
         }
-        run(mend);
-        assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now, "{mend}");
-        assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Already, "{mend}");
-        assert_eq!(count(), "1", "{mend}");
+        run(fix);
+        assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now, "{fix}");
+        assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Already, "{fix}");
+        assert_eq!(count(), "1", "{fix}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_prepared_transaction_meets_nothing_behind_the_decision() {
+async fn a_prepared_transaction_cannot_fail_after_the_decision() {
     let server = server_of_job();
-    for Obstacle { before, after, told: expected, .. } in OBSTACLES {
+    for Obstacle { before, after, expected, .. } in OBSTACLES {
         let place = place_of(&server, before);
         let sink = sink(&place, Staging::Prepared);
         let committer = sink.committer().await.unwrap();
@@ -158,12 +159,12 @@ async fn a_prepared_transaction_meets_nothing_behind_the_decision() {
         writer.write(&txn(1), &mut handle, vec![number(11)]).await.unwrap();
         let prepared = writer.pre_commit(&txn(1), &mut handle).await;
         if after.is_empty() {
-            let told = told(prepared.unwrap_err());
-            assert!(told.contains(expected), "{told}, not {expected}");
+            let message = rejection(prepared.unwrap_err());
+            assert!(message.contains(expected), "{message}, not {expected}");
             continue;
         }
         prepared.unwrap();
-        // What would change the table waits for the prepared transaction, and here gives up.
+        // An ALTER TABLE waits for the prepared transaction's lock, and times out here.
         let changed = format!("SET lock_timeout = 100; SET search_path = {}; {after}", place.name);
         assert_eq!(place.server.try_sql(&changed).is_err(), after.starts_with("ALTER TABLE"), "{after}");
         assert_eq!(committer.commit(&txn(1), &handle).await.unwrap(), Committed::Now, "{after}");
@@ -171,7 +172,7 @@ async fn a_prepared_transaction_meets_nothing_behind_the_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trigger_that_notifies_is_told_at_pre_commit_where_transactions_are_prepared() {
+async fn a_trigger_that_notifies_fails_pre_commit_with_prepared_transactions() {
     let place = place_of(
         &server_of_job(),
         "CREATE TABLE t (n bigint); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS \
@@ -180,8 +181,11 @@ async fn a_trigger_that_notifies_is_told_at_pre_commit_where_transactions_are_pr
     let mut writer = sink(&place, Staging::Prepared).writer().await.unwrap();
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     writer.write(&txn(1), &mut handle, vec![number(11)]).await.unwrap();
-    let told = told(writer.pre_commit(&txn(1), &mut handle).await.unwrap_err());
-    assert!(told.contains("cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY"), "{told}");
+    let message = rejection(writer.pre_commit(&txn(1), &mut handle).await.unwrap_err());
+    assert!(
+        message.contains("cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY"),
+        "{message}"
+    );
     let sink = sink(&place, Staging::Ledger);
     let handle = stage(&mut sink.writer().await.unwrap(), &txn(2), &[11]).await;
     assert_eq!(sink.committer().await.unwrap().commit(&txn(2), &handle).await.unwrap(), Committed::Now);

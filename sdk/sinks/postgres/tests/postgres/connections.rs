@@ -102,7 +102,7 @@ async fn setup_errors_are_permanent_with_and_without_a_pooler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotated_password_is_fetched_again_and_a_refusal_during_the_rotation_is_temporary() {
+async fn a_rotated_password_is_fetched_again_and_a_rejection_during_the_rotation_is_temporary() {
     let mut server = Postgres::start();
     let file = server.dir().join("passwords");
     let url = format!("{}&passfile={}", server.url(), file.display());

@@ -1,4 +1,4 @@
-//! The sink keeps the contract of a two-phase sink, however it stages.
+//! The sink passes the testkit in every staging mode.
 
 use std::sync::{Arc, LazyLock};
 

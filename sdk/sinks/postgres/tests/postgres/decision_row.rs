@@ -1,4 +1,5 @@
-//! A check against a local transaction, in each order in which the two can meet; and half messages over both.
+//! [`DecisionRow`], which resolves the check-back of a half message (a message that stays invisible until the sender's
+//! local transaction commits). The tests race a check against the local transaction in every order.
 
 use std::{
     sync::{
@@ -52,13 +53,13 @@ impl Shop {
         client
     }
 
-    /// Answers a check in the background.
-    fn asked(&self, n: u32) -> tokio::task::JoinHandle<Verdict> {
+    /// Runs a check in the background.
+    fn spawn_check(&self, n: u32) -> tokio::task::JoinHandle<Verdict> {
         let decisions = self.decisions.clone();
         tokio::spawn(async move { decisions.answer(&check(n)).await.unwrap() })
     }
 
-    /// Until the check waits for the local transaction.
+    /// Waits until the check is blocked by the local transaction.
     async fn until_waiting(&self) {
         let server = self.server.clone();
         let waits = move || server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "1";
@@ -75,42 +76,42 @@ fn check(n: u32) -> Check {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_and_a_local_transaction_agree_in_whatever_order_they_meet() {
+async fn a_check_and_a_local_transaction_agree_in_every_order() {
     let shop = Shop::open().await;
     let mut client = shop.client().await;
 
-    // The local transaction is over.
+    // The local transaction commits before the check.
     let local = client.transaction().await.unwrap();
     local.execute("INSERT INTO charged VALUES (1)", &[]).await.unwrap();
     shop.decisions.commit_in(&local, &id(1)).await.unwrap();
     local.commit().await.unwrap();
     assert_eq!(shop.decisions.answer(&check(1)).await.unwrap(), Verdict::Commit);
 
-    // It has not begun: then it cannot commit any more.
+    // The check comes first. The local transaction then cannot commit.
     assert_eq!(shop.decisions.answer(&check(2)).await.unwrap(), Verdict::Abort);
     let local = client.transaction().await.unwrap();
     local.execute("INSERT INTO charged VALUES (2)", &[]).await.unwrap();
-    let refused = shop.decisions.commit_in(&local, &id(2)).await.unwrap_err();
-    assert_eq!(refused.code(), Some(&SqlState::UNIQUE_VIOLATION));
+    let error = shop.decisions.commit_in(&local, &id(2)).await.unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::UNIQUE_VIOLATION));
     drop(local);
 
-    // It is running, and commits.
+    // The check arrives during the local transaction, which commits.
     let local = client.transaction().await.unwrap();
     local.execute("INSERT INTO charged VALUES (3)", &[]).await.unwrap();
     shop.decisions.commit_in(&local, &id(3)).await.unwrap();
-    let asked = shop.asked(3);
+    let pending_check = shop.spawn_check(3);
     shop.until_waiting().await;
     local.commit().await.unwrap();
-    assert_eq!(asked.await.unwrap(), Verdict::Commit);
+    assert_eq!(pending_check.await.unwrap(), Verdict::Commit);
 
-    // It is running, and is rolled back.
+    // The check arrives during the local transaction, which rolls back.
     let local = client.transaction().await.unwrap();
     local.execute("INSERT INTO charged VALUES (4)", &[]).await.unwrap();
     shop.decisions.commit_in(&local, &id(4)).await.unwrap();
-    let asked = shop.asked(4);
+    let pending_check = shop.spawn_check(4);
     shop.until_waiting().await;
     local.rollback().await.unwrap();
-    assert_eq!(asked.await.unwrap(), Verdict::Abort);
+    assert_eq!(pending_check.await.unwrap(), Verdict::Abort);
 
     assert_eq!(shop.server.sql("SELECT n FROM charged ORDER BY n"), "1\n3");
     for (n, verdict) in [(1, Verdict::Commit), (2, Verdict::Abort), (3, Verdict::Commit), (4, Verdict::Abort)] {
@@ -119,7 +120,7 @@ async fn a_check_and_a_local_transaction_agree_in_whatever_order_they_meet() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_transaction_that_takes_longer_is_unknown_and_goes_on() {
+async fn a_check_that_times_out_returns_unknown_and_the_local_transaction_can_still_commit() {
     let shop = Shop::open().await;
     let mut client = shop.client().await;
     let local = client.transaction().await.unwrap();
@@ -137,21 +138,21 @@ async fn a_local_transaction_that_takes_longer_is_unknown_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dead_instance_sent_is_decided_by_the_database_and_rows_are_compared_with_messages() {
+async fn a_dead_instances_messages_are_decided_by_the_database_and_rows_are_compared_with_messages() {
     let shop = Shop::open().await;
     let dir = tempfile::tempdir().unwrap();
     let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
     let out = dir.path().join("out");
-    // Before the local transaction has begun, the true answer would be ABORT.
+    // A check before the local transaction begins would correctly return ABORT, so return UNKNOWN until then.
     let has_begun = Arc::new(AtomicBool::new(false));
     let messages = async |instance: &str| {
         let sink = FileSink::json_lines(&out, "payments".parse().unwrap()).build().unwrap();
         let api = CoordinatorApi::new(&coordinator.base_url()).unwrap();
-        let (asked, has_begun) = (shop.decisions.clone(), has_begun.clone());
+        let (decisions, has_begun) = (shop.decisions.clone(), has_begun.clone());
         let builder =
             HalfMessages::builder("payments".parse().unwrap(), instance, sink, api).serve_checks(move |check| {
-                let (asked, has_begun) = (asked.clone(), has_begun.load(Ordering::SeqCst));
-                async move { if has_begun { asked.answer(&check).await } else { Ok(Verdict::Unknown) } }
+                let (decisions, has_begun) = (decisions.clone(), has_begun.load(Ordering::SeqCst));
+                async move { if has_begun { decisions.answer(&check).await } else { Ok(Verdict::Unknown) } }
             });
         let often = Duration::from_millis(20);
         builder.checks(Duration::from_millis(1), often).takeover(often).open().await.unwrap()
@@ -179,7 +180,7 @@ async fn what_a_dead_instance_sent_is_decided_by_the_database_and_rows_are_compa
         tokio::task::yield_now().await;
     }
 
-    // A local transaction whose message is not there any more.
+    // A local transaction whose message no longer exists.
     let stray = HalfId::new("payments~a".parse().unwrap(), txn(9).txn_id);
     shop.decisions.commit_in(&client, &stray).await.unwrap();
     let tended = shop.decisions.tend(&other).await.unwrap();

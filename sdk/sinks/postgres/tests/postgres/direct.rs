@@ -150,8 +150,8 @@ async fn a_chosen_staging_and_row_security_rule_out_a_direct_commit() {
     for staging in [Staging::Prepared, Staging::Ledger] {
         assert!(builder(&place, &url).staging(staging).build().unwrap().direct_writer().await.unwrap().is_none());
     }
-    let refusal = builder(&place, &url).upsert(["n"]).build().unwrap().writer().await.unwrap_err().to_string();
-    assert!(refusal.contains("ALTER SYSTEM") && refusal.contains("direct_commit(true)"), "{refusal}");
+    let message = builder(&place, &url).upsert(["n"]).build().unwrap().writer().await.unwrap_err().to_string();
+    assert!(message.contains("ALTER SYSTEM") && message.contains("direct_commit(true)"), "{message}");
     place.server.sql(&format!("ALTER TABLE {}.low ENABLE ROW LEVEL SECURITY", place.name));
     assert!(builder(&place, &url).build().unwrap().direct_writer().await.unwrap().is_none());
 }

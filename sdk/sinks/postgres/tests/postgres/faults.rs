@@ -1,4 +1,4 @@
-//! Connections that are cut, a disk that is full, and servers whose certificates nobody trusts.
+//! Cut connections, a full disk and untrusted server certificates.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use ratified_servers::{Cutter, Postgres, SmallDisk, cutter::Side};
 
 use crate::site::{Number, Place, STAGINGS, client, number, open, stage, txn};
 
-/// Asks until it is told, as the runtime does.
-async fn commit_until_told(committer: &impl SinkCommitter<Handle = H>, n: u32, handle: &H) -> Committed {
+/// Retries a commit until it succeeds, as the runtime does.
+async fn commit_with_retries(committer: &impl SinkCommitter<Handle = H>, n: u32, handle: &H) -> Committed {
     loop {
         match committer.commit(&txn(n), handle).await {
             Ok(committed) => return committed,
@@ -27,8 +27,8 @@ async fn commit_until_told(committer: &impl SinkCommitter<Handle = H>, n: u32, h
     }
 }
 
-/// The same. A connection that was cut may be taken for a good one until it is used.
-async fn abort_until_told(committer: &impl SinkCommitter<Handle = H>, n: u32, handle: &H) {
+/// Retries an abort until it succeeds. A cut connection may look healthy until it is used.
+async fn abort_with_retries(committer: &impl SinkCommitter<Handle = H>, n: u32, handle: &H) {
     while let Err(error) = committer.abort(&txn(n), Some(handle)).await {
         assert!(matches!(error, SinkError::Retry { .. }), "{n}: {error}");
     }
@@ -36,8 +36,8 @@ async fn abort_until_told(committer: &impl SinkCommitter<Handle = H>, n: u32, ha
 
 type H = ratified_postgres::PostgresHandle;
 
-/// A transaction through connections that are cut when one side has sent so many bytes. Whether they were. `direct` has a
-/// connection of its own, which is not.
+/// Runs a transaction through connections that are cut once `side` has sent `bytes`. Returns whether the cut happened.
+/// `direct` has its own connection, which is not cut.
 async fn cut_at(
     place: &Place,
     direct: &PostgresCommitter,
@@ -61,14 +61,14 @@ async fn cut_at(
     match staged.await {
         Ok(handle) => {
             assert_eq!(direct.list_staged(&client()).await.unwrap(), [txn(n).txn_id]);
-            let _ = commit_until_told(&committer, n, &handle).await;
+            let _ = commit_with_retries(&committer, n, &handle).await;
             assert_eq!(direct.commit(&txn(n), &handle).await.unwrap(), Committed::Already);
             assert_eq!(place.visible(), (0..40).collect::<Vec<u64>>(), "{side:?} {bytes}");
             place.server.sql(&format!("DELETE FROM {0}.low; DELETE FROM {0}.high", place.name));
         }
         Err(error) => {
             assert!(matches!(error, SinkError::Retry { .. }), "{side:?} {bytes}: {error}");
-            // It may have been staged all the same: the answer may be what was lost. First nothing more may happen.
+            // The transaction may be staged anyway, if only the response was lost. Fence the writer before aborting.
             direct.fence(&client(), Epoch::new(u64::from(n) + 1)).await.unwrap();
             direct.abort(&txn(n), None).await.unwrap();
             assert_eq!(place.visible(), Vec::<u64>::new());
@@ -79,7 +79,7 @@ async fn cut_at(
     cutter.has_cut()
 }
 
-/// Cuts in the midst of everything that this side says, COPY included.
+/// Cuts the connection at many points of the bytes that `side` sends, including during COPY.
 async fn cut_everywhere(staging: Staging, side: Side) {
     let place = Place::new();
     let direct = place.sink(staging).committer().await.unwrap();
@@ -93,22 +93,22 @@ async fn cut_everywhere(staging: Staging, side: Side) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_cut_at_any_moment_loses_and_doubles_nothing_that_is_prepared() {
+async fn a_call_cut_at_any_moment_loses_and_duplicates_nothing_that_is_prepared() {
     cut_everywhere(Staging::Prepared, Side::Caller).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_cut_at_any_moment_loses_and_doubles_nothing_that_is_prepared() {
+async fn an_answer_cut_at_any_moment_loses_and_duplicates_nothing_that_is_prepared() {
     cut_everywhere(Staging::Prepared, Side::Server).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_cut_at_any_moment_loses_and_doubles_nothing_of_the_ledger() {
+async fn a_call_cut_at_any_moment_loses_and_duplicates_nothing_of_the_ledger() {
     cut_everywhere(Staging::Ledger, Side::Caller).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_cut_at_any_moment_loses_and_doubles_nothing_of_the_ledger() {
+async fn an_answer_cut_at_any_moment_loses_and_duplicates_nothing_of_the_ledger() {
     cut_everywhere(Staging::Ledger, Side::Server).await;
 }
 
@@ -122,20 +122,20 @@ async fn a_connection_cut_in_the_middle_of_a_copy_ends_the_transaction_and_not_t
         let mut handle = writer.begin(&txn(1)).await.unwrap();
         writer.write(&txn(1), &mut handle, vec![number(1)]).await.unwrap();
         cutter.cut();
-        // Sooner or later a write tells; the one that flushes tells for certain.
+        // This write may or may not notice the cut. `pre_commit` flushes, so it always does.
         let _ = writer.write(&txn(1), &mut handle, vec![number(2)]).await;
         for _ in 0..2 {
             let error = writer.pre_commit(&txn(1), &mut handle).await.unwrap_err();
             assert!(matches!(error, SinkError::Retry { certainty: Certainty::Indeterminate, .. }), "{error}");
         }
-        abort_until_told(&committer, 1, &handle).await;
+        abort_with_retries(&committer, 1, &handle).await;
         let handle = stage(&mut writer, &txn(2), &[3]).await;
         assert_eq!(committer.commit(&txn(2), &handle).await.unwrap(), Committed::Now);
         assert_eq!(place.visible(), [3]);
     }
 }
 
-/// Two tables on a disk of 4 MiB, most of which something else fills.
+/// Puts two tables on a disk of 4 MiB. One of them, `filler`, takes most of the space.
 fn on_a_full_disk(place: &Place, disk: &SmallDisk) {
     place.server.give(&disk.path());
     place.server.sql(&format!("CREATE TABLESPACE small LOCATION '{}'", disk.path().display()));
@@ -171,7 +171,7 @@ async fn a_disk_that_is_full_at_the_server_ends_the_transaction_before_anything_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_of_the_ledger_that_meets_a_full_disk_is_repeated_until_there_is_room() {
+async fn a_commit_of_the_ledger_that_meets_a_full_disk_is_retried_until_there_is_space() {
     let disk = SmallDisk::mount(4 * 1024 * 1024);
     let place = Place::new();
     on_a_full_disk(&place, &disk);
@@ -198,7 +198,7 @@ fn trusting(pem: &[u8]) -> ClientConfig {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tls_is_spoken_only_with_a_server_that_is_trusted() {
+async fn tls_connects_only_to_a_trusted_server() {
     let mut server = Postgres::start();
     let certificate = server.speak_tls();
     let place = Place::in_server(server.into());
@@ -206,9 +206,9 @@ async fn tls_is_spoken_only_with_a_server_that_is_trusted() {
     let database = || Database::new(&url).unwrap().timeout(Duration::from_secs(20)).unwrap();
     let sink_of = |database| PostgresSink::<Number>::builder(database, [place.table("low")]).build().unwrap();
 
-    let refused = sink_of(database()).committer().await.unwrap_err();
-    assert!(matches!(refused, SinkError::Rejected(_)), "{refused}");
-    let text = refused.to_string();
+    let error = sink_of(database()).committer().await.unwrap_err();
+    assert!(matches!(error, SinkError::Rejected(_)), "{error}");
+    let text = error.to_string();
     assert!(text.contains("error performing TLS handshake") && text.contains("certificate"), "{text}");
 
     let (committer, mut writer) = open(&sink_of(database().tls(trusting(&certificate)))).await;

@@ -1,4 +1,4 @@
-//! A newer owner ends older ones, and nobody else.
+//! A newer owner of a client fences the older owners and does not affect other clients.
 
 use std::{
     sync::{Mutex, mpsc},
@@ -26,7 +26,7 @@ async fn begun(place: &Place, staging: Staging, txn: &TxnContext) -> PostgresWri
 const WRITING_SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'ratified:%'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_of_older_owners_are_gone_when_the_fence_returns_and_others_go_on() {
+async fn sessions_of_older_owners_are_gone_when_the_fence_returns_and_others_continue() {
     for staging in STAGINGS {
         let place = Place::new();
         let (committer, mut prepared_by) = open(&place.sink(staging)).await;
@@ -55,7 +55,7 @@ async fn sessions_of_older_owners_are_gone_when_the_fence_returns_and_others_go_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_that_wakes_up_late_is_refused_whatever_it_does() {
+async fn a_fenced_owner_can_neither_begin_nor_fence() {
     for staging in STAGINGS {
         let place = Place::new();
         let (committer, mut writer) = open(&place.sink(staging)).await;
@@ -65,11 +65,11 @@ async fn an_owner_that_wakes_up_late_is_refused_whatever_it_does() {
              instance, or check that it uses the same coordinator as that owner",
             u64::MAX
         );
-        let refused = [
+        let errors = [
             writer.begin(&txn(1)).await.map(drop).unwrap_err(),
             committer.fence(&client(), Epoch::FIRST).await.unwrap_err(),
         ];
-        for error in refused {
+        for error in errors {
             assert!(matches!(&error, SinkError::Rejected(why) if why.to_string() == expected), "{error}");
         }
         stage(&mut writer, &of_epoch(txn(2), u64::MAX), &[1]).await;
@@ -78,7 +78,7 @@ async fn an_owner_that_wakes_up_late_is_refused_whatever_it_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn of_owners_that_take_over_at_once_the_newest_stays_and_no_other_can_stage() {
+async fn after_concurrent_takeovers_only_the_newest_owner_can_stage() {
     let place = Place::new();
     let mut old = begun(&place, Staging::Prepared, &txn(1)).await;
     let sink = place.sink(Staging::Prepared);
@@ -100,7 +100,8 @@ async fn of_owners_that_take_over_at_once_the_newest_stays_and_no_other_can_stag
     assert_eq!(sink.committer().await.unwrap().list_staged(&client()).await.unwrap(), [txn(9).txn_id]);
 }
 
-/// A process that stops for good in the middle of moving rows, and what its successor needs to finish them.
+/// Suspends a committer while it moves staged rows to their table. Returns the handle with which a successor can finish
+/// the commit, and a guard that keeps the committer suspended.
 async fn suspended_while_moving(place: &Place, timeout: Duration) -> (PostgresHandle, Suspended) {
     let (moving, moves) = mpsc::channel();
     let (wake, woken) = mpsc::channel();
@@ -134,7 +135,7 @@ async fn an_owner_suspended_while_it_moves_rows_is_ended_by_its_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_owner_suspended_while_it_moves_rows_is_ended_by_the_server_if_nobody_fences_it() {
+async fn an_owner_suspended_while_it_moves_rows_is_ended_by_the_server_without_a_fence() {
     let place = Place::new();
     let (handle, _suspended) = suspended_while_moving(&place, Duration::from_millis(500)).await;
     let other = place.sink(Staging::Ledger).committer().await.unwrap();

@@ -1,4 +1,4 @@
-//! Markers go only behind what may be asked again.
+//! Commit markers are deleted only when they are too old for their commit to be retried.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use ratified_postgres::Staging;
 
 use crate::site::{Place, STAGINGS, open, stage, txn};
 
-/// The committer looks at its first commit and at every 256th behind it; a committer that is made for one commit looks
-/// each time.
+/// Commits one transaction with a new committer. A committer prunes markers at its first commit and at every 256th
+/// after it, so this prunes every time.
 async fn commit_one(place: &Place, staging: Staging, kept: (u32, Duration), n: u32) {
     let sink = place.builder(staging).keep_markers(kept.0, kept.1).build().unwrap();
     let (committer, mut writer) = open(&sink).await;
@@ -23,7 +23,7 @@ fn markers(place: &Place) -> Vec<u32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_marker_goes_when_it_is_old_and_has_enough_newer_ones_and_only_then() {
+async fn a_marker_is_deleted_only_when_it_is_old_and_has_enough_newer_ones() {
     for staging in STAGINGS {
         let place = Place::new();
         let (day, none) = (Duration::from_secs(86_400), Duration::ZERO);

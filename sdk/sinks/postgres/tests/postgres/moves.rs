@@ -85,7 +85,7 @@ async fn jobs_with_and_without_a_disk_continue_in_the_target_of_a_cutover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_whose_record_type_does_not_fit_the_table_fences_nobody() {
+async fn a_copy_whose_record_type_does_not_fit_the_table_fences_no_owner() {
     #[derive(Serialize)]
     struct Row {
         id: u64,

@@ -1,4 +1,4 @@
-//! What a process that dies leaves in the database, when nobody will ever decide about it.
+//! Staged rows that a killed at-least-once job leaves in the database. No coordinator will ever decide their outcome.
 
 use std::{
     env,
@@ -30,8 +30,8 @@ const STEPS: [PostgresStep; 7] = [
     PostgresStep::Committed,
 ];
 
-/// What a life of the job is told.
-struct Life {
+/// The settings of one run of the job. A child process receives them as environment variables.
+struct Run {
     database: String,
     name: String,
     coordinator: String,
@@ -39,7 +39,7 @@ struct Life {
     staging: Staging,
 }
 
-impl Life {
+impl Run {
     async fn open(
         &self,
         restored: Option<u64>,
@@ -53,7 +53,7 @@ impl Life {
         builder.open("job.sink".parse().unwrap(), restored.map(CheckpointId::new), []).await
     }
 
-    /// Writes 1 and 2, and dies at this step of the second one.
+    /// Runs a child process that writes 1 and 2, and is killed at this step of the second transaction.
     fn die_at(&self, step: PostgresStep) {
         let mut child = Command::new(env::current_exe().unwrap());
         child.args(["orphans::child_that_dies", "--exact", "--ignored"]);
@@ -66,13 +66,13 @@ impl Life {
     }
 
     fn from_environment() -> Self {
-        let told = |name: &str| env::var(format!("ORPHANS_{name}")).unwrap();
-        let staging = STAGINGS.into_iter().find(|staging| format!("{staging:?}") == told("STAGING")).unwrap();
+        let variable = |name: &str| env::var(format!("ORPHANS_{name}")).unwrap();
+        let staging = STAGINGS.into_iter().find(|staging| format!("{staging:?}") == variable("STAGING")).unwrap();
         Self {
-            database: told("DATABASE"),
-            name: told("NAME"),
-            coordinator: told("COORDINATOR"),
-            pending: told("PENDING").into(),
+            database: variable("DATABASE"),
+            name: variable("NAME"),
+            coordinator: variable("COORDINATOR"),
+            pending: variable("PENDING").into(),
             staging,
         }
     }
@@ -88,8 +88,8 @@ async fn write(sink: &mut EngineSink<PostgresSink<Number>>, n: u64) {
 async fn child_that_dies() {
     static ARMED: AtomicBool = AtomicBool::new(false);
     let last = env::var("ORPHANS_STEP").unwrap();
-    let life = Life::from_environment();
-    let opened = life.open(None, move |step| {
+    let run = Run::from_environment();
+    let opened = run.open(None, move |step| {
         if ARMED.load(Ordering::SeqCst) && format!("{step:?}") == last {
             let id = std::process::id().to_string();
             Command::new("kill").args(["-9", &id]).status().unwrap();
@@ -106,19 +106,19 @@ fn staged(place: &Place) -> (String, String) {
     (place.prepared(), place.server.sql(rows))
 }
 
-async fn open_again(life: &Life, pending: &Path) -> OpenReport {
-    let life = Life {
+async fn open_again(run: &Run, pending: &Path) -> OpenReport {
+    let run = Run {
         pending: pending.to_owned(),
-        database: life.database.clone(),
-        name: life.name.clone(),
-        coordinator: life.coordinator.clone(),
-        staging: life.staging,
+        database: run.database.clone(),
+        name: run.name.clone(),
+        coordinator: run.coordinator.clone(),
+        staging: run.staging,
     };
-    life.open(Some(1), |_| {}).await.unwrap().report().clone()
+    run.open(Some(1), |_| {}).await.unwrap().report().clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_at_least_once_job_leaves_when_it_is_killed_is_removed_by_its_next_open_and_nobody_elses_is() {
+async fn leftovers_of_a_killed_at_least_once_job_are_removed_by_its_next_open_and_those_of_others_stay() {
     let server = Arc::new(Postgres::start());
     for staging in STAGINGS {
         for step in STEPS {
@@ -129,32 +129,32 @@ async fn what_an_at_least_once_job_leaves_when_it_is_killed_is_removed_by_its_ne
             let dir = tempfile::tempdir().unwrap();
             let coordinator = Coordinator::start(Config::local(dir.path().join("data"))).await.unwrap();
             if step != PostgresStep::Committed {
-                // What is prepared and never ended would hold up the same row for ever.
+                // With this index, a leftover prepared transaction would block the same row forever.
                 place.server.sql(&format!("CREATE UNIQUE INDEX ON {}.low (n)", place.name));
             }
-            // Another client's, of the same sink, which stays prepared.
+            // A transaction of another client of the same sink. It must stay prepared.
             stage(&mut open(&place.sink(staging)).await.1, &txn(1), &[1000]).await;
             let of_others = staged(&place);
-            let life = Life {
+            let run = Run {
                 database: place.server.url(),
                 name: place.name.clone(),
                 coordinator: coordinator.base_url(),
                 pending: dir.path().join("pending"),
                 staging,
             };
-            life.die_at(step);
+            run.die_at(step);
             let is_left = matches!(step, PostgresStep::Prepared | PostgresStep::Commit | PostgresStep::Moved);
             assert_eq!(staged(&place) != of_others, is_left, "{staging:?} {step:?}");
 
-            // Whoever does not remember it tells it and leaves it alone.
-            let elsewhere = open_again(&life, &dir.path().join("elsewhere")).await;
+            // A run with another pending store reports the leftover and does not remove it.
+            let elsewhere = open_again(&run, &dir.path().join("elsewhere")).await;
             assert_eq!(
                 (elsewhere.aborted, elsewhere.unaccounted.len()),
                 (0, usize::from(is_left)),
                 "{staging:?} {step:?}"
             );
 
-            let mut again = life.open(Some(1), |_| {}).await.unwrap();
+            let mut again = run.open(Some(1), |_| {}).await.unwrap();
             let removed = (again.report().aborted, again.report().unaccounted.len());
             assert_eq!(removed, (u64::from(is_left), 0), "{staging:?} {step:?}");
             assert_eq!(staged(&place), of_others, "{staging:?} {step:?}");

@@ -1,11 +1,11 @@
-//! Every right and property that a commit needs is looked at when the sink is opened: each is taken away once.
+//! Opening the sink checks every permission and table property that a commit needs. The tests remove each one in turn.
 
 use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
 use ratified_postgres::{Database, PostgresSink, Staging, Table, control_tables};
 
 use crate::site::{Number, Place, STAGINGS, open, stage, txn};
 
-/// A place in which the role `job` may do what is documented, and nothing more.
+/// Returns test tables on which the role `job` has exactly the documented permissions.
 fn place_of_job() -> Place {
     let place = Place::new();
     let name = &place.name;
@@ -32,8 +32,8 @@ fn reason(error: SinkError) -> String {
     }
 }
 
-/// How opening is refused; nothing if it is not.
-async fn refusal(place: &Place, staging: Staging, table: &str) -> String {
+/// Returns the error of opening the sink, or an empty string if it opens.
+async fn open_error(place: &Place, staging: Staging, table: &str) -> String {
     let sink = sink(place, staging, "job", table);
     match sink.committer().await {
         Err(error) => reason(error),
@@ -42,89 +42,95 @@ async fn refusal(place: &Place, staging: Staging, table: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_right_on_the_sinks_own_tables_that_is_missing_is_told_at_open() {
+async fn each_missing_permission_on_the_control_tables_is_reported_at_open() {
     let place = place_of_job();
     for staging in STAGINGS {
-        assert_eq!(refusal(&place, staging, "low").await, "", "{staging:?}");
-        for (table, rights) in [
+        assert_eq!(open_error(&place, staging, "low").await, "", "{staging:?}");
+        for (table, privileges) in [
             ("marker", "SELECT INSERT UPDATE DELETE"),
             ("owner", "SELECT INSERT UPDATE"),
             ("staged", "SELECT INSERT DELETE"),
         ] {
-            for right in rights.split(' ') {
-                place.server.sql(&format!("REVOKE {right} ON own.{table} FROM job"));
+            for privilege in privileges.split(' ') {
+                place.server.sql(&format!("REVOKE {privilege} ON own.{table} FROM job"));
                 let expected = format!(
-                    "control table \"own\".\"{table}\" lacks a permission: GRANT {right} ON \"own\".\"{table}\" TO job"
+                    "control table \"own\".\"{table}\" lacks a permission: GRANT {privilege} ON \"own\".\"{table}\" TO job"
                 );
-                assert_eq!(refusal(&place, staging, "low").await, expected, "{staging:?}");
+                assert_eq!(open_error(&place, staging, "low").await, expected, "{staging:?}");
                 place.server.sql(expected.rsplit_once(": ").unwrap().1);
             }
         }
         place.server.sql("REVOKE USAGE ON SCHEMA own FROM job");
         let expected = "the role may not use schema \"own\": GRANT USAGE ON SCHEMA \"own\" TO job";
-        assert_eq!(refusal(&place, staging, "low").await, expected, "{staging:?}");
+        assert_eq!(open_error(&place, staging, "low").await, expected, "{staging:?}");
         place.server.sql("GRANT USAGE ON SCHEMA own TO job; ALTER TABLE own.marker SET UNLOGGED");
-        assert!(refusal(&place, staging, "low").await.contains("\"own\".\"marker\" is unlogged"), "{staging:?}");
+        assert!(open_error(&place, staging, "low").await.contains("\"own\".\"marker\" is unlogged"), "{staging:?}");
         place.server.sql(
             "ALTER TABLE own.marker SET LOGGED; ALTER TABLE own.staged ENABLE ROW LEVEL SECURITY, \
              FORCE ROW LEVEL SECURITY",
         );
-        assert!(refusal(&place, staging, "low").await.contains("\"own\".\"staged\" has row security"), "{staging:?}");
-        place.server.sql("ALTER TABLE own.staged DISABLE ROW LEVEL SECURITY; ALTER TABLE own.owner RENAME epoch TO e");
-        let told = refusal(&place, staging, "low").await;
         assert!(
-            told.starts_with("control table \"own\".\"owner\" has an unexpected definition: it has client text, e "),
-            "{told}"
+            open_error(&place, staging, "low").await.contains("\"own\".\"staged\" has row security"),
+            "{staging:?}"
+        );
+        place.server.sql("ALTER TABLE own.staged DISABLE ROW LEVEL SECURITY; ALTER TABLE own.owner RENAME epoch TO e");
+        let message = open_error(&place, staging, "low").await;
+        assert!(
+            message.starts_with("control table \"own\".\"owner\" has an unexpected definition: it has client text, e "),
+            "{message}"
         );
         place.server.sql("ALTER TABLE own.owner RENAME e TO epoch");
     }
     place.server.sql("REVOKE USAGE ON SEQUENCE own.staged_id FROM job");
-    assert_eq!(refusal(&place, Staging::Prepared, "low").await, "");
-    let told = refusal(&place, Staging::Ledger, "low").await;
-    assert!(told.contains("\"own\".\"staged_id\"") && told.contains("GRANT USAGE ON SEQUENCE"), "{told}");
+    assert_eq!(open_error(&place, Staging::Prepared, "low").await, "");
+    let message = open_error(&place, Staging::Ledger, "low").await;
+    assert!(message.contains("\"own\".\"staged_id\"") && message.contains("GRANT USAGE ON SEQUENCE"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_ledger_needs_to_stage_beside_its_target_is_told_at_open() {
+async fn missing_requirements_of_a_ledgers_staging_table_are_reported_at_open() {
     let place = place_of_job();
     let name = place.name.clone();
-    let says = |why: String| format!("Staging::Ledger stages rows for \"{name}\".\"low\" in a table of its own: {why}");
+    let ledger_error =
+        |why: String| format!("Staging::Ledger stages rows for \"{name}\".\"low\" in a table of its own: {why}");
     place.server.sql("REVOKE CREATE ON SCHEMA own FROM job");
-    let expected = says("the role cannot create tables in \"own\": GRANT CREATE ON SCHEMA \"own\" to it".to_owned());
-    assert_eq!(refusal(&place, Staging::Ledger, "low").await, expected);
+    let expected =
+        ledger_error("the role cannot create tables in \"own\": GRANT CREATE ON SCHEMA \"own\" to it".to_owned());
+    assert_eq!(open_error(&place, Staging::Ledger, "low").await, expected);
     place.server.sql(&format!("GRANT CREATE ON SCHEMA own TO job; REVOKE SELECT ON {name}.low FROM job"));
-    let expected = says(format!(
+    let expected = ledger_error(format!(
         "a table like \"{name}\".\"low\" must be created: GRANT SELECT on \"{name}\".\"low\" to this role"
     ));
-    assert_eq!(refusal(&place, Staging::Ledger, "low").await, expected);
-    assert_eq!(refusal(&place, Staging::Prepared, "low").await, "");
-    // Made by another role, which later starts do not ask for more than to be used.
+    assert_eq!(open_error(&place, Staging::Ledger, "low").await, expected);
+    assert_eq!(open_error(&place, Staging::Prepared, "low").await, "");
+    // Another role creates the staging table. Later starts need only the permissions to use it.
     open(&sink(&place, Staging::Ledger, "tester", "low")).await;
     let stage = place.server.sql("SELECT relname FROM pg_class WHERE relname LIKE 'staged\\_%' AND relkind = 'r'");
-    for right in ["SELECT", "INSERT", "DELETE"] {
+    for privilege in ["SELECT", "INSERT", "DELETE"] {
         place.server.sql(&format!(
-            "GRANT SELECT, INSERT, DELETE ON own.{stage} TO job; REVOKE {right} ON own.{stage} FROM job"
+            "GRANT SELECT, INSERT, DELETE ON own.{stage} TO job; REVOKE {privilege} ON own.{stage} FROM job"
         ));
-        let expected = says(format!("\"own\".\"{stage}\" belongs to another role: GRANT {right} on it to this role"));
-        assert_eq!(refusal(&place, Staging::Ledger, "low").await, expected);
+        let expected =
+            ledger_error(format!("\"own\".\"{stage}\" belongs to another role: GRANT {privilege} on it to this role"));
+        assert_eq!(open_error(&place, Staging::Ledger, "low").await, expected);
     }
     place.server.sql(&format!("GRANT ALL ON own.{stage} TO job; REVOKE CREATE ON SCHEMA own FROM job"));
-    assert_eq!(refusal(&place, Staging::Ledger, "low").await, "");
+    assert_eq!(open_error(&place, Staging::Ledger, "low").await, "");
     place.server.sql(&format!("ALTER TABLE own.{stage} SET UNLOGGED"));
-    assert!(refusal(&place, Staging::Ledger, "low").await.contains("is unlogged"));
+    assert!(open_error(&place, Staging::Ledger, "low").await.contains("is unlogged"));
     place
         .server
         .sql(&format!("CREATE TABLE {name}.odd (n bigint, ratified_id bigint); GRANT ALL ON {name}.odd TO job"));
-    let told = refusal(&place, Staging::Ledger, "odd").await;
+    let message = open_error(&place, Staging::Ledger, "odd").await;
     assert!(
-        told.ends_with("has a column ratified_id or ratified_seq, which staging tables reserve: rename it"),
-        "{told}"
+        message.ends_with("has a column ratified_id or ratified_seq, which staging tables reserve: rename it"),
+        "{message}"
     );
-    assert_eq!(refusal(&place, Staging::Prepared, "odd").await, "");
+    assert_eq!(open_error(&place, Staging::Prepared, "odd").await, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn functions_that_the_role_may_not_call_for_a_row_are_told_at_open() {
+async fn functions_that_the_role_may_not_call_for_a_row_are_reported_at_open() {
     let place = place_of_job();
     let name = place.name.clone();
     place.server.sql(&format!(
@@ -141,12 +147,12 @@ async fn functions_that_the_role_may_not_call_for_a_row_are_told_at_open() {
                 "table \"{name}\".\"{table}\" has a default, generated column, check or index that calls a function \
                  this role cannot execute: GRANT EXECUTE ON FUNCTION {name}.f(bigint) to it"
             );
-            assert_eq!(refusal(&place, staging, table).await, expected, "{staging:?}");
-            // As the server says.
+            assert_eq!(open_error(&place, staging, table).await, expected, "{staging:?}");
+            // The server does reject such an insert.
             let insert = format!("SET ROLE job; INSERT INTO {name}.{table} (n) VALUES (1)");
             assert!(place.server.try_sql(&insert).unwrap_err().contains("permission denied for function f"), "{table}");
         }
-        assert_eq!(refusal(&place, staging, "filled").await, "", "{staging:?}: its default is not asked");
+        assert_eq!(open_error(&place, staging, "filled").await, "", "{staging:?}: its default is not asked");
     }
     place.server.sql(&format!("GRANT EXECUTE ON FUNCTION {name}.f TO job"));
     for (n, staging) in (1..).zip(STAGINGS) {
@@ -158,7 +164,7 @@ async fn functions_that_the_role_may_not_call_for_a_row_are_told_at_open() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn columns_of_every_kind_in_any_order_take_rows_in_both_ways_to_stage() {
+async fn columns_of_every_kind_in_any_order_take_rows_in_both_staging_modes() {
     let place = place_of_job();
     let name = place.name.clone();
     place.server.sql(&format!(
@@ -184,7 +190,7 @@ async fn columns_of_every_kind_in_any_order_take_rows_in_both_ways_to_stage() {
         writer.write(&txn(n), &mut handle, vec![Odd("happy", n.into())]).await.unwrap();
         writer.pre_commit(&txn(n), &mut handle).await.unwrap();
         assert_eq!(committer.commit(&txn(n), &handle).await.unwrap(), Committed::Now);
-        // What type and domain refuse is told before the decision.
+        // A value that violates its type or domain is rejected before the decision.
         for wrong in [Odd("angry", 1), Odd("sad", 10)] {
             let mut handle = writer.begin(&txn(9)).await.unwrap();
             writer.write(&txn(9), &mut handle, vec![wrong]).await.unwrap();
@@ -196,7 +202,7 @@ async fn columns_of_every_kind_in_any_order_take_rows_in_both_ways_to_stage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_another_role_has_prepared_is_told_at_open_and_a_read_only_default_is_overruled() {
+async fn a_transaction_prepared_by_another_role_is_reported_at_open_and_a_read_only_default_is_overridden() {
     let place = place_of_job();
     let name = place.name.clone();
     place.server.sql(&format!(
@@ -209,11 +215,11 @@ async fn what_another_role_has_prepared_is_told_at_open_and_a_read_only_default_
     let handle = stage(&mut writer, &txn(1), &[1]).await;
     let gid = place.prepared();
     let others = sink(&place, Staging::Prepared, "other", "low").committer().await.unwrap();
-    let told = reason(others.list_staged(&txn(1).client).await.unwrap_err());
+    let message = reason(others.list_staged(&txn(1).client).await.unwrap_err());
     let expected = format!(
         "{gid} was prepared by the role \"job\", and only that role may end it: connect as \"job\", not as \"other\""
     );
-    assert_eq!(told, expected);
+    assert_eq!(message, expected);
     let another = "shop.sink.1".parse().unwrap();
     assert_eq!(others.list_staged(&another).await.unwrap(), [], "another client's is nobody's business");
     let superuser = sink(&place, Staging::Prepared, "tester", "low").committer().await.unwrap();
@@ -222,17 +228,17 @@ async fn what_another_role_has_prepared_is_told_at_open_and_a_read_only_default_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_role_that_may_not_make_the_sinks_tables_is_told_what_to_have_made() {
+async fn a_role_that_may_not_create_the_control_tables_gets_the_sql_for_an_administrator() {
     let place = Place::new();
     place.server.sql(&format!(
         "CREATE ROLE job LOGIN; GRANT USAGE ON SCHEMA {0} TO job; GRANT INSERT ON {0}.low TO job",
         place.name
     ));
-    let told = refusal(&place, Staging::Prepared, "low").await;
-    assert!(told.contains("ERROR: permission denied for database postgres"), "{told}");
-    assert!(told.ends_with(": CREATE SCHEMA \"own\" AUTHORIZATION job;"), "{told}");
+    let message = open_error(&place, Staging::Prepared, "low").await;
+    assert!(message.contains("ERROR: permission denied for database postgres"), "{message}");
+    assert!(message.ends_with(": CREATE SCHEMA \"own\" AUTHORIZATION job;"), "{message}");
     place.server.sql("CREATE SCHEMA own");
-    let told = refusal(&place, Staging::Prepared, "low").await;
-    place.server.sql(told.split_once("as an administrator: ").unwrap().1);
-    assert_eq!(refusal(&place, Staging::Prepared, "low").await, "");
+    let message = open_error(&place, Staging::Prepared, "low").await;
+    place.server.sql(message.split_once("as an administrator: ").unwrap().1);
+    assert_eq!(open_error(&place, Staging::Prepared, "low").await, "");
 }

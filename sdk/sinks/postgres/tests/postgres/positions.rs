@@ -1,4 +1,5 @@
-//! Positions of the source: of every type that has an order, and in nothing but what they were taken in.
+//! Positions of the query source. They work for every type that has an order, and are valid only for the table and
+//! query that produced them.
 
 use ratified::job::{Read, Source, decode_position, encode_position};
 use ratified_postgres::{PostgresPosition, PostgresSource};
@@ -6,7 +7,7 @@ use ratified_servers::Postgres;
 
 use crate::source::{read_all, source};
 
-/// A type, and values of it: no two are equal.
+/// Each type with distinct values of it.
 const TYPES: [(&str, &[&str]); 46] = [
     ("char(5)", &["aaaaa", "bbbbb", "bcccc", "b", "c"]),
     ("bpchar", &["a", "bb", "bbb", "c d"]),
@@ -69,7 +70,7 @@ fn server_with_types() -> Postgres {
     server
 }
 
-/// As a job keeps it.
+/// Returns the position after a round trip through a job's encoding.
 fn kept(position: &PostgresPosition) -> PostgresPosition {
     decode_position(&encode_position(position).unwrap()).unwrap()
 }
@@ -108,10 +109,10 @@ async fn rows_are_read_once_and_in_order_by_a_column_of_any_type_that_has_an_ord
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_column_that_has_no_order_or_does_not_come_back_from_its_text_is_refused_with_its_type() {
+async fn a_column_that_has_no_order_or_does_not_round_trip_as_text_is_rejected_with_its_type() {
     let server = server_with_types();
     server.sql("CREATE TABLE t (note text, a int, j json, x xml, d point)");
-    for (column, told) in [
+    for (column, expected) in [
         ("j", "of type json: ERROR: "),
         ("x", "of type xml: ERROR: "),
         ("d", "of type point: ERROR: "),
@@ -120,7 +121,7 @@ async fn a_column_that_has_no_order_or_does_not_come_back_from_its_text_is_refus
     ] {
         let query = "SELECT note, j, x, d, ROW(a, 1) AS r, ARRAY[ROW(a, 1)] AS rs FROM t";
         let error = source(&server, query, column).seek(None).await.unwrap_err().to_string();
-        assert!(error.contains(told), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
     server.sql(
         "CREATE FUNCTION told(mood) RETURNS text LANGUAGE sql AS $$ SELECT 'sad' $$; CREATE CAST (mood AS text) WITH FUNCTION told; \
@@ -141,7 +142,7 @@ fn fill(name: &str, rows: u32) -> String {
     format!("INSERT INTO s (note) SELECT '{name} ' || n FROM generate_series(1, {rows}) AS n")
 }
 
-/// Behind the tenth of ten rows.
+/// Returns the position after the last of ten rows.
 async fn at_ten(server: &Postgres, query: &str) -> PostgresPosition {
     let mut first = source(server, query, "id");
     first.seek(None).await.unwrap();
@@ -151,7 +152,7 @@ async fn at_ten(server: &Postgres, query: &str) -> PostgresPosition {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_that_was_emptied_or_made_anew_is_refused_and_no_row_skipped() {
+async fn a_table_that_was_emptied_or_recreated_is_rejected_and_no_row_is_skipped() {
     let server = Postgres::start();
     for (table, emptied, dropped) in [
         ("CREATE TABLE s (id bigserial PRIMARY KEY, note text)", "s", "TABLE s"),
@@ -187,7 +188,7 @@ async fn a_table_that_was_emptied_or_made_anew_is_refused_and_no_row_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_that_was_only_rewritten_or_restored_is_read_on() {
+async fn reading_continues_in_a_table_that_was_only_rewritten_or_restored() {
     let server = Postgres::start();
     server.sql(&format!("CREATE TABLE s (id bigserial PRIMARY KEY, note text); {}", fill("old", 10)));
     let mut position = at_ten(&server, QUERY).await;
@@ -212,7 +213,7 @@ async fn a_table_that_was_only_rewritten_or_restored_is_read_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_position_of_another_query_or_column_is_refused() {
+async fn a_position_of_another_query_or_column_is_rejected() {
     let server = Postgres::start();
     server.sql(&format!("CREATE TABLE s (id bigserial PRIMARY KEY, note text, other bigserial); {}", fill("old", 10)));
     let position = at_ten(&server, QUERY).await;

@@ -30,7 +30,7 @@ async fn rest(mut source: PostgresSource<String>, position: Option<&PostgresPosi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_seek_says_how_many_rows_it_skips_or_repeats() {
+async fn a_seek_reports_how_many_rows_it_skips_or_repeats() {
     let server = server();
     let new = || source(&server, "TABLE t", "at").then_by("id").unwrap();
     let (committed, time) =

@@ -1,4 +1,4 @@
-//! What is missing or wrong is told at open, or when a record comes, with its name.
+//! Setup errors are reported at open or at the first affected record, and name the missing or wrong object.
 
 use ratified::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink};
 
@@ -13,33 +13,33 @@ fn rejection<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     }
 }
 
-/// How opening a writer of this table, as this user, is refused.
-async fn refusal(place: &Place, table: Table, user: &str) -> String {
+/// Returns the error of opening a writer for this table as this user.
+async fn open_error(place: &Place, table: Table, user: &str) -> String {
     let database = Database::new(&place.server.url().replace("tester@", &format!("{user}@"))).unwrap();
     let sink = PostgresSink::<Number>::builder(database, [table]).name(&place.name).schema("own").build().unwrap();
     match sink.committer().await {
         Ok(_) => rejection(sink.writer().await),
-        refused => rejection(refused),
+        failed => rejection(failed),
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_table_that_cannot_be_written_is_told_at_open() {
+async fn a_table_that_cannot_be_written_is_reported_at_open() {
     let place = Place::new();
     let name = &place.name;
     place.server.sql(&format!("CREATE UNLOGGED TABLE {name}.fleeting (n bigint); CREATE ROLE job LOGIN"));
     place.server.sql(&control_tables("own"));
     let here = |table: Table| table.in_schema(name).unwrap();
     assert_eq!(
-        refusal(&place, here(Table::new("lost", ["n"]).unwrap()), "tester").await,
+        open_error(&place, here(Table::new("lost", ["n"]).unwrap()), "tester").await,
         format!("table \"{name}\".\"lost\" does not exist or is not on the search path; create it or set its schema")
     );
     assert_eq!(
-        refusal(&place, here(Table::new("low", ["n", "m"]).unwrap()), "tester").await,
+        open_error(&place, here(Table::new("low", ["n", "m"]).unwrap()), "tester").await,
         format!("table \"{name}\".\"low\" has no column \"m\"")
     );
     assert_eq!(
-        refusal(&place, here(Table::new("fleeting", ["n"]).unwrap()), "tester").await,
+        open_error(&place, here(Table::new("fleeting", ["n"]).unwrap()), "tester").await,
         format!(
             "table \"{name}\".\"fleeting\" is unlogged or temporary: a server crash would lose committed rows; use \
              a logged table"
@@ -49,16 +49,16 @@ async fn a_table_that_cannot_be_written_is_told_at_open() {
         .server
         .sql(&format!("GRANT USAGE ON SCHEMA {name}, own TO job; GRANT ALL ON ALL TABLES IN SCHEMA own TO job"));
     assert_eq!(
-        refusal(&place, place.table("low"), "job").await,
+        open_error(&place, place.table("low"), "job").await,
         format!(
             "the role has no INSERT privilege on table \"{name}\".\"low\": GRANT INSERT ON \"{name}\".\"low\" to it"
         )
     );
-    assert!(refusal(&place, place.table("low"), "nobody").await.contains("role \"nobody\" does not exist"));
+    assert!(open_error(&place, place.table("low"), "nobody").await.contains("role \"nobody\" does not exist"));
 }
 
-/// How a writer of this table, staged in this way, is refused; nothing if it is taken.
-async fn refused(place: &Place, staging: Staging, table: &str, user: &str) -> String {
+/// Returns the error of opening a writer for this table and staging mode, or an empty string if it opens.
+async fn writer_error(place: &Place, staging: Staging, table: &str, user: &str) -> String {
     let database = Database::new(&place.server.url().replace("tester@", &format!("{user}@"))).unwrap();
     let builder = PostgresSink::<Number>::builder(database, [place.table(table)]).name(&place.name).schema("own");
     let sink = builder.staging(staging).build().unwrap();
@@ -66,7 +66,7 @@ async fn refused(place: &Place, staging: Staging, table: &str, user: &str) -> St
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_every_row_or_every_move_would_meet_is_told_at_open_in_both_ways_to_stage() {
+async fn problems_that_would_fail_every_row_or_commit_are_reported_at_open_in_both_staging_modes() {
     let place = Place::new();
     let name = place.name.clone();
     place.server.sql(&control_tables("own"));
@@ -96,20 +96,22 @@ async fn what_every_row_or_every_move_would_meet_is_told_at_open_in_both_ways_to
             ("serial", "job", format!("column \"id\" of {} takes its default from {name}.serial_id_seq", of("serial"))),
             ("partly", "job", format!("column \"n\" of {} may not be filled by this role", of("partly"))),
         ] {
-            let told = refused(&place, staging, table, user).await;
-            assert!(told.starts_with(&why), "{staging:?}: {told:?}, not {why:?}");
+            let message = writer_error(&place, staging, table, user).await;
+            assert!(message.starts_with(&why), "{staging:?}: {message:?}, not {why:?}");
         }
     }
     assert!(
-        refused(&place, Staging::Prepared, "secured", "job").await.starts_with(&format!("{} has row", of("secured")))
+        writer_error(&place, Staging::Prepared, "secured", "job")
+            .await
+            .starts_with(&format!("{} has row", of("secured")))
     );
-    assert_eq!(refused(&place, Staging::Ledger, "secured", "job").await, "");
-    assert!(refused(&place, Staging::Ledger, "ruled", "tester").await.contains("drop swallow"));
-    assert_eq!(refused(&place, Staging::Prepared, "ruled", "tester").await, "");
+    assert_eq!(writer_error(&place, Staging::Ledger, "secured", "job").await, "");
+    assert!(writer_error(&place, Staging::Ledger, "ruled", "tester").await.contains("drop swallow"));
+    assert_eq!(writer_error(&place, Staging::Prepared, "ruled", "tester").await, "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_identity_column_takes_what_a_record_fills_in_both_ways_to_stage() {
+async fn an_identity_column_takes_the_records_value_in_both_staging_modes() {
     let place = Place::new();
     place.server.sql(&format!("ALTER TABLE {}.low DROP seq, ALTER n ADD GENERATED ALWAYS AS IDENTITY", place.name));
     for (n, staging) in (1..).zip(STAGINGS) {
@@ -127,7 +129,7 @@ async fn the_documented_privileges_are_enough() {
     place
         .server
         .sql(&format!("CREATE ROLE job LOGIN; GRANT USAGE ON SCHEMA {name} TO job; GRANT INSERT ON {name}.low TO job"));
-    assert!(refusal(&place, place.table("low"), "job").await.contains("permission denied for database postgres"));
+    assert!(open_error(&place, place.table("low"), "job").await.contains("permission denied for database postgres"));
     place.server.sql(&control_tables("own"));
     let of_prepared = format!(
         "GRANT USAGE ON SCHEMA own TO job; GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA own TO job; \
@@ -177,7 +179,7 @@ async fn a_record_that_cannot_be_a_row_ends_the_writer_at_once_or_at_pre_commit(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_is_taken_up_to_its_bound() {
+async fn a_row_is_accepted_up_to_its_size_limit() {
     let place = Place::new();
     // The number and its line end.
     let sink = place.builder(Staging::Prepared).max_row_bytes(4).build().unwrap();
@@ -210,14 +212,14 @@ async fn a_duplicate_key_is_found_before_the_decision_unless_it_arises_later() {
     let why = rejection(committer.commit(&txn(2), &handle).await);
     assert!(why.contains("(SQLSTATE 23505); detail: Key (n)=(7) already exists."), "{why}");
     assert_eq!(place.visible(), [7]);
-    // Nothing is lost: once the conflict is removed by hand, the commit goes on.
+    // Nothing is lost: the commit succeeds once the conflicting row is deleted.
     place.server.sql(&format!("DELETE FROM {}.low", place.name));
     assert_eq!(committer.commit(&txn(2), &handle).await.unwrap(), Committed::Now);
     assert_eq!(place.visible(), [6, 7]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_is_told_before_the_decision_also_with_a_ledger_and_a_changed_table_gets_a_new_stage() {
+async fn a_ledger_reports_a_check_violation_before_the_decision_and_a_changed_table_gets_a_new_staging_table() {
     let place = Place::new();
     let sink = place.sink(Staging::Ledger);
     let (committer, mut writer) = open(&sink).await;

@@ -1,4 +1,4 @@
-//! A server, places in it, and sinks over them.
+//! Shared fixtures: test tables in a PostgreSQL server, and sinks that write to them.
 
 use std::sync::{
     Arc,
@@ -52,7 +52,7 @@ impl Place {
         Self { server, name }
     }
 
-    /// In a server of its own, which nobody kills: it need not wait for the disk.
+    /// Creates the tables in a server of their own. No test kills that server, so it runs without fsync.
     pub(crate) fn new() -> Self {
         Self::in_server(Arc::new(Postgres::start_with(&[("fsync", "off")])))
     }
@@ -78,7 +78,7 @@ impl Place {
         self.builder(staging).build().unwrap()
     }
 
-    /// The numbers in both tables, one after the other, in the order in which they came.
+    /// Returns the numbers in `low` and then those in `high`, each in insertion order.
     pub(crate) fn visible(&self) -> Vec<u64> {
         let both = ["low", "high"].map(|table| format!("SELECT n FROM {}.{table} ORDER BY seq;", self.name));
         self.server.sql(&both.concat()).lines().map(|line| line.parse().unwrap()).collect()
@@ -101,7 +101,7 @@ pub(crate) fn txn(n: u32) -> TxnContext {
     TxnContext::new(client(), id, Epoch::FIRST)
 }
 
-/// Stages these numbers in the first table, up to and with `pre_commit`.
+/// Stages these numbers in the first table, including `pre_commit`.
 pub(crate) async fn stage(writer: &mut PostgresWriter<Number>, txn: &TxnContext, numbers: &[u64]) -> PostgresHandle {
     let mut handle = writer.begin(txn).await.unwrap();
     let records = numbers.iter().map(|n| number(*n)).collect();
@@ -130,7 +130,7 @@ pub(crate) fn loss<T: std::fmt::Debug>(result: Result<T, SinkError>) -> String {
     }
 }
 
-/// A committer and a writer, made as the runtime makes them.
+/// Creates a committer and then a writer, in the same order as the runtime.
 pub(crate) async fn open(
     sink: &PostgresSink<Number>,
 ) -> (ratified_postgres::PostgresCommitter, PostgresWriter<Number>) {

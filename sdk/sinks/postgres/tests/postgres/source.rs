@@ -1,4 +1,5 @@
-//! The source of a query: every row once, in order, from any position; what it could not promise is an error.
+//! The query source reads every row once and in order, from any position. A query for which it cannot guarantee that is
+//! an error.
 
 use std::sync::{
     Arc,
@@ -36,7 +37,7 @@ pub(crate) async fn read_all(source: &mut PostgresSource<String>, at_once: usize
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_position_of_any_type_is_kept_without_loss_and_read_on_from() {
+async fn a_position_of_any_type_is_stored_without_loss_and_reading_resumes_from_it() {
     let server = Postgres::start();
     for (kind, positions) in [
         ("bigint", ["-9223372036854775808", "7", "10"]),
@@ -60,7 +61,7 @@ async fn a_position_of_any_type_is_kept_without_loss_and_read_on_from() {
             .zip(["b", "a", "c"])
             .map(|(p, note)| format!("('{}', '{note}')", p.replace('\'', "''")))
             .collect();
-        // Sessions of the reader are spelt otherwise than those that wrote.
+        // The reader's sessions format values differently from those that wrote the rows.
         server.sql(&format!(
             "ALTER ROLE tester SET DateStyle = 'German'; ALTER ROLE tester SET TimeZone = 'Asia/Tokyo'; \
              DROP TABLE IF EXISTS t; CREATE TABLE t (\"Pos\" {kind}, note text); \
@@ -116,7 +117,7 @@ async fn a_source_that_follows_waits_for_rows_and_outlives_its_server_between_tw
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_column_that_is_not_there_and_a_query_that_writes_are_refused() {
+async fn a_missing_column_and_a_query_that_writes_are_rejected() {
     let server = Postgres::start();
     server.sql("CREATE TABLE t (p int PRIMARY KEY, note text)");
     let error = source(&server, "SELECT * FROM t", "q").seek(None).await.unwrap_err().to_string();

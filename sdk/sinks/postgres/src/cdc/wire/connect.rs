@@ -20,7 +20,7 @@ use tokio::{
 use tokio_postgres::config::{Config, Host, SslMode, SslNegotiation};
 use tokio_rustls::TlsConnector;
 
-use super::{Connection, Socket, disconnected, is_login_refused, tcp::BatchingStream};
+use super::{Connection, Socket, disconnected, is_login_rejected, tcp::BatchingStream};
 use crate::{
     Database,
     cdc::session_settings,
@@ -73,7 +73,7 @@ impl Connection {
             if error.to_string().contains("unsupported startup parameter") {
                 return Cause::new(format!("{error}; the URL leads to a pooler, use the database's direct URL"));
             }
-            if database.may_be_rotating() && is_login_refused(&error) {
+            if database.may_be_rotating() && is_login_rejected(&error) {
                 return Cause::temporary(error.to_string());
             }
             error

@@ -70,7 +70,7 @@ pub(super) fn has_state(error: &Cause, state: &SqlState) -> bool {
 }
 
 /// PostgreSQL's own messages may be translated. Poolers, PAM and LDAP have no SQLSTATE that means only this.
-fn is_login_refused(error: &Cause) -> bool {
+fn is_login_rejected(error: &Cause) -> bool {
     error
         .as_error()
         .downcast_ref::<ServerError>()
@@ -297,11 +297,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_password_is_recognized_in_any_language() {
-        let is_refused =
-            |code, text| is_login_refused(&server_error(format!("SFATAL\0C{code}\0M{text}\0\0").as_bytes()));
-        assert!(is_refused("28P01", "Passwort-Authentifizierung für Benutzer »app« fehlgeschlagen"));
-        assert!(is_refused("28000", "PAM authentication failed for user \"app\""));
-        assert!(!is_refused("28000", "no pg_hba.conf entry for host"));
+    fn a_rejected_password_is_recognized_in_any_language() {
+        let is_rejected =
+            |code, text| is_login_rejected(&server_error(format!("SFATAL\0C{code}\0M{text}\0\0").as_bytes()));
+        assert!(is_rejected("28P01", "Passwort-Authentifizierung für Benutzer »app« fehlgeschlagen"));
+        assert!(is_rejected("28000", "PAM authentication failed for user \"app\""));
+        assert!(!is_rejected("28000", "no pg_hba.conf entry for host"));
     }
 }

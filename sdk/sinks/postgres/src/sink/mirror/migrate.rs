@@ -142,8 +142,8 @@ impl Migrator {
         ))
     }
 
-    /// Alters the target as part of the open transaction, and returns the new names of renamed tables. `is_altered`
-    /// tells, and is updated to tell, whether that transaction has altered a type, which another connection cannot see.
+    /// Alters the target in the open transaction, and returns the new names of renamed tables. `is_altered` records
+    /// whether that transaction has altered a type, which another connection cannot see. This call updates it.
     pub(super) async fn apply(
         &self,
         session: &Session,

@@ -1,5 +1,5 @@
 //! A mirror's records in the target's control table `staged`: the source's definitions as of the last commit,
-//! migrations that are on their way, and requests to the job. The column `client` has the kind of record.
+//! migrations that are pending, and requests to the job. The column `client` has the kind of record.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -22,7 +22,7 @@ use crate::{
 /// A later format gets another name. A job without a history copies the tables that have changed.
 const HISTORY: &str = "history 1";
 const REQUEST: &str = "request 1";
-const ANSWER: &str = "snapshot 1";
+const RESPONSE: &str = "snapshot 1";
 const PENDING: &str = "pending 1";
 const DOING: &str = "access the mirror's records";
 
@@ -32,7 +32,7 @@ pub(crate) struct Request {
     #[serde(skip)]
     pub(crate) id: Uuid,
     #[serde(skip)]
-    pub(crate) is_answered: bool,
+    pub(crate) has_response: bool,
     /// The table's OID in the source. Zero only asks for a snapshot.
     pub(crate) table: u32,
     pub(crate) reason: String,
@@ -56,7 +56,7 @@ impl Request {
     fn new(table: u32, reason: &str) -> Self {
         Self {
             id: Uuid::new_v4(),
-            is_answered: false,
+            has_response: false,
             table,
             reason: reason.to_owned(),
             exports: false,
@@ -122,8 +122,8 @@ impl Notes {
     pub(super) async fn requests(&self, session: &Session) -> Result<Vec<Request>, Failure> {
         let parse = |(id, json): (Uuid, String)| Some(Request { id, ..serde_json::from_str(&json).ok()? });
         let mut requests: Vec<_> = self.read(session, REQUEST).await?.into_iter().filter_map(parse).collect();
-        let answered = self.read(session, ANSWER).await?.into_iter();
-        requests.extend(answered.map(|(id, _)| Request { id, is_answered: true, ..Request::verification(None) }));
+        let responded = self.read(session, RESPONSE).await?.into_iter();
+        requests.extend(responded.map(|(id, _)| Request { id, has_response: true, ..Request::verification(None) }));
         Ok(requests)
     }
 
@@ -159,8 +159,13 @@ impl Notes {
     }
 
     /// The name of the snapshot that the job has exported for a request.
-    pub(super) async fn answer(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
-        Ok(self.read(session, ANSWER).await?.into_iter().find(|(answered, _)| *answered == id).map(|(_, name)| name))
+    pub(super) async fn response(&self, session: &Session, id: Uuid) -> Result<Option<String>, Failure> {
+        Ok(self
+            .read(session, RESPONSE)
+            .await?
+            .into_iter()
+            .find(|(responded, _)| *responded == id)
+            .map(|(_, name)| name))
     }
 
     pub(super) async fn remove(&self, session: &Session, id: Uuid) -> Result<(), Failure> {
@@ -182,8 +187,8 @@ impl Notes {
         or_empty(self.write_history(&session, &migration.current).await).map(|()| true).map_err(Failure::into_cause)
     }
 
-    /// Records, outside the job's transaction, that a migration is on its way. Applying it removes the record, so the source
-    /// can tell whether a commit has done that.
+    /// Records, outside the job's transaction, that a migration is pending. Applying it removes the record, so the
+    /// source can tell whether a commit has done that.
     pub(crate) async fn announce(&self, migration: &Migration, end: Lsn) -> Result<(), Cause> {
         let pending = Pending { end, tables: migration.replaced.keys().copied().collect() };
         let content = serde_json::to_string(&pending).map_err(Cause::new)?;
@@ -240,12 +245,12 @@ impl Notes {
     pub(super) async fn record(&self, session: &Session, migration: &Migration) -> Result<(), Failure> {
         let requests = self.requests(session).await?;
         let is_done = |request: &&Request| {
-            request.is_answered || migration.requests.contains(&request.id) || (migration.is_first && !request.exports)
+            request.has_response || migration.requests.contains(&request.id) || (migration.is_first && !request.exports)
         };
         for request in requests.iter().filter(is_done) {
             self.remove(session, request.id).await?;
-            if let Some(name) = migration.exported.as_ref().filter(|_| request.exports && !request.is_answered) {
-                self.insert(session, ANSWER, request.id, name).await?;
+            if let Some(name) = migration.exported.as_ref().filter(|_| request.exports && !request.has_response) {
+                self.insert(session, RESPONSE, request.id, name).await?;
             }
         }
         self.write_history(session, &migration.current).await

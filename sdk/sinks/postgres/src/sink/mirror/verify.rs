@@ -174,7 +174,7 @@ async fn await_snapshot(
 ) -> Result<Option<String>, Cause> {
     let (mut seen_at, mut logged_at) = (Instant::now(), Instant::now());
     loop {
-        if let Some(name) = notes.answer(target, request.id).await.map_err(Failure::into_cause)? {
+        if let Some(name) = notes.response(target, request.id).await.map_err(Failure::into_cause)? {
             return Ok(Some(name));
         } else if source.is_job_running().await? {
             seen_at = Instant::now();

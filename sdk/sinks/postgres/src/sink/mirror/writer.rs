@@ -111,7 +111,7 @@ impl MirrorWriter {
         Ok((line, handle))
     }
 
-    fn put_back(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
+    fn store_stage(&mut self, stage: Result<Stage<Box<Connection>, ()>, SinkError>) -> Result<(), SinkError> {
         self.current.put(stage.map_err(|error| ends_the_transaction(error.into())))
     }
 }
@@ -150,18 +150,18 @@ impl SinkWriter for MirrorWriter {
         let written = connection.write(changes).await;
         handle.rows += changes.len() as u64;
         self.staged_bytes += changes.iter().map(|change| change.bytes() as u64).sum::<u64>();
-        self.put_back(written.map(|()| Stage::Open(connection)))
+        self.store_stage(written.map(|()| Stage::Open(connection)))
     }
 
     async fn pre_commit(&mut self, txn: &TxnContext, _: &mut PostgresHandle) -> Result<(), SinkError> {
         if let Stage::Open(mut connection) = self.current.take(txn)? {
             if let Err(error) = connection.prepare(txn, &mut self.filled).await {
-                return self.put_back(Err(error));
+                return self.store_stage(Err(error));
             }
             self.known = connection.known;
             self.lines.prepared(connection.line, txn);
         }
-        self.put_back(Ok(Stage::Prepared(())))
+        self.store_stage(Ok(Stage::Prepared(())))
     }
 
     async fn decide(&mut self, txn: &TxnContext, _: &PostgresHandle) -> Result<(), SinkError> {

@@ -174,7 +174,7 @@ async fn a_large_publication_keeps_its_history_and_a_lost_history_costs_a_copy()
 }
 
 #[tokio::test]
-async fn a_target_with_rows_is_refused_even_if_the_source_is_empty() {
+async fn a_target_with_rows_is_rejected_even_if_the_source_is_empty() {
     let mirror = Mirror { follows: (true, true), ..Mirror::new(TABLE).await };
     mirror.target("INSERT INTO t VALUES (9)");
     mirror.follow_error("", "not empty").await;
