@@ -16,7 +16,7 @@ pub(super) struct Input<'de> {
     pub(super) found: Found,
 }
 
-/// What a reading has met among the types of Kafka Connect.
+/// The Kafka Connect types that were found while reading a value.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Found {
     /// A field with a hidden Rust type got a value that the fallbacks would pass in another form.

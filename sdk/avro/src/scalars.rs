@@ -7,7 +7,7 @@ use serde::de::{Deserializer as _, IgnoredAny, Visitor, value::SeqDeserializer};
 
 use super::{Problem, RAW_VALUE, logical::Logical, schema::Integer};
 
-/// What the Rust type asks for.
+/// The kind of value that the Rust type requests.
 #[derive(Clone, Copy)]
 pub(super) enum Hint {
     Any,

@@ -148,19 +148,19 @@ impl Table for DeltaSnapshot {
 
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {
         let names: Vec<_> = columns.iter().map(|column| column.field.name()).collect();
-        let refuse = |why: String| {
+        let reject = |why: String| {
             SinkError::unusable(format!(
                 "cannot add the columns {names:?} to the Delta table {}: {why}. Add them with another tool. This sink cannot \
                  enable a table feature, or alter a table whose old or new column names need column mapping",
                 self.storage().url()
             ))
         };
-        let (snapshot, additions) = (self.snapshot.clone(), alter::additions(columns).map_err(refuse)?);
+        let (snapshot, additions) = (self.snapshot.clone(), alter::additions(columns).map_err(reject)?);
         let alter = move |engine: &dyn Engine| match alter::transaction(&snapshot, additions, engine) {
             Ok(transaction) => attempt(transaction, engine).map(Ok),
             Err(error) => Ok(Err(without_backtrace(error).to_string())),
         };
-        self.kernel.run("add columns to", alter).await?.map_err(refuse)
+        self.kernel.run("add columns to", alter).await?.map_err(reject)
     }
 
     async fn maintain(&self) -> Result<(), SinkError> {

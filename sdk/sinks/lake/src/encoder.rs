@@ -125,7 +125,7 @@ impl Encoder {
             let is_open = is_last || index < memory_bytes.div_ceil(BYTES_PER_OPEN_PARTITION);
             let is_spilled = !is_open || self.spill.as_ref().is_some_and(|spill| spill.contains(index));
             for slice in group.chunks(SLICE_ROWS) {
-                let batch = gather(&batches, slice)?;
+                let batch = take_rows(&batches, slice)?;
                 match &mut self.spill {
                     _ if !is_spilled => self.write(index, partition, &batch, memory_bytes)?,
                     Some(spill) => spill.push(index, &batch)?,
@@ -300,7 +300,7 @@ fn looks_unique(column: &ArrayRef) -> bool {
 }
 
 /// Copies `(batch, row)` pairs, which are sorted. Arrow's cost grows with the batches passed, so unused ones are omitted.
-fn gather(batches: &[&RecordBatch], rows: &[(usize, usize)]) -> Result<RecordBatch, SinkError> {
+fn take_rows(batches: &[&RecordBatch], rows: &[(usize, usize)]) -> Result<RecordBatch, SinkError> {
     let (mut used, mut indexes) = (Vec::new(), Vec::with_capacity(rows.len()));
     for run in rows.chunk_by(|a, b| a.0 == b.0) {
         indexes.extend(run.iter().map(|(_, row)| (used.len(), *row)));

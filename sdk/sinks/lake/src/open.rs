@@ -89,7 +89,7 @@ impl Open {
             return Ok((Content::Empty, None));
         }
         let note = Note { version: Version, layout: layout.stored(), files: files.into() };
-        // The note need not wait for the files: nobody reads it before the handle has its checksum.
+        // The note need not wait for the files: it is not read before the handle has its checksum.
         let (uploaded, crc32) =
             future::join(self.staging.write_files(self.txn, closed), self.staging.write_note(self.txn, &note)).await;
         uploaded.and(crc32).map(|crc32| (Content::Note { crc32 }, Some(note)))

@@ -116,25 +116,25 @@ impl Unknown {
         for (Position { steps, path }, found) in &self.fields {
             let Some((name, parent)) = steps.split_last() else { continue };
             let Some(field) = new_field(name, path, found, declared) else { continue };
-            let refuse = |why: &str| SinkError::unusable(format!("cannot add a column for field {path:?}: {why}"));
+            let reject = |why: &str| SinkError::unusable(format!("cannot add a column for field {path:?}: {why}"));
             if steps.len() + depth(field.data_type()) > MAX_DEPTH {
-                return Err(refuse(&format!(
+                return Err(reject(&format!(
                     "it is nested over {MAX_DEPTH} levels deep; drop it, or store it as text"
                 )));
             }
             count += Schema::new(vec![field.clone()]).flattened_fields().len();
             if count > MAX_COLUMNS {
-                return Err(refuse(&format!(
+                return Err(reject(&format!(
                     "the table would exceed {MAX_COLUMNS} columns; if the names are data, put them in a map column"
                 )));
             }
             let added = columns.iter().filter(|other| other.parent == parent).map(|other| other.field.name());
             let mut siblings = siblings(table.fields(), parent).iter().map(|field| field.name()).chain(added);
             if let Some(other) = siblings.find(|other| other.to_lowercase() == name.to_lowercase()) {
-                return Err(refuse(&format!("it differs from {other:?} only in case; rename the field")));
+                return Err(reject(&format!("it differs from {other:?} only in case; rename the field")));
             }
             if name.is_empty() {
-                return Err(refuse("its name is empty; rename or drop the field"));
+                return Err(reject("its name is empty; rename or drop the field"));
             }
             columns.push(NewColumn { parent: parent.to_vec(), field });
         }

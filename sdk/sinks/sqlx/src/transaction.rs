@@ -61,7 +61,7 @@ pub(crate) struct Open<D: Driver> {
     pub(crate) connection: Connection<D>,
     pub(crate) control: Arc<Control<D>>,
     scope: Scope,
-    /// Of the handler.
+    /// The number of calls of the handler.
     pub(crate) calls: u64,
     /// See [`Statements::ROLE`].
     restore_role: String,

@@ -32,8 +32,8 @@ impl Foreign {
 
 type Findings = (Foreign, Vec<Records>);
 
-/// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this job has
-/// written somewhere else so far.
+/// Like [`find_foreign`], but also finds another job whose last commit is older than this job's. That happens if this
+/// job has written somewhere else so far.
 pub(crate) async fn survey(
     session: &Session,
     claim: &WriterClaim,

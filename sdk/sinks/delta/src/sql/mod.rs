@@ -1,6 +1,6 @@
 //! The SQL in a table's metadata: CHECK constraints and column defaults.
 //!
-//! Spark and `deltalake` store expressions in their own dialects. Anything whose meaning is in doubt is refused.
+//! Spark and `deltalake` store expressions in their own dialects. Anything whose meaning is in doubt is rejected.
 
 mod compile;
 mod literal;

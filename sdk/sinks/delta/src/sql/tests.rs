@@ -65,7 +65,7 @@ fn constraints_of_both_dialects_accept_the_rows_that_spark_accepts() {
 }
 
 #[test]
-fn anything_doubtful_is_refused_by_name() {
+fn anything_doubtful_is_rejected_by_name() {
     for sql in [
         "id % 2 = 0",
         "at <= current_timestamp()",

@@ -33,7 +33,7 @@ pub(crate) struct Catalog {
     client: Client,
     auth: Auth,
     signer: Option<Signer>,
-    /// Whether loads may ask for vended credentials: no property sets that header, and the catalog has not refused it.
+    /// Whether loads may request vended credentials: no property sets that header, and the catalog has not rejected it.
     may_delegate: AtomicBool,
     namespace: Vec<String>,
     name: String,

@@ -33,11 +33,11 @@ pub(crate) fn choose<'a>(
     }
     let min_count = properties.get("commit.manifest.min-count-to-merge").and_then(|count| count.parse().ok());
     let target = properties.get("commit.manifest.target-size-bytes").and_then(|bytes| bytes.parse().ok());
-    let mut room = target.unwrap_or(DEFAULT_TARGET_BYTES);
+    let mut remaining_bytes = target.unwrap_or(DEFAULT_TARGET_BYTES);
     let mut small: Vec<_> = inherited
         .iter()
         .filter(|each| each.content == ManifestContentType::Data && each.partition_spec_id == spec_id)
-        .filter(|each| each.manifest_length < room / 2 && each.key_metadata.is_none())
+        .filter(|each| each.manifest_length < remaining_bytes / 2 && each.key_metadata.is_none())
         // A manifest from before an upgrade to version 2 has no place for sequence numbers.
         .filter(|each| version == FormatVersion::V1 || each.sequence_number > 0)
         .collect();
@@ -47,8 +47,8 @@ pub(crate) fn choose<'a>(
     }
     small.truncate(MAX_MANIFESTS);
     small.retain(|each| {
-        room -= each.manifest_length;
-        room >= 0
+        remaining_bytes -= each.manifest_length;
+        remaining_bytes >= 0
     });
     if small.len() < 2 { Vec::new() } else { small }
 }

@@ -43,7 +43,7 @@ impl Request {
     }
 }
 
-/// `before` may edit a request or refuse it with a status. `after` may edit the response.
+/// `before` may edit a request or reject it with a status. `after` may edit the response.
 fn proxy(
     catalog: &IcebergCatalog,
     before: impl Fn(&mut Request) -> Option<u16> + Send + Sync + 'static,
@@ -75,7 +75,7 @@ async fn unusual_catalogs_get_each_commit_once() {
     Box::pin(a_dropped_head_stops_the_sink(&catalog)).await;
     Box::pin(a_removed_head_is_not_a_loss(&catalog)).await;
     Box::pin(the_uri_override_and_the_table_token_are_used(&catalog)).await;
-    Box::pin(a_refusal_to_vend_falls_back(&catalog)).await;
+    Box::pin(a_rejected_request_for_vended_credentials_falls_back(&catalog)).await;
     Box::pin(botocore_computes_the_same_signatures(&catalog)).await;
 }
 
@@ -136,24 +136,24 @@ async fn the_uri_override_and_the_table_token_are_used(catalog: &IcebergCatalog)
     assert_eq!(remote.files().await.len(), 1);
 }
 
-async fn a_refusal_to_vend_falls_back(catalog: &IcebergCatalog) {
-    let refusals = Arc::new(Mutex::new(0));
-    let count = Arc::clone(&refusals);
-    let refuse =
+async fn a_rejected_request_for_vended_credentials_falls_back(catalog: &IcebergCatalog) {
+    let rejections = Arc::new(Mutex::new(0));
+    let count = Arc::clone(&rejections);
+    let reject =
         move |request: &mut Request| request.headers.get(DELEGATION).map(|_| *count.lock().unwrap() += 1).map(|()| 403);
     let remote = Remote::new(catalog, "unvended");
-    let proxy = proxy(catalog, refuse, |_, _| ());
+    let proxy = proxy(catalog, reject, |_, _| ());
     let url = proxy.url();
     append(&sink(remote.table()), vec![row(1)]).await;
     let (table, outside) = (|| IcebergTable::rest(&url, remote.full_name()), tempfile::tempdir().unwrap());
     append(&sink(table()), vec![row(2)]).await;
-    assert_eq!(*refusals.lock().unwrap(), 1);
-    // None of these may ask.
+    assert_eq!(*rejections.lock().unwrap(), 1);
+    // None of these may request vended credentials.
     append(&sink(table()).name("prefix").staging_prefix(outside.path().to_str().unwrap()), vec![row(3)]).await;
     append(&sink(table().property("s3.access-key-id", "own")), vec![row(4)]).await;
     append(&sink(table().property("header.X-Iceberg-Access-Delegation", "")), vec![row(5)]).await;
     assert_eq!(remote.files().await.len(), 5);
-    assert_eq!(*refusals.lock().unwrap(), 1);
+    assert_eq!(*rejections.lock().unwrap(), 1);
 }
 
 async fn botocore_computes_the_same_signatures(catalog: &IcebergCatalog) {

@@ -63,8 +63,8 @@ pub use self::{
 };
 use crate::format::{invalid_record, misconfigured};
 
-/// The metadata key of a timestamp field whose unit was not declared. An integer that would be a time in the first years
-/// after 1970 is then rejected, because it probably counts a larger unit. The value is the remedy.
+/// The metadata key of a timestamp field whose unit was not declared. An integer that would be a time in the first
+/// years after 1970 is then rejected, because it probably counts a larger unit. The value is the remedy.
 pub const UNDECLARED_UNIT: &str = "ratified.undeclared_unit";
 
 /// Converts records to a batch with exactly this schema. Fields match columns by name, and an absent nullable column

@@ -179,7 +179,8 @@ impl Output {
         Ok(version)
     }
 
-    /// Nobody has asked for an inferred schema, so records that do not fit go without it, unless the namespace enforces it.
+    /// The program did not request the inferred schema, so records that do not fit go without it, unless the namespace
+    /// enforces it.
     pub(super) async fn do_without_schema(&mut self, client: &Client) -> Result<()> {
         let Some(first) = self.partitions.first().filter(|_| self.schema.is_some() && !self.accepts_any) else {
             return Ok(());

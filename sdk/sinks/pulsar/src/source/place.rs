@@ -155,7 +155,7 @@ impl Place {
         }
         if internal != Some(Value::Null) {
             let is_retained;
-            (is_retained, standing.next) = self.look_after(cursor).await?;
+            (is_retained, standing.next) = self.read_after(cursor).await?;
             if is_retained {
                 return Ok(standing);
             }
@@ -173,7 +173,7 @@ impl Place {
 
     /// Whether the cursor's ledger still exists, and the first unread message. A reader that is asked for a deleted entry
     /// silently starts at a later one, so this one starts at the cursor's own.
-    async fn look_after(&self, cursor: Cursor) -> Result<(bool, Option<EntryId>)> {
+    async fn read_after(&self, cursor: Cursor) -> Result<(bool, Option<EntryId>)> {
         let after = if cursor.entry.is_entry() { cursor.entry.previous() } else { cursor.entry };
         let mut reader = self.reader(after).await?;
         let Some(first) = reader.next_after(after).await?.map(|entry| entry.id) else { return Ok((false, None)) };

@@ -63,7 +63,7 @@ pub(super) struct Evidence {
     pub(super) acknowledged: Option<EntryId>,
     /// The oldest message after the cursor that still exists.
     pub(super) next: Option<EntryId>,
-    /// Whether nobody has cleared, skipped, reset or evicted the backlog since the job last acknowledged.
+    /// Whether the backlog has not been cleared, skipped, reset or evicted since the job last acknowledged.
     pub(super) is_sealed: bool,
     /// Whether the broker has counted expired messages since then. It forgets them when it unloads the partition.
     pub(super) has_expired: bool,

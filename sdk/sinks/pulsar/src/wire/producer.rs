@@ -21,7 +21,7 @@ pub(crate) struct Producer {
     id: u64,
     name: String,
     next_sequence: u64,
-    /// Of the schema that it was opened with.
+    /// The version of the schema that it was opened with.
     pub(crate) schema_version: Option<u64>,
 }
 

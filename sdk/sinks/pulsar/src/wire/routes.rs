@@ -56,7 +56,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// A dropped channel tells its receiver to look at `failure`.
+    /// Dropping a channel makes its receiver check `failure`.
     pub(super) fn fail(&mut self, error: Error) {
         *self = Self { failure: self.failure.take().or(Some(error)), ..Self::default() };
     }

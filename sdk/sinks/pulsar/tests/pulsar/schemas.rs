@@ -115,7 +115,7 @@ async fn the_reader_schema_stays_across_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sink_follows_the_schema_of_its_topic_and_other_types_are_refused_by_name() {
+async fn the_sink_follows_the_schema_of_its_topic_and_other_types_are_rejected_by_name() {
     let broker = Broker::shared();
     let ([avro, json, text, numbers], pulsar) = (enforced(&broker), connect(&broker));
     for (topic, kind) in [(&avro, "AVRO"), (&json, "JSON")] {

@@ -27,7 +27,7 @@ async fn run<DB: Db>() {
     let server = DB::start();
     a_wrapped_conflict_is_retried(Bank::<DB>::new(&server, "wrapped")).await;
     a_verdict_that_resembles_an_outage_stands(Bank::<DB>::new(&server, "verdict")).await;
-    a_stop_says_how_to_keep_the_error_of_the_driver(Bank::<DB>::new(&server, "flattened")).await;
+    a_stop_explains_how_to_keep_the_error_of_the_driver(Bank::<DB>::new(&server, "flattened")).await;
     a_transaction_left_in_the_pool_stops_nothing(Bank::<DB>::new(&server, "cancelled")).await;
     serializable_jobs_do_not_abort_each_other(Bank::<DB>::new(&server, "isolated")).await;
     the_first_letter_is_finished_under_another_address(Bank::<DB>::new(&server, "first_letter")).await;
@@ -80,7 +80,7 @@ async fn a_verdict_that_resembles_an_outage_stands<DB: Db>(bank: Bank<DB>) {
     assert_eq!((bank.totals(), bank.letters()), ([37; 3], 3));
 }
 
-async fn a_stop_says_how_to_keep_the_error_of_the_driver<DB: Db>(bank: Bank<DB>) {
+async fn a_stop_explains_how_to_keep_the_error_of_the_driver<DB: Db>(bank: Bank<DB>) {
     let sink = SqlSink::each(&bank.pool, "ledger", |db, payment| {
         Box::pin(async move { book::<DB>(db, payment).await.map_err(|error| format!("booking: {error}").into()) })
     });

@@ -20,7 +20,7 @@ struct Site {
     bank: Bank<Postgres>,
     coordinator: TestCoordinator,
     brokers: Brokers,
-    /// Of the job and its topic.
+    /// The name of the job and its topic.
     name: String,
     _kafka: Kafka,
 }

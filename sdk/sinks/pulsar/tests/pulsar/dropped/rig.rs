@@ -36,7 +36,7 @@ pub(super) enum Api {
 pub(super) struct Fault {
     /// Parts of the names of the topics that miss the end.
     pub(super) on: &'static [&'static str],
-    /// They also miss that of so many repairs.
+    /// The number of repairs whose end those topics also miss.
     pub(super) repairs: usize,
     /// The writer dies instead of receiving the last such response.
     pub(super) kills: bool,
