@@ -1,4 +1,8 @@
 //! Size limits. They keep each request within etcd's defaults of 128 operations and 1.5 MiB.
+//!
+//! Each partition has a log of changes in etcd. Compaction copies the latest value of each record from the log to a key
+//! range called the *map*, where a *cell* packs several records of one client into one value. A new owner *loads* a
+//! partition by reading its map and its log, one page at a time.
 
 /// The maximum number of compares, and of operations, in one etcd transaction.
 pub const MAX_TXN_OPERATIONS: usize = 100;
@@ -33,5 +37,5 @@ pub const CELL_PAGE: usize = 32;
 /// The maximum number of nodes in a cluster.
 pub const MAX_MEMBERS: u32 = 1000;
 
-/// The maximum number of partitions that one node claims and loads concurrently.
+/// The maximum number of partitions that one node takes over and loads concurrently.
 pub const MAX_LOADS_AT_ONCE: usize = 4;

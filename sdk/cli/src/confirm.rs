@@ -21,6 +21,7 @@ impl ActionArgs {
     /// Performs steps 2 and 3, and returns whether the command must send the real request.
     ///
     /// `preview` is the preview in `dry_run_response`. `subject` names the client, transaction or participant.
+    /// `dry_run_response` itself is only needed for JSON output.
     ///
     /// # Errors
     /// The preview is missing, stdin is not a terminal, or the operator did not confirm.

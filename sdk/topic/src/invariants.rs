@@ -9,6 +9,10 @@
 //! 5. A commit marker ends an ongoing transaction, and points to its prepare record.
 //!
 //! The error messages call a snapshot a checkpoint, a chunk a part, a prepare record a list, and a marker an outcome.
+//!
+//! A *snapshot* (`Item::Checkpoint`) stores a lane's state for recovery. A transaction is written as chunks
+//! (`Item::Data`), a prepare record (`Item::Prepared`), and a commit or abort marker (`Item::End`). It is *ongoing*
+//! from its first chunk until its marker. A *trim* removes the frames before a position, the *trim point*.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +102,8 @@ impl LaneChecker {
         if index != 0 {
             return Err("a checkpoint is not the first item".to_owned());
         }
-        // The snapshot of a trim also raises the trim point, but never beyond its own position.
+        // The snapshot of a trim also raises the trim point, but never beyond its own position. The earlier frames
+        // cannot predict that value, so the expected state takes it from the snapshot.
         let expected = self.state.with_trimmed_below(state.trimmed_below());
         if *state != expected || state.trimmed_below() > at {
             return Err(format!("a checkpoint says {state:?}, and the lane {:?}", self.state));

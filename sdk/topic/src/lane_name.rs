@@ -2,6 +2,8 @@
 //!
 //! A topic's log interleaves the frames (atomically appended batches) of many writers. A lane is the subsequence that
 //! belongs to one client or one named consumer.
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka.
 
 use std::{fmt, str::FromStr};
 

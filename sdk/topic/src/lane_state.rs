@@ -3,6 +3,14 @@
 //! A lane is the frames (atomically appended batches of items) of one client or named consumer. Applying its items in
 //! order gives this state, and a snapshot stores it. Pulsar's transaction buffer tracks its ongoing transactions in the
 //! same way (Pulsar PR 8719).
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Its *owner* is the process with
+//! its newest *epoch*. The *fence* stores that epoch, so that older writers are rejected. The fence is *reset* when the
+//! client moves to another coordinator, whose epochs start again at 1. A *trim* removes the frames before a position,
+//! the *trim point*.
+//!
+//! A transaction is written as chunks of messages (`Data`), then a *prepare record* that lists their frames, then a
+//! commit or abort *marker*.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +50,8 @@ pub enum Consumed {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LaneState {
     ongoing: BTreeMap<TxnId, Ongoing>,
+    /// Two numbers in one: the count of resets in the high 12 bits, and the owner's epoch in the low 52 bits. Some
+    /// methods wrap this whole value in an `Epoch`, because that is how a fence item stores it.
     fence: u64,
     trimmed_below: Position,
     consumed: Consumed,
@@ -106,11 +116,12 @@ impl LaneState {
     /// Returns the fence that lets every epoch write again: one more reset, and epoch 0. Returns `None` if the number
     /// of resets would overflow.
     pub(crate) fn fence_after_reset(&self) -> Option<Epoch> {
+        // Setting all epoch bits and adding 1 clears them, and carries into the count of resets.
         (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
     /// Returns the trim point: frames before it may have been removed. If a transaction was prepared before this point
-    /// and is not ongoing, its marker was written.
+    /// and is not ongoing, its marker was written, because a trim never removes the frames of an ongoing transaction.
     pub const fn trimmed_below(&self) -> Position {
         self.trimmed_below
     }

@@ -6,6 +6,11 @@
 //! 3. Read the commit markers that some consumer has not read yet. Their messages are earlier in the log, so lower the
 //!    trim point to the first frame of each such transaction.
 //! 4. Return the trim point. The caller removes the frames.
+//!
+//! A *frame* is a batch of items that is appended atomically. A *client* writes transactions, and a *named consumer*
+//! records in its lane how far it has read. A *snapshot* is an item that stores a lane's state. A transaction is
+//! *ongoing* until its commit or abort *marker* (`Item::End`). A consumer in commit order receives a transaction's
+//! messages only when it reaches the marker, which is why step 3 is needed.
 
 use std::collections::VecDeque;
 
@@ -31,8 +36,9 @@ pub struct Trim {
     trim_point: Position,
     /// The next position to scan for unread commit markers.
     scan_from: Position,
-    /// The last position to scan: the newest snapshot that records the trim. A later marker belongs to a transaction
-    /// that begins at or after the trim point.
+    /// The last position to scan: the newest snapshot that records the trim. A lane accepts the trim only if none of
+    /// its ongoing transactions began before the trim point. A later marker therefore belongs to a transaction that
+    /// begins at or after the trim point.
     scan_through: Position,
 }
 
@@ -72,6 +78,7 @@ impl Trim {
             // The lane stays in the queue, so the next step proposes the lower point to it.
             LaneResponse::Refused(Rejection::NeededFrom(needed)) => {
                 self.trim_point = self.trim_point.min(*needed);
+                // A consumer has read only up to `needed`, so the markers from there on are unread.
                 if matches!(self.pending_lanes.front(), Some(LaneName::Consumer(_))) {
                     self.scan_from = self.scan_from.min(*needed);
                 }

@@ -2,6 +2,14 @@
 //!
 //! The log has one lane (the frames of one client), and a frame is a batch of items that is appended atomically. Each
 //! [`Buffer`] stands for one process that writes to that lane.
+//!
+//! A transaction is written as *chunks* of messages, a *prepare record* that lists their frames, and a commit or abort
+//! *marker*. A commit carries a `StagedAt`, the location of the prepare record. A reader in *commit order* delivers a
+//! whole transaction at its marker. A reader in *log order* (`Order::Position`) delivers each message at its own
+//! position.
+//!
+//! Every request has the id 0, because the tests match responses by their order. A read limit of 9 messages stands for
+//! no limit. `Item::Gone`, which readers ignore, serves as a filler item.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -110,6 +118,7 @@ fn queued_requests_are_batched_into_one_frame() {
         submit_txn(&mut buffer, id(number), &["x", "y"]);
     }
     let responses = log.run_until_idle(&mut buffer);
+    // Each transaction has three items (two chunks and a prepare record) and four requests (those and its begin).
     assert_eq!((log.items_per_frame(), responses.len()), (vec![9], 12));
     let staged = responses.into_iter().filter_map(|response| match response {
         LaneResponse::Prepared(Some(staged)) => Some(staged),
@@ -139,6 +148,7 @@ fn frame_with_a_lost_response_is_appended_exactly_once() {
     for was_appended in [true, false] {
         let mut log = Log::default();
         let mut buffer = buffer(1);
+        // This first request loads the lane, so that the buffer's next command is the append.
         log.request(&mut buffer, LaneRequest::Fence(EPOCH));
         let batch = Batch::cut([Message::new("x")], &limits()).unwrap().pop().unwrap();
         buffer.submit(0, LaneRequest::Plain(batch));
@@ -214,6 +224,7 @@ fn fenced_owner_cannot_write_but_can_still_commit() {
     log.request(&mut new_owner, LaneRequest::Fence(Epoch::new(2)));
     submit_txn(&mut writer, id(2), &["y"]);
     let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(2)));
+    // The begin succeeds, because it writes nothing and the writer has not seen the fence yet.
     assert_eq!(log.run_until_idle(&mut writer), [LaneResponse::Done, fenced.clone(), fenced]);
     assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), staged)), LaneResponse::CommittedNow);
 }
@@ -246,6 +257,7 @@ fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
 fn buffer_detects_a_rolled_back_log() {
     let mut log = Log::default();
     let mut writer = buffer(1);
+    // The fences only serve to append three frames. The log then loses the last two.
     for epoch in 1..=3 {
         log.request(&mut writer, LaneRequest::Fence(Epoch::new(epoch)));
     }

@@ -10,6 +10,8 @@
 //!
 //! The model is linearizable and always available. Tests add the faults: they drop, delay and duplicate requests, or
 //! call [`Etcd::restore`]. [`Etcd::run`] drives a machine without faults.
+//!
+//! A *machine* is one of `ratified-cluster`'s operations: a state machine that returns etcd transactions to send.
 #![allow(clippy::panic, clippy::indexing_slicing, reason = "a test harness: a failure here is a failed test")]
 
 use std::{
@@ -270,6 +272,7 @@ impl Etcd {
     /// # Errors
     /// See [`MachineError`].
     pub fn run<M: Machine>(&mut self, machine: M) -> Result<M::Done, MachineError> {
+        // The timeout is zero, so an error is not retried. The clock also stays at zero.
         let mut driver = Driver::new(machine, std::time::Duration::ZERO);
         loop {
             let txn = driver.command(std::time::Duration::ZERO, self.revision());

@@ -7,6 +7,14 @@
 //!
 //! A crash can leave a partly updated map. The log is then still whole, and replaying it over that map gives the
 //! correct state. This is why truncation comes last, and why only acknowledged batches are compacted.
+//!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. A *batch* is a set of record
+//! changes that the log applies atomically. It takes one or more log entries. A partition's *claim* is the etcd value
+//! that names its owner. It changes with every change of owner. Every write compares it, so etcd rejects the writes of
+//! a former owner.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,8 +34,9 @@ const COMPACTION_STATE_READ: usize = 1;
 
 /// Writes the latest value of each changed record to the map in several transactions, then truncates the log.
 ///
-/// Each write compares the owner's claim and the write counter in [`CompactionState`]. Without the counter, a delayed
-/// write of an earlier compaction could revert a record after the log entries with its newer value were deleted.
+/// Each write compares the owner's claim and the write counter, which is the field `done` of [`CompactionState`].
+/// Without the counter, a delayed write of an earlier compaction could revert a record after the log entries with its
+/// newer value were deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CompactLog {
     token: FencingToken,
@@ -211,6 +220,7 @@ impl CompactLog {
 
     /// Returns the compaction state that the current write stores.
     fn next_state(&self) -> CompactionState {
+        // `log_from` is the first position of the log, and only the truncation moves it. `done` counts the writes.
         let log_from = if self.stage == Stage::Truncate { self.keep_from } else { self.state.log_from };
         CompactionState { done: self.state.done.saturating_add(1), log_from }
     }

@@ -2,6 +2,9 @@
 //!
 //! Most transactions begin and end between two compactions, so their records never reach the map. Sending a delete for
 //! each of them would take more writes than the rest of the compaction. This set lets compaction skip those deletes.
+//!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. Most records have their own key
+//! in the map. The exception is a *cell*, which packs several records of one client into one etcd value.
 
 use std::collections::BTreeSet;
 

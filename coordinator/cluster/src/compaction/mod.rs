@@ -9,6 +9,10 @@
 //!
 //! Each write compares the claim and the compaction count. An interruption leaves the whole log, which the next owner
 //! replays over the map.
+//!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. A partition's *claim* is the etcd
+//! value that names its owner. It changes with every change of owner. Comparing it fences a former owner. Comparing the
+//! count of compaction writes rejects a delayed write of the same owner.
 
 mod compact;
 mod map_keys;

@@ -45,6 +45,7 @@ pub fn choose(observations: &[EndpointObservation], endpoints: usize) -> Choice 
         candidate.has_store |= observation.has_store;
     }
     let store_count = candidates.values().filter(|candidate| candidate.has_store).count();
+    // `store_count` is the number of clusters with a store. A cluster gets one vote for each of its endpoints.
     let qualifies = |candidate: &Candidate| match (candidate.has_store, store_count) {
         // This is the only cluster with a store.
         (true, 1) => candidate.votes * 2 >= endpoints,
@@ -97,6 +98,7 @@ mod tests {
 
     #[test]
     fn successor_needs_a_majority_and_no_endpoint_in_the_current_cluster() {
+        // The current cluster has the ID 1. Each slice has the cluster ID that each endpoint reported.
         assert_eq!(successor(1, &[Some(2), Some(2), None]), Some(2));
         assert_eq!(successor(1, &[Some(2), Some(2), Some(1)]), None);
         assert_eq!(successor(1, &[Some(2), None]), None);

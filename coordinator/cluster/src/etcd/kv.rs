@@ -9,7 +9,8 @@ use bytes::Bytes;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub u64);
 
-/// The id of an etcd lease. Leases only decide which node may attempt a claim. Safety never depends on them.
+/// The id of an etcd lease. Leases only decide which coordinator may try to take over a partition. Safety never depends
+/// on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -109,8 +110,9 @@ impl Txn {
 
     /// Returns a transaction that changes nothing but passes through the Raft log, so its revision cannot be stale.
     ///
-    /// A delete in the `otherwise` branch makes etcd treat it as a write. That branch never runs, because there are no
-    /// compares. The delete's key is next to one that `self` reads, to stay within the etcd user's permissions.
+    /// etcd serves a read-only transaction without the Raft log. A delete in the `otherwise` branch makes etcd treat it
+    /// as a write. That branch never runs, because there are no compares. The delete's key is next to one that `self`
+    /// reads, to stay within the etcd user's permissions. Nothing else of `self` is used.
     pub(crate) fn barrier(&self) -> Self {
         let unused_key = self.then.iter().chain(&self.otherwise).find_map(|op| match op {
             Op::Range { keys, .. } => Some(KeyRange::one([keys.from.as_ref(), b"\0barrier"].concat().into())),

@@ -6,6 +6,13 @@
 //! 2. The entry's position is free, so a retry cannot overwrite an entry.
 //! 3. The previous entry exists. Otherwise a delayed duplicate could be applied again after compaction has deleted the
 //!    original.
+//!
+//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. The owner keeps
+//! its own claim in a `FencingToken`. A batch takes several entries only if it is too large for one. A `Seq` is an
+//! entry's position, like an offset in Kafka.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
 
 use std::collections::VecDeque;
 
@@ -49,6 +56,7 @@ impl AppendBatch {
         batch: Batch,
         max_entry_bytes: usize,
     ) -> Result<Self, EntryError> {
+        // Each entry carries the claim's `loads`, a number that grows with each owner like a leader epoch in Kafka.
         let entries = encode_batch(token.partition(), first_seq, token.claim().loads, &batch, max_entry_bytes)?;
         Ok(Self { token, logged: LoggedBatch { first_seq, batch }, seq: first_seq, entries: entries.into() })
     }

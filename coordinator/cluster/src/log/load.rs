@@ -7,6 +7,13 @@
 //!
 //! The claim must come first. A read before the previous owner is fenced could miss writes that this owner acknowledges
 //! later. Since the claim is committed, so is every earlier write, and no loaded data can disappear (KAFKA-21349).
+//!
+//! To *claim* a partition, a node writes a unique value to the etcd key that names the owner. Every write compares that
+//! value, so the claim fences the previous owner. A *record* is one key and value of the coordinator's state, such as a
+//! transaction.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +33,7 @@ use crate::{
 /// Reads all records of a partition.
 ///
 /// The caller must rebuild its state from them, and append a first batch that records this load. Only then may it serve
-/// requests, run its periodic sweep, or expire or list anything.
+/// requests, run its periodic check for timeouts, or expire or list anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LoadPartition {
     token: FencingToken,
@@ -214,6 +221,7 @@ impl Machine for LoadPartition {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
+        // The transaction of a `Map` or `Log` stage has a single read, so its operation index is 0.
         let next_stage = match std::mem::replace(&mut self.stage, Stage::Begin) {
             Stage::Begin => self.handle_first_response(&response)?,
             Stage::Map(range, revision) => match self.apply_map_page(&response, 0, &range)? {

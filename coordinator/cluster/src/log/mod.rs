@@ -7,6 +7,9 @@
 //!    timeout, the same bytes go to another etcd member and are applied once.
 //! 4. Compact. [`Log`] tracks the next position and the batches that await [`compaction`](crate::compaction)
 //!    (`state.rs`).
+//!
+//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. A *record* is
+//! one key and value of the coordinator's state, and a *batch* is a set of record changes that take effect atomically.
 
 mod append;
 mod load;

@@ -2,6 +2,11 @@
 //!
 //! Compaction copies the latest value of each record from the log to the partition's *map* in etcd. The owner keeps the
 //! uncompacted batches in memory, so compaction never has to read the log.
+//!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. A *batch* is a set of record
+//! changes that take effect atomically, and takes one or more log entries. A *machine* is a state machine without I/O:
+//! it returns the etcd transactions that the caller must send. A `FencingToken` makes those writes fail once the
+//! partition has another owner.
 
 use std::collections::{BTreeMap, VecDeque};
 

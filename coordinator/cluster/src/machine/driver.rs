@@ -5,6 +5,9 @@
 //!
 //! etcd's revision only decreases if etcd was restored from a snapshot. A read with an old revision can also come from
 //! a stale etcd member, so the driver checks it with a *barrier*: a no-op that passes through etcd's Raft log.
+//!
+//! A *machine* is one operation on etcd, written as a state machine without I/O. Its current transaction is its
+//! *command*, and its method `answer` takes the response. To *confirm* an old revision is to send a barrier.
 
 use std::time::Duration;
 
@@ -123,13 +126,17 @@ impl<M: Machine> Driver<M> {
     fn handle_error(&mut self, now: Duration, error: EtcdError) -> Result<NextAction<M::Done>, MachineError> {
         let class = error.classify();
         match class {
+            // etcd rejected the request for good.
             ErrorClass::Refused => return Err(MachineError::Refused(error.to_string())),
+            // The command reads a revision that etcd has not reached, although etcd returned it earlier.
             ErrorClass::Restored => return self.handle_old_revision(),
+            // etcd has discarded the revision that the command reads. The machine starts over if it can.
             ErrorClass::Compacted => {
                 self.first_sent_at = None;
                 self.machine.compacted()?;
                 return Ok(NextAction::Ask);
             }
+            // The error is transient, or the auth token must be renewed.
             ErrorClass::Again | ErrorClass::Login => {}
         }
         let backoff = MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(10)));

@@ -1,4 +1,7 @@
 //! The errors that end a [`Machine`](super::Machine), which is one operation on etcd.
+//!
+//! Each partition is owned by one coordinator, or *node*. A partition's *claim* is the etcd value that names its owner.
+//! It changes with every change of owner. A node whose claim was replaced is *fenced*: etcd rejects its writes.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Creates the cluster's metadata. The first node to start does this, and the others read what it wrote.
+//!
+//! The metadata is one etcd value with the cluster's id, partition count and state. Error messages call the cluster's
+//! data the *store*.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -38,9 +44,11 @@ impl Machine for BootstrapCluster {
         if response.succeeded {
             return Ok(Progress::Done(Stored { record: self.wanted, bytes: self.wanted.encode() }));
         }
+        // The key exists, so the `otherwise` branch ran. Its only read has the index 0.
         let found = response
             .value(0)
             .ok_or(MachineError::Refused("the store's metadata is reported as both present and absent".to_owned()))?;
+        // `see` decodes the value and keeps its bytes, which later transactions compare.
         Ok(Progress::Done(Meta::see(&self.keys.meta(), found)?))
     }
 }

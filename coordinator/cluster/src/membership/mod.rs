@@ -6,6 +6,9 @@
 //! 4. Poll the metadata, the members and the claims. Each poll returns a [`View`] (`view.rs`).
 //!
 //! A node that finds etcd restored from a snapshot halts the cluster (`set_state.rs`).
+//!
+//! A coordinator process is a *node*, and a registered node is a *member*. A partition's *claim* is the etcd value that
+//! names its owner. It changes with every change of owner.
 
 mod bootstrap;
 mod probe;

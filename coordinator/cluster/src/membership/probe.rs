@@ -1,4 +1,10 @@
 //! Checks at startup that etcd evaluates compares. Fencing depends on them.
+//!
+//! A compare is a condition of an etcd transaction. Each write to a partition has one that fails if the partition has a
+//! new owner. That is what *fences* the previous owner.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},

@@ -1,4 +1,9 @@
 //! Registers a node as a member of the cluster, by writing its [`Member`] record under its etcd lease.
+//!
+//! A *node* is one coordinator process. The other nodes read the registrations to learn which nodes are alive.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use bytes::Bytes;
 

@@ -1,4 +1,9 @@
 //! Changes the cluster's state, for example to halt it after etcd was restored from a snapshot.
+//!
+//! The state is a field of the cluster's metadata, and determines whether coordinators may serve requests.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
 
 use crate::{
     etcd::{Compare, Op, Txn, TxnResponse},
@@ -46,7 +51,9 @@ impl Machine for SetState {
         if response.succeeded {
             return Ok(Progress::Done(Stored { record: wanted, bytes: wanted.encode() }));
         }
+        // The compare failed, so the `otherwise` branch ran. Its only read has the index 0.
         let found = response.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
+        // `see` decodes the value and keeps its bytes, which later transactions compare.
         self.last_read = Meta::see(&self.keys.meta(), found)?;
         // An earlier attempt or another node may have set the state. If not, retry against the new metadata.
         Ok(if self.last_read.record.state == self.target {

@@ -1,6 +1,12 @@
 //! Reads a consistent snapshot of the cluster, called a *view*: its metadata, live nodes and partition owners.
 //!
 //! Each node polls a view about ten times per lease TTL, and uses it to assign partitions and to route requests.
+//!
+//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A `Stored<T>` is a decoded
+//! value (`record`) together with its bytes in etcd, which later transactions compare. `see` decodes bytes into one.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +52,7 @@ impl Machine for ReadView {
 
     fn command(&self) -> Txn {
         let members = Op::Range { keys: self.0.members(), limit: MAX_MEMBERS, at: None };
+        // A limit of 0 means no limit, and `at: None` reads the current revision.
         let claims = Op::Range { keys: self.0.claims(), limit: 0, at: None };
         Txn { then: vec![Op::get(self.0.meta()), members, claims], ..Txn::default() }
     }

@@ -1,4 +1,8 @@
 //! Checks that an import would overwrite no data that is still needed.
+//!
+//! A *store* is all of a coordinator's data. A migration *imports* a store into etcd under a key prefix, or *exports*
+//! it from there. An export leaves the data in etcd, in the state `Moved`. The store keeps its id, `cluster_id`,
+//! wherever it goes.
 
 use thiserror::Error;
 use uuid::Uuid;
@@ -31,6 +35,7 @@ pub enum Occupied {
 /// See [`Occupied`].
 pub fn check_vacant(view: &View, cluster_id: Uuid, loads: u64) -> Result<(), Occupied> {
     let Meta { cluster_id: existing_id, state, .. } = view.meta.record;
+    // Each partition's claim, the record of its last owner, has the load number that the partition reached.
     let existing_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
     match state {
         ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),

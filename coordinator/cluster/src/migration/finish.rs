@@ -2,6 +2,13 @@
 //!
 //! A node or another migration must replace a claim before it writes to that partition. Unchanged claims therefore
 //! prove that the data has not changed since this migration read or wrote it.
+//!
+//! A *migration* copies a coordinator's data into etcd or out of it. A partition's *claim* is the etcd value that names
+//! its owner, and a `FencingToken` holds the claim that this migration wrote. All claims of one migration contain the
+//! same random value, its *nonce*, by which it can recognize them after an interruption.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 

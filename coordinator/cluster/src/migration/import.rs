@@ -2,6 +2,10 @@
 //!
 //! The records bypass the log. They go straight to the partition's *map* of compacted records, in the form that log
 //! compaction would write: a client's own record and its outcomes are packed into one value, a [`Cell`].
+//!
+//! A *store* is all of a coordinator's data. A *record* is one key and value in it. A *client* is a named writer of
+//! transactions, like a `transactional.id` in Kafka. The `Layout` determines which records go into a cell. The
+//! `FencingToken` makes the writes fail if another process takes the partition.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +29,8 @@ pub struct OutcomesTooLarge {
     pub bytes: usize,
 }
 
-/// Returns the machine that writes `records` to a partition. The partition must be empty, and claimed for the first
+/// Returns the state machine that writes `records` to a partition. It reuses `CompactLog`, which already writes a map
+/// in several transactions, although there is no log to compact. The partition must be empty, and claimed for the first
 /// time.
 ///
 /// # Errors

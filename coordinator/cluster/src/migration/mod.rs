@@ -7,6 +7,10 @@
 //! 3. Claim every partition with one nonce, and write its records (`import.rs`). Each write compares its claim.
 //! 4. Update the cluster's metadata, comparing all claims (`finish.rs`). This fails if a node or another migration has
 //!    claimed a partition since it was read or written.
+//!
+//! The *prefix* is the etcd key prefix that holds a cluster's data. To *claim* a partition is to write the etcd value
+//! that names its owner, which fences the previous owner. The *nonce* is a random value that identifies this
+//! migration's claims.
 
 mod check_target;
 mod finish;

@@ -2,6 +2,13 @@
 //!
 //! 1. Replace the cluster's metadata and delete all partition claims. This fences the earlier migration.
 //! 2. Delete the logs, compacted records and compaction states of all partitions.
+//!
+//! A *store* is all of a coordinator's data. The *prefix* is the etcd key prefix of a cluster. A partition's *claim* is
+//! the etcd value that names its owner. A migration compares its claim in every write to a partition, so those writes
+//! fail once the claim is deleted.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
 
 use bytes::Bytes;
 

@@ -5,6 +5,11 @@
 //!
 //! 1. Each free partition goes to the member that owns the fewest.
 //! 2. If no partition is free and the membership is stable, the member that owns the most releases one to rebalance.
+//!
+//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A *view* is a snapshot of
+//! the members and the claims. A partition's *claim* is the etcd value that names its owner, and its field `tenure` is
+//! `Held` until the owner releases it. After claiming a partition, a node *loads* it: it reads the partition's data
+//! from etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +119,7 @@ impl Distribution {
     ///
     /// That is the member with the fewest partitions, excluding members that recently failed to serve this one.
     fn best_candidate(&self, members: &BTreeMap<NodeId, Member>, partition: Partition) -> Option<(usize, NodeId)> {
+        // `refuses` lists the partitions that the member recently failed to serve.
         let accepts = |node: &NodeId| members.get(node).is_some_and(|member| !member.refuses.contains(&partition));
         let candidates = self.owned_counts.iter().filter(|(node, _)| accepts(node));
         // A hash breaks ties, so that every node makes the same choice and no node is always preferred.
@@ -134,7 +140,8 @@ impl Distribution {
         assignments
     }
 
-    /// Returns a partition that `node` should release because it would go to a member with at least two fewer.
+    /// Returns a partition that `node` should release because it would go to a member with at least two fewer. With a
+    /// difference of one, the move would only swap the two counts.
     ///
     /// Of the members with the most partitions, only the first releases one, so that one partition moves at a time.
     fn partition_to_rebalance(&self, view: &View, node: NodeId) -> Option<Partition> {

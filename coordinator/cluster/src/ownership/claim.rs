@@ -1,6 +1,14 @@
 //! Takes ownership of a partition with a compare-and-swap on its *claim*, the etcd key that names its owner.
 //!
 //! Every write to the partition compares the claim, so replacing it fences the previous owner.
+//!
+//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A *view* is a snapshot of
+//! the members and the claims. Besides the owner, a claim has these fields: `tenure` is whether the partition is held
+//! or was released. `loads` is the *load number*, which grows with each claim like a leader epoch in Kafka. `nonce` is
+//! a random value that makes the claim unique.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use ratified_protocol::LoadNonce;
 
@@ -43,6 +51,7 @@ pub enum ClaimResult {
 impl ClaimPartition {
     /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
+        // The load number is at least etcd's revision. `if_unchanged` raises it above that of the previous claim.
         let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
         let mut compares = vec![Compare::Present(keys.member(node))];
         // Another node that has not released the partition must have lost its membership.
@@ -92,7 +101,8 @@ impl ClaimPartition {
     }
 }
 
-/// Returns the empty batch that starts a new log. A log is never empty, so a load can detect that one was lost.
+/// Returns the empty batch that starts a new log. A log is never empty, so an owner that finds no entries knows that
+/// the log was lost.
 fn first_entry(loads: u64) -> Entry {
     Entry { part: Part { loads, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
 }

@@ -2,6 +2,12 @@
 //!
 //! A node can be fenced without knowing it, and its state is then stale. If its claim in etcd is unchanged, every
 //! response that it computed before this check began was current, and may be sent.
+//!
+//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. The owner keeps
+//! its own claim in a `FencingToken`. The node is *fenced* once the claim in etcd differs from that one.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use super::FencingToken;
 use crate::{
@@ -11,8 +17,9 @@ use crate::{
 
 /// Reads the partition's claim linearizably. One read covers all responses that are waiting.
 ///
-/// A successful append proves ownership too, but only if it began after the response was computed. etcd may have
-/// applied an append that was already in flight before that point.
+/// A successful append to the partition's log proves ownership too, because it compares the claim. It counts only if it
+/// was sent after the response was computed. etcd may have applied an earlier append just before the partition changed
+/// owner, and the response may have been computed after that change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConfirmOwnership(FencingToken);
 

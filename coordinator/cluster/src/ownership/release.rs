@@ -1,6 +1,11 @@
 //! Releases a partition by marking its *claim*, the etcd key that names its owner, as free.
 //!
 //! Another node can then take the partition at once, instead of waiting for this node's lease to expire.
+//!
+//! A *nonce* is a random value in a claim. The released claim gets a new one, so that no two claims are equal.
+//!
+//! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
+//! handles etcd's response to it.
 
 use bytes::Bytes;
 use ratified_protocol::LoadNonce;
@@ -15,8 +20,8 @@ use crate::{
 
 /// Frees a partition, if this node's claim is still current.
 ///
-/// The caller must have stopped writing to the partition. Its last batch, which records the uptime, must be durable, or
-/// the caller must have given up on that batch's outcome.
+/// The caller must have stopped writing to the partition. Its last write to the partition's log, which records the
+/// partition's uptime, must be durable, or the caller must have given up on that write's outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReleasePartition {
     token: FencingToken,

@@ -1,4 +1,8 @@
 //! Combines the responses of several partitions or nodes to the same request into one response.
+//!
+//! An *overview* is one node's status for `ratify status` and the dashboard: its totals, the ages of its oldest
+//! transactions, and a time series. A `Point` is one sample of that series. An *ending* transaction is decided, but not
+//! yet acknowledged by all its participants.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +21,8 @@ pub fn merge_participant_responses(
         merged.retired |= response.retired;
         merged.reason = merged.reason.or(response.reason);
         if let (Some(merged_preview), Some(preview)) = (&mut merged.dry_run, response.dry_run) {
+            // `affected` is summed over all partitions, whichever preview is kept. `changes` is whether the action
+            // would change the participant's state in that partition.
             let affected = merged_preview.affected + preview.affected;
             if preview.changes() && !merged_preview.changes() {
                 *merged_preview = preview;
@@ -136,6 +142,7 @@ mod tests {
         let mut not_ready = overview(&[5], 2, 70);
         not_ready.ready = false;
         not_ready.warnings = vec!["its disk".to_owned()];
+        // The only point of `not_ready` is its newest, so its 5 is added to the last point of `[1, 2, 3]`.
         let merged = merge_overviews([overview(&[1, 2, 3], 4, 30), not_ready, overview(&[], 0, 0)]).unwrap();
         assert_eq!(
             (merged.ready, merged.warnings.len(), merged.totals.clients, merged.oldest.open_ms),

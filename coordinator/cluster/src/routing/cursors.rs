@@ -2,6 +2,9 @@
 //!
 //! Each partition has its own cursor, like a consumer's offset in Kafka. The caller receives them as one opaque string,
 //! and passes that string to its next poll.
+//!
+//! A *participant* stages data for transactions, and polls for their *decisions*: commit or abort. An *unpartitioned
+//! store* is a coordinator that is not a cluster. Callers may still hold its cursors after a migration.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -99,7 +102,8 @@ fn payload_bytes(decision: &Decision) -> usize {
 
 /// Returns whether `text` is the cursor of a single partition or of an unpartitioned store.
 ///
-/// That is `<load number>.<number>` if the numbering restarts with each owner, and `<number>` if it continues.
+/// That is `<load number>.<number>` if the numbering restarts with each owner, and `<number>` if it continues. The load
+/// number identifies the owner, like a leader epoch in Kafka.
 fn is_single_cursor(text: &str) -> bool {
     let is_canonical_number = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
     match text.split_once('.') {

@@ -5,6 +5,9 @@
 //!    that disagree about the owner cannot form a loop.
 //! 3. If the partition has no owner or is still loading, the request waits until its deadline.
 //! 4. If forwarding fails and the request was certainly not applied, it is retried after the next poll of the cluster.
+//!
+//! A *node* is one coordinator process. Each node *polls* etcd for a *view*: a snapshot of the live nodes and of each
+//! partition's *claim*, the value that names its owner. A new owner *loads* the partition's data before it serves it.
 
 use std::collections::BTreeMap;
 
@@ -167,7 +170,9 @@ impl View {
 
 /// Returns the target that a forwarded request carries: the cluster id, the partition and the owner's load number.
 ///
-/// The cluster id is included because a node of another cluster may have taken over the owner's URL.
+/// The target reuses the type `StoreId`, which is a cluster id with a load number for each of some partitions. Here it
+/// has exactly one partition. The cluster id is included because a node of another cluster may have taken over the
+/// owner's URL.
 pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
     StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.loads)])).ok()
 }
@@ -191,6 +196,7 @@ pub fn target_partition(cluster: Uuid, partitions: Partitions, target: &StoreId)
 mod tests {
     use super::*;
 
+    /// Returns the location of a remote owner with this load number.
     fn there(loads: u64) -> PartitionLocation {
         PartitionLocation::There(owner(loads))
     }
@@ -201,6 +207,8 @@ mod tests {
 
     #[test]
     fn request_is_served_by_the_owner_or_forwarded_to_it() {
+        // In these tests, `new` takes `was_forwarded`, and `next` takes the location, `poll_count` and
+        // `is_past_deadline`.
         assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(false).next(&there(5), 1, false), RoutingStep::Forward(owner(5)));

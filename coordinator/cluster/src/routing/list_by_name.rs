@@ -2,6 +2,9 @@
 //!
 //! This covers the lists of clients, participants and transactions. Their page token is a position in the sort order,
 //! so the same token works for every partition.
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. A *participant* is a system that
+//! applies the outcomes of transactions.
 
 use std::{fmt, str::FromStr};
 
@@ -128,6 +131,7 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
         .map(|item| (item.mark(), item))
         .filter(|(position, _)| scanned_up_to.as_ref().is_none_or(|end| position <= end))
         .collect();
+    // `mark` returned each item's position, which is its sort key.
     items.sort_by(|(left, _), (right, _)| left.cmp(right));
     // Items at the same position are merged into the first of them.
     items.dedup_by(|(position, item), (kept_position, kept_item)| {
@@ -147,6 +151,7 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
     }
 
     let mut items: Vec<T> = items.into_iter().map(|(_, item)| item).collect();
+    // The items share one budget for payloads. `fit` drops each payload that exceeds what is left of it.
     let mut remaining_bytes = MAX_RESPONSE_PAYLOAD_BYTES;
     for item in &mut items {
         item.fit(&mut remaining_bytes);

@@ -233,6 +233,7 @@ mod tests {
                 allocation.again.into_iter().map(|(partition, share)| (partition.number(), share)).collect();
             (whole, again)
         };
+        // The merged order of the ranks is 1, 2, 3, 4, 9. Partition 3 has an empty page, which always fits.
         assert_eq!(allocate(9), (vec![0, 1, 2, 3], vec![]));
         assert_eq!(allocate(4), (vec![0, 1, 3], vec![]), "partition 2 is left for the next page");
         assert_eq!(allocate(3), (vec![1, 3], vec![(0, 1)]));

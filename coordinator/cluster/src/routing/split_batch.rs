@@ -1,4 +1,7 @@
 //! Splits a batch request with operations on many clients by partition, and reassembles the partitions' responses.
+//!
+//! Each operation, such as a commit, concerns one client, and each client belongs to one partition. A `ManyAnswer` is
+//! the response to a batch, with one `BatchResult` for each operation. A `Problem` is an error response.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! Log compaction writes the latest value of each record to a partition's *map*, normally under one etcd key each. A
 //! client's own record and its transaction outcomes are small and change together, and an etcd key costs about as much
 //! as such a value. These records therefore share a key.
+//!
+//! A *record* is one key and value of the coordinator's state, such as a transaction. A *client* is a named writer of
+//! transactions, like a `transactional.id` in Kafka.
 
 use std::{
     collections::BTreeMap,
@@ -37,7 +40,8 @@ impl Layout {
     }
 }
 
-// A program has only one layout, so all layouts compare equal.
+// A program has only one layout, so all layouts compare equal. These impls let the types that hold a layout derive `Eq`
+// and `Hash`.
 impl PartialEq for Layout {
     fn eq(&self, _: &Self) -> bool {
         true

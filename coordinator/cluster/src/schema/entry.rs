@@ -45,7 +45,8 @@ pub struct Entry {
 /// A batch takes effect only if the log has all of its parts in consecutive entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Part {
-    /// The writer's load number, which acts as its leader epoch. See [`Claim::loads`](super::Claim::loads).
+    /// The writer's load number, which grows with each change of the partition's owner like a leader epoch in Kafka.
+    /// See [`Claim::loads`](super::Claim::loads).
     pub loads: u64,
     /// The number of the batch.
     pub batch: u64,

@@ -1,6 +1,9 @@
 //! Builds and parses the etcd keys of a cluster. The [parent module](super) lists the keys and their values.
 //!
 //! Numbers in keys are padded with zeros, so that etcd's byte order is also their numeric order.
+//!
+//! A *record* is one key and value of the coordinator's state. Log compaction, which the keys call `fold`, copies
+//! records from a partition's log to its *map*. There a *cell* packs several records of one client into one value.
 
 use std::{fmt, str::FromStr};
 

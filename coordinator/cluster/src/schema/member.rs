@@ -1,4 +1,6 @@
 //! The value of `members/<node>`, which announces a live coordinator to the other nodes.
+//!
+//! A *node* is one coordinator process. It *claims* a partition to become its owner.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! The value of the key `meta`: the cluster's identity, partition count and state.
+//!
+//! A *node* is one coordinator process. It *claims* a partition to become its owner. A *store* is all of a
+//! coordinator's data, and a *migration* copies it into etcd or out of it. Restoring etcd from a snapshot can lose
+//! commits, so an operator must *accept* the restore before nodes serve again.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,4 +1,8 @@
 //! Pins the stored bytes of each value, and checks that the decoders reject corrupt input.
+//!
+//! Every value is a version byte followed by postcard data. A `Claim` names a partition's owner, and its `loads` is the
+//! owner's epoch. An `Entry` is a log entry, with a `Part` as its header and a checksum in bytes 1 to 4. A `Cell` packs
+//! several keys and values into one value. The argument `b"k"` is an etcd key, used only in error messages.
 
 use std::collections::BTreeSet;
 
@@ -90,6 +94,7 @@ fn large_batch_is_split_into_parts_within_the_limit() {
     let value = Bytes::from(vec![7; 100]);
     let changes: Vec<_> = (0..10).map(|n| Change { key: vec![n].into(), value: Some(value.clone()) }).collect();
     let batch = Batch { number: 8, changes };
+    // The owner's epoch is 2, and an entry holds at most 400 bytes, which is three of these changes.
     let entries = encode_batch(partition(0), Seq(5), 2, &batch, 400).unwrap();
     let parts: Vec<_> =
         (5..).zip(&entries).map(|(seq, bytes)| Entry::decode(partition(0), Seq(seq), b"k", bytes).unwrap()).collect();
@@ -117,6 +122,8 @@ fn unknown_versions_and_malformed_values_are_rejected() {
     assert_eq!(decode_error(&[2, 0, 0]), format!("{prefix}unknown version 2 of this record; upgrade ratifyd"));
     assert_eq!(decode_error(&[1, 0, 0, 0]), format!("{prefix}1 trailing bytes"));
     assert!(decode_error(&[1, 0]).starts_with(prefix));
+    // After the version byte, each record of a cell is: the length of the prefix that it shares with the previous key,
+    // the length and bytes of the rest of its key, and the length and bytes of its value.
     let unordered = Bytes::from_static(&[1, 0, 1, b'b', 0, 0, 1, b'a', 0]);
     assert!(Cell::decode(b"k", &unordered).unwrap_err().problem.contains("not in order"));
     let prefix_too_long = Bytes::from_static(&[1, 1, 1, b'b', 0]);

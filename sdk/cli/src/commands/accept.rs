@@ -2,6 +2,8 @@
 //!
 //! The backup may lack the latest commits, so each restored client is read-only until an operator has checked the
 //! contents of its sink and accepts it.
+//!
+//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`.
 
 use ratified_runtime::{ClientName, CoordinatorApi, protocol::AcceptRequest};
 
@@ -17,6 +19,8 @@ pub(crate) async fn run(
     request.actor = action.actor();
     let dry_run_response = api.dry_run().accept(client, &request).await?;
     let preview = dry_run_response.dry_run.as_deref();
+    // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
+    // nothing to send: with `--dry-run`, or if the action would change nothing.
     if !action.confirm(printer, &dry_run_response, preview, client.as_str(), "ACCEPT")? {
         return Ok(());
     }

@@ -1,4 +1,8 @@
 //! `ratify audit`: prints the audit log, which has a record for each operator action, such as `ratify resolve`.
+//!
+//! In a record, `act` is the kind of action and `by` is the operator. `before` and `after` are the states of the
+//! action's subject. In a page, `visible` has the name patterns that the credential may read, if its permissions may
+//! hide records. `gap` means that records after the cursor were already deleted.
 
 use ratified_runtime::{
     AuditStart, CoordinatorApi,

@@ -7,6 +7,9 @@
 //!
 //! Jobs delete superseded snapshots. To prevent that while it copies, the command writes a marker, called a hold, into
 //! each state store. If the command is killed, the hold expires within ten minutes.
+//!
+//! The coordinator's *store* is its database. A *state store* is something else: a directory in which jobs keep their
+//! state snapshots.
 
 use std::{fs, path::Path};
 
@@ -49,6 +52,7 @@ pub(crate) async fn run(
         );
     }
 
+    // The header identifies the source: `store` is the store's id, and `batch` numbers the last write in the backup.
     let header = &report.coordinator.header;
     let records = report.coordinator.records;
     let bytes = report.coordinator.bytes;

@@ -2,6 +2,8 @@
 //!
 //! The command filters the list of unfinished transactions. It does not poll for decisions as the participant does,
 //! because the coordinator would record that poll as a sign that the participant is alive.
+//!
+//! A *participant* stages data for a transaction, and then applies and acknowledges its commit or abort.
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ pub(crate) async fn run(
     limit: u32,
 ) -> Result<(), Failure> {
     let waits_for_participant = |item: &StuckItem| item.waits_for.participants.contains(participant);
+    // With a minimum age of zero and no client prefix, the list of stuck transactions has every unfinished one.
     let list = stuck::fetch(api, limit, Duration::ZERO, None, waits_for_participant).await?;
     printer.print(&list, |list| match list.items.as_slice() {
         [] => format!("{participant} has nothing to apply\n{}", footer(list)),

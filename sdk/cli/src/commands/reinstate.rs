@@ -1,4 +1,6 @@
 //! `ratify reinstate`: reactivates a participant after `ratify retire`, so that it can take part in transactions again.
+//!
+//! A *participant* stages data for a transaction, and then applies and acknowledges its commit or abort.
 
 use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::ReinstateRequest};
 
@@ -13,6 +15,8 @@ pub(crate) async fn run(
     let request = ReinstateRequest { reason: Some(action.reason.clone()), actor: action.actor() };
     let dry_run_response = api.dry_run().reinstate(participant, &request).await?;
     let preview = dry_run_response.dry_run.as_deref();
+    // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
+    // nothing to send: with `--dry-run`, or if the action would change nothing.
     if !action.confirm(printer, &dry_run_response, preview, participant.as_str(), "REINSTATE")? {
         return Ok(());
     }

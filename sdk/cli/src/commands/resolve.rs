@@ -3,6 +3,10 @@
 //! It resolves one transaction, or with `--prefix` all matching PREPARED transactions. The operator confirms a preview
 //! first (`confirm.rs`). The real request names the previewed state in `if_state`, so the coordinator rejects it if the
 //! transaction has moved to another state in the meantime.
+//!
+//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`. A *participant*
+//! stages data for a transaction, and then applies and acknowledges its commit or abort. A preview's field `means`
+//! describes the effect in words.
 
 use ratified_runtime::{
     ClientName, CoordinatorApi, TxnId, TxnState,
@@ -37,6 +41,8 @@ async fn resolve_one(
     let dry_run_response = api.dry_run().resolve(client, txn_id, &request).await?;
     let preview = dry_run_response.dry_run.as_deref();
     let subject = format!("{client} {txn_id}");
+    // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
+    // nothing to send: with `--dry-run`, or if the action would change nothing.
     if !args.action.confirm(printer, &dry_run_response, preview, &subject, args.outcome.confirmation_word())? {
         return Ok(());
     }

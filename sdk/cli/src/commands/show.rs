@@ -1,5 +1,8 @@
 //! `ratify show`: prints the details of one transaction, or of one client, which is the name under which a job runs its
 //! transactions. A client is shown with its unfinished transactions and its retained outcomes.
+//!
+//! The *preserver* is the part of the coordinator that retains outcomes after transactions finish. A *participant*
+//! stages data for a transaction, and then applies and acknowledges its commit or abort.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,8 @@
 //! `ratify status`: shows the coordinator's readiness, warnings and transaction counts, with sparklines of the last
 //! hour. It exits with 1 if the coordinator is not ready.
+//!
+//! A `Point` is one sample of the coordinator's time series. An *ending* transaction is decided, but a participant has
+//! not yet applied the decision. `Escaped` escapes control characters in text from the coordinator.
 
 use std::fmt::Write as _;
 

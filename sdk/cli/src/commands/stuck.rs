@@ -2,6 +2,11 @@
 //!
 //! For each transaction the coordinator reports its owner (the job's process), the event that it waits for, and the
 //! operator's options with their effects. `decisions`, `resolve`, `show` and `top` use this listing too.
+//!
+//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`. A *participant*
+//! stages data for a transaction, and then applies and acknowledges its commit or abort. A `Choice` is one of the
+//! operator's options: its field `choice` is the kind, and `means` describes the effect. `known()` returns `None` for
+//! an enum value that only a newer coordinator knows.
 
 use std::{fmt::Write as _, time::Duration};
 

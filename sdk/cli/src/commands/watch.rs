@@ -19,6 +19,7 @@ pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, client_prefix: O
     let mut hidden_rows_warning = HiddenRowsWarning::default();
     loop {
         let page = retry_until_response(async || api.events(&query).await).await?;
+        // `visible` is set if the credential's permissions may hide events. `gap` means that events were missed.
         hidden_rows_warning.print_if_changed(page.visible);
         if page.gap {
             eprintln!("ratify: skipped events that the coordinator no longer retains");

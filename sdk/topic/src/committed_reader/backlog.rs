@@ -2,6 +2,13 @@
 //!
 //! The caller supplies frames (the log's batches of items) from the cursor on. It may stop early if the backlog is
 //! long, and the rest is then extrapolated.
+//!
+//! A transaction is stored as chunks of messages (`Item::Data`), then a *prepare record* with its total message count,
+//! then a commit or abort *marker* (`Item::End`). A reader in commit order delivers the whole transaction at its
+//! marker. A reader in log order delivers each message at its own position.
+//!
+//! The cursor has three levels: `at` is a frame's position, `item` is the number of that frame's items that were
+//! delivered, and `skip` is the number of messages that were delivered from the next item.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +79,8 @@ impl Backlog {
         if marker.outcome != Outcome::Committed {
             return None;
         }
-        // In commit order the whole transaction is delivered at its marker, including messages before the cursor.
+        // In commit order the whole transaction is delivered at its marker, including messages before the cursor. If
+        // its first frame (`marker.first`) is not after the cursor, this count may have missed some of them.
         if self.order == Order::Commit && marker.first.is_some_and(|first| first <= self.cursor.at) {
             return marker.prepared;
         }

@@ -8,6 +8,10 @@
 //! 3. It checks the totals against the prepare record. A missing chunk or message is an error.
 //!
 //! The error messages call a chunk a part, and a prepare record a list.
+//!
+//! A reader in *commit order* delivers each transaction whole, at its commit marker. In the code, a chunk is an
+//! `Item::Data` and a prepare record is an `Item::Prepared`. A `Place` is an item's location: the position of its frame
+//! (`at`) and its index in that frame (`item`).
 
 use std::collections::VecDeque;
 

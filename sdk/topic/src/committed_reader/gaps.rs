@@ -2,6 +2,9 @@
 //!
 //! A reader normally fails if a frame (a batch of items) that it needs is missing. If the frame is in one of these
 //! gaps, the reader skips the affected transaction instead.
+//!
+//! A *trim* removes the beginning of a log, whose positions start at 1. A transaction's commit or abort *marker* points
+//! to its first frame and to its *prepare record*, which follows its last message.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,7 @@ impl Gaps {
         if from >= next {
             return;
         }
+        // Remove each range that overlaps or touches the new one, and widen `from..next` to cover it.
         self.0.retain(|&(start, end)| {
             let is_apart = end < from || next < start;
             if !is_apart {

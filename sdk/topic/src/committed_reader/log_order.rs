@@ -10,6 +10,12 @@
 //! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end.
 //!
 //! The markers and prepare records in memory are limited. Those that were dropped are read again when needed.
+//!
+//! *Log order* means that each message is delivered at its own position, so transactions may interleave. In the code, a
+//! chunk is a `Data`, a prepare record is a `Prepared`, and a marker is an `Item::End`, whose field `first` is the
+//! position of the transaction's first frame. A `Place` is an item's location: the position of its frame (`at`) and its
+//! index in that frame (`item`). `Next::Read` requests consecutive frames, and `Next::Get` requests specific ones. The
+//! error messages call a chunk a part.
 
 use std::collections::BTreeMap;
 
@@ -31,14 +37,16 @@ const MAX_RECORDS_WEIGHT: usize = 500_000;
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     pub(crate) max_markers: usize,
-    /// A transaction that has lost frames to these gaps is skipped as if it were aborted.
+    /// The lost ranges of the log. A transaction that has lost frames to these gaps is skipped as if it were aborted.
     pub(crate) gaps: Gaps,
     /// The key includes the marker's location, because only the first marker after a chunk applies to that chunk.
     markers: BTreeMap<(TxnId, Place), Marker>,
     /// The position at which the scan for markers continues.
     scanned_to: Position,
     /// The scan position at which `markers` became full. From then on, the scan keeps only the markers of transactions
-    /// that began before this position. When the reader reaches it, the scan starts again from there.
+    /// that began before this position. This bounds memory, and still finds every marker that the chunks before the
+    /// cutoff need. When the reader reaches a later chunk whose marker is unknown, the scan starts again from that
+    /// chunk.
     cutoff: Option<Position>,
     /// The ongoing transaction that blocks the reader, and the position before which it has no marker.
     blocked: Option<(TxnId, Position)>,
@@ -248,6 +256,7 @@ impl PrepareRecords {
         if record.frames.binary_search(&chunk_place.at).is_err() {
             return Ok(Visibility::Skip);
         }
+        // If the expected index is unknown, this chunk is accepted and the count continues from it.
         let expected_index = record.next_chunk;
         record.next_chunk = Some(data.index.saturating_add(1));
         match expected_index {
@@ -341,6 +350,7 @@ mod tests {
         let data = |index| Data { txn_id: id(1), epoch: ratified_protocol::Epoch::FIRST, index, messages: Vec::new() };
         let mut ahead = ReadAhead::new(place(1, 0));
         let mut cache = FrameCache::default();
+        // The record lists frame 1 and, implicitly, its own frame 5. It does not list frame 3.
         let record = Prepared { txn_id: id(1), chunks: 2, messages: 2, frames: vec![1] };
         let marker = TxnMarker {
             txn_id: id(1),
@@ -366,6 +376,7 @@ mod tests {
         let mut records = ReadAhead::new(Place { at: Position::new(1), item: 0 }).records;
         let place = |at| Place { at: Position::new(at), item: 0 };
         let frames = |count| (1..=count).map(Position::new).collect();
+        // A record weighs its number of frames plus 8, so the first two reach the limit exactly: 499,991 + 9.
         records.put(Position::new(1), place(900_000), frames(499_983));
         records.put(Position::new(1), place(900_001), frames(1));
         assert_eq!((records.by_place.len(), records.total_weight), (2, 500_000));

@@ -11,6 +11,10 @@
 //!
 //! `frame_cache.rs` keeps recently read frames, `gaps.rs` has the lost ranges that a reader may skip, and `backlog.rs`
 //! counts the unread messages.
+//!
+//! In the code, log order is `Order::Position`. A chunk is an `Item::Data`, a marker is an `Item::End`, and
+//! `Item::Plain` holds messages without a transaction. A *lane* is the frames of one writer (a *client*) or of one
+//! named consumer, so a frame's lane names the sender of its messages. A *trim* removes the beginning of the log.
 
 mod backlog;
 mod commit_order;
@@ -60,7 +64,8 @@ pub struct Cursor {
     pub at: Position,
     /// The number of that frame's items that were delivered.
     pub item: u32,
-    /// The number of messages delivered from the next item.
+    /// The number of messages delivered from the next item. In commit order, the messages of a commit marker are those
+    /// of its whole transaction.
     pub skip: u64,
 }
 
@@ -254,6 +259,7 @@ impl Reader {
             // If frames are already queued, this read was for markers. Its frames join the queue only if they directly
             // follow it and the queue is not full. Otherwise they are read again when the cursor reaches them.
             if let Some((last_queued, ..)) = self.frames.back() {
+                // The read began at `scanned_to`, so this tests that no frame lies between the queue and the read.
                 should_queue = last_queued.next() == ahead.scanned_to() && self.queued_bytes < self.max_queued_bytes;
             }
             ahead.scan_for_markers(at, &frames)?;

@@ -3,6 +3,10 @@
 //! A frame is a batch of items that is appended atomically to a lane: the frames of one client or named consumer. A
 //! transaction is stored as chunks of messages ([`Data`]), a prepare record ([`Prepared`]), and a commit or abort
 //! marker ([`TxnMarker`]).
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Each process that takes a client
+//! over gets a higher *epoch*, which fences the earlier ones. A *named consumer* records its progress in the log, so
+//! that its unread messages are kept.
 
 use std::fmt;
 
@@ -112,7 +116,8 @@ pub struct Prepared {
 
 impl Prepared {
     /// Returns the positions of the transaction's frames in ascending order. The last is `record_at`, the position of
-    /// this record. Returns `None` if the positions do not ascend, which means that the record is damaged.
+    /// this record. Returns `None` if the positions do not ascend, which means that the record is damaged. Unlike the
+    /// field `frames`, the result has absolute positions.
     pub fn frames(&self, record_at: Position) -> Option<Vec<Position>> {
         let mut at = 0_u64;
         let mut frames = Vec::with_capacity(self.frames.len() + 1);

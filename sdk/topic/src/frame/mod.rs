@@ -11,6 +11,10 @@
 //! - `writer` and `counter` identify the frame, so that its writer can find it after a lost response.
 //! - `after` is the position of the lane's previous frame, or 0 if there is none.
 //! - `checkpoint` is the position of the lane's newest earlier snapshot, or 0 if there is none.
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. A *snapshot* is an item that
+//! stores the lane's state, so that recovery need not replay the whole lane. The public names call it a checkpoint. A
+//! consumer's lane records how far it has read (`Item::Seen`), or that it was unregistered (`Item::Gone`).
 
 mod item;
 #[cfg(test)]

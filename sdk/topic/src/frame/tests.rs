@@ -1,4 +1,8 @@
 //! Pins the stored bytes of frames and items, and checks that malformed frames are rejected.
+//!
+//! A *frame* is a batch of items that is appended to a topic's log atomically: a 45-byte header, the items, and a
+//! CRC-32. An item is a kind byte followed by its fields in postcard format. Integers in items are varints, so 300 is
+//! `ac02`.
 
 use std::fmt::Write as _;
 
@@ -28,6 +32,8 @@ fn place(at: u64, item: u32) -> Place {
 
 /// Returns an item of each kind with its stored bytes in hex. These bytes must never change.
 fn golden_items() -> Vec<(Item, &'static str)> {
+    // Build the state for the snapshot item (`Item::Checkpoint`): one prepared transaction, a fence at epoch 3, and a
+    // log that is trimmed below position 7.
     let mut state = LaneState::default();
     state.apply_change(place(300, 1), StateChange::Data(txn_id(), Epoch::new(2)));
     state.apply_change(place(301, 0), StateChange::Prepared(txn_id()));
@@ -79,6 +85,7 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
     };
     let bytes = frame.encode();
     let golden: String = golden_items().into_iter().map(|(_, golden)| golden).collect();
+    // The version, the writer's id, the counter (258), `after` (78), `checkpoint` (77) and the item count (9).
     let header = "010102030405060708090a0b0c0d0e0f100000000000000102000000000000004e000000000000004d00000009";
     let text = hex(&bytes);
     assert_eq!(text[..text.len() - 8], format!("{header}{golden}"));
@@ -114,6 +121,8 @@ fn truncated_corrupted_or_newer_frame_is_rejected() {
 
 #[test]
 fn prepare_record_with_non_ascending_frames_is_invalid() {
+    // A prepare record lists its transaction's frames as distances, so `[4, 5]` means positions 4 and 9. The record's
+    // own position, 10, is added last. The positions must strictly ascend.
     let decode = |frames| Prepared { txn_id: txn_id(), chunks: 1, messages: 1, frames }.frames(Position::new(10));
     let positions = |numbers: &[u64]| Some(numbers.iter().copied().map(Position::new).collect::<Vec<_>>());
     assert_eq!((decode(vec![]), decode(vec![4, 5])), (positions(&[10]), positions(&[4, 9, 10])));

@@ -2,6 +2,9 @@
 //!
 //! Each item is small enough for a frame, the unit that the log appends atomically. A [`Chunk`] holds messages of a
 //! transaction, and a [`Batch`] holds messages without one.
+//!
+//! The *transaction buffer* appends these items to a topic's log. An *epoch* identifies the writing process, so that
+//! the buffer can reject a writer that was replaced.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -127,6 +130,7 @@ impl Limits {
     /// # Errors
     /// The message does not fit in an item.
     pub fn check(&self, message: &Message) -> Result<(), TooLarge> {
+        // Add a copy to an empty, temporary item, only to run the size check in `push`.
         PendingMessages::default().push(message.clone(), self).map(drop)
     }
 }

@@ -3,6 +3,11 @@
 //! The view has the lane's state up to the newest frame that the buffer has read or appended. It may be stale, because
 //! other processes also append to the lane. It also has two things that no snapshot stores: the recent outcomes, and
 //! the *open* transactions, which were begun through this buffer and still accept messages.
+//!
+//! A *frame* is a batch of items that is appended atomically. A transaction's items are its *chunks* of messages, a
+//! *prepare record* that lists their frames, and a commit or abort *marker*. The transaction is *ongoing* from its
+//! first chunk until its marker. Unlike being open, that is recorded in the log. A *snapshot* is an item that stores
+//! the lane's state for recovery. Field names call it a checkpoint.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,7 +38,7 @@ pub(crate) struct LaneView {
     bytes_since_snapshot: u64,
     recent_outcomes: RecentOutcomes,
     /// Transactions whose marker ended nothing, typically because the abort came before the first chunk. Their writer
-    /// may still send a late `Begin`, which must be rejected.
+    /// may still send a late `Begin`, which must be rejected. Only the ids in this map are used, not the outcomes.
     aborted_before_data: RecentOutcomes,
     open_txns: BTreeMap<TxnId, OpenTxn>,
 }

@@ -1,6 +1,10 @@
 //! The size limits of a lane, derived from the largest frame that its log accepts.
 //!
 //! A frame is a batch of items that is appended atomically. A lane is the frames of one client or named consumer.
+//!
+//! A *snapshot* is an item that stores the lane's state for recovery, including every *ongoing* transaction: one that
+//! has messages but no commit or abort marker yet. The field names call a snapshot a checkpoint. A *prepare record* is
+//! an item that lists the frames of one transaction.
 
 /// The size limits of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

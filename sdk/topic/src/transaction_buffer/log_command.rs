@@ -2,6 +2,9 @@
 //!
 //! The buffer does no I/O, so its caller executes each command. A command concerns the buffer's own lane: the frames
 //! (atomically appended batches) of one client or named consumer.
+//!
+//! The *transaction buffer* batches a writer's messages and its commit and abort markers into frames. Reads may come
+//! from a lagging replica, so each append is conditional on the last frame that the buffer has seen.
 
 use bytes::Bytes;
 

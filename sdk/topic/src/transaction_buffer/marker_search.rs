@@ -3,6 +3,11 @@
 //! The buffer remembers only recent outcomes. For an older transaction, `validate.rs` starts this search at the prepare
 //! record. The commit request stays at the front of the queue while the buffer reads its lane (its client's frames). If
 //! the search reaches the lane's last frame without finding a marker, `validate.rs` handles the request again.
+//!
+//! A commit is repeated if its sender crashed or lost the response. A *frame* is a batch of items that is appended
+//! atomically. The *prepare record* is the item that follows a transaction's last message, so the marker (`Item::End`)
+//! can only come after it. A *refresh* reads the log's bounds and the lane's newest frames again, and `Phase::Stale`
+//! requests one. A *trim* removes the beginning of the log.
 
 use bytes::Bytes;
 use ratified_protocol::{Outcome, TxnId};

@@ -12,6 +12,11 @@
 //! 5. Append. The caller appends the frame, on condition that the lane's last frame is unchanged (`log_command.rs`).
 //! 6. Respond. The buffer applies the frame to its view and returns the responses. After a conflict or a lost
 //!    response it continues at step 2 instead.
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. A transaction's items are its
+//! chunks, a *prepare record* that lists their frames, and a commit or abort *marker*. A transaction is *open* while
+//! this buffer accepts its chunks. A *snapshot* is an item that stores the lane's state, so that a replay can start
+//! there. A *trim* removes the beginning of the log.
 
 mod chunk;
 mod lane_view;
@@ -256,6 +261,7 @@ impl Buffer {
                 }
                 Ok(Resume::Later)
             }
+            // A read failed temporarily. The phase is unchanged, so the next command repeats that read.
             LogResponse::Unread => Ok(Resume::Later),
         }
     }
@@ -284,6 +290,8 @@ impl Buffer {
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,
                     // The commit appended a snapshot instead of a marker, to confirm that the transaction is missing.
+                    // That conditional append succeeded, so the view was complete and no stale read had hidden the
+                    // transaction.
                     _ => LaneResponse::Refused(Rejection::Lost),
                 },
                 _ => LaneResponse::Done,

@@ -3,6 +3,10 @@
 //! A request starts as a [`QueuedRequest`]. Once it is validated, its item joins the [`NextFrame`]. The finished frame
 //! is an [`InFlightFrame`] until the buffer knows whether the log has appended it to the lane (the frames of one client
 //! or named consumer).
+//!
+//! The items are a transaction's *chunks* of messages, its *prepare record*, its commit or abort *marker*, a *fence*
+//! that rejects writers with an older epoch, and a *snapshot* of the lane's state (`Item::Checkpoint`). The buffer
+//! validates requests against its cached *view* of the lane, and a *refresh* updates that view from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,6 +7,11 @@
 //!    last frame that it has seen. If a trim has removed frames in between, discard the view and start again.
 //! 3. Resolve the frame in flight, if there is one. If the replay found it, it was appended. If another frame took its
 //!    place, its requests are validated again. Otherwise it is resent unchanged.
+//!
+//! The *view* is the buffer's cached state of the lane. Each frame points to the lane's previous frame (`after`) and to
+//! its newest *snapshot* (`checkpoint`), an item that stores the lane's state. The *frame in flight* is the buffer's
+//! own frame whose append is unconfirmed. That append succeeds only if the lane's head is still the frame's `after`. A
+//! *trim* removes the beginning of the log. `Resume::Later` makes the caller back off before the next command.
 
 use bytes::Bytes;
 
@@ -178,7 +183,8 @@ impl Buffer {
         self.phase = Phase::Stale;
         let Some(in_flight) = self.in_flight.take() else { return };
         for queued in in_flight.requests.into_iter().rev() {
-            // The frame may have been appended and trimmed. A retry could duplicate messages without a transaction.
+            // The frame may have been appended and trimmed. Messages without a transaction (`Plain`) would be
+            // duplicated by a retry, so they fail. Other requests are safe to validate again.
             if matches!(queued.request, LaneRequest::Plain(_)) {
                 self.responses.push((queued.id, LaneResponse::Refused(Rejection::Unknown)));
             } else {

@@ -3,6 +3,12 @@
 //! A request goes to one lane: the frames (atomically appended batches) of one client or named consumer. A writer sends
 //! `Begin`, `Data` for each chunk of messages, and `Prepare`. After the coordinator's decision, any process sends
 //! `Commit` or `Abort`. A client's *owner* is the process with its newest epoch.
+//!
+//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Each process that takes it over
+//! gets a higher *epoch*, and *fences* the older ones. A *prepare record* lists the frames of a transaction, and a
+//! *marker* records its commit or abort. A *trim* removes the beginning of the log. A *snapshot* is an item that stores
+//! the lane's state. A transaction's *handle* is the data that its writer saves in order to commit it later, and
+//! contains its `StagedAt`.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;

@@ -4,6 +4,15 @@
 //! that is being filled. The view may be stale. That is safe for a request that appends: the append is conditional on
 //! the lane's last frame, and after a conflict the request is validated again. Some requests that append nothing, such
 //! as `List`, first wait for a *refresh*, which reads the frames that the view lacks.
+//!
+//! A *frame* is a batch of items that is appended atomically. A transaction's items are its *chunks* of messages
+//! (`Data`), a *prepare record* that lists their frames, and a commit or abort *marker* (`Item::End`). The transaction
+//! is *open* while this buffer accepts its chunks, and *ongoing* from its first chunk until its marker. A commit
+//! carries a `StagedAt`, the location of the prepare record.
+//!
+//! A client's *owner* is the process with its newest epoch. The lane's *fence* stores that epoch, and rejects older
+//! writers. A *snapshot* is an item that stores the lane's state. A *trim* removes the beginning of the log. A consumer
+//! records its progress with `Seen`, and unregisters with `Gone`.
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
@@ -82,6 +91,7 @@ impl Validator<'_> {
         if owner > epoch { Err(Rejection::Fenced(owner)) } else { Ok(()) }
     }
 
+    /// Clears the owner's epoch, so that a client can move to a coordinator whose epochs start again at 1.
     fn reset_fence(&self, queued: &QueuedRequest) -> Action {
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
@@ -194,7 +204,8 @@ impl Validator<'_> {
             None => {}
         }
         let prepared_at = staged.prepared.at;
-        // A trim never passes an ongoing transaction, so this one's decision was applied before the trim.
+        // A trim never passes an ongoing transaction, so this one's decision was applied before the trim. The
+        // coordinator decides only once, and this request is a commit, so that marker was a commit marker.
         if prepared_at < self.lane.state.trimmed_below() {
             return Action::Respond(LaneResponse::CommittedBefore);
         }
@@ -206,7 +217,8 @@ impl Validator<'_> {
         }
         let head = self.lane.head_position().unwrap_or_default();
         if head < prepared_at {
-            // The log's end is never stale, but the lane's last frame may come from a lagging replica.
+            // The log's end is never stale, but the lane's last frame may come from a lagging replica. If the whole log
+            // ends before the prepare record, that record is lost. Otherwise a later read may still return it.
             return if self.log_end <= prepared_at { reject(Rejection::Lost) } else { Action::Refresh };
         }
         match queued.searched_to {

@@ -4,6 +4,11 @@
 //! - A consumer in log order never passes a message of an ongoing transaction.
 //! - A transaction is committed at most once, and a committed one is never reported as lost.
 //! - At the end the log is well-formed, and no transaction is ongoing.
+//!
+//! The log consists of *frames*, which are batches of items. A transaction's messages are in `Item::Data` items, and it
+//! is *ongoing* until its commit or abort *marker* is written. A consumer in commit order receives whole transactions.
+//! A consumer in log order (`Order::Position`) receives each message at its own position. Each payload is a unique
+//! number.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Delivered, Frame, LaneResponse, Order, Rejection, frame::Item, invariants::Invariants};

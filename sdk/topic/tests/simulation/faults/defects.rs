@@ -2,6 +2,10 @@
 //!
 //! Each defect breaks one rule of the protocol, and so shows why that rule exists. The model injects them around the
 //! code under test, mostly by changing or misplacing frames (the log's batches of items).
+//!
+//! A transaction ends with a commit or abort *marker* (`Item::End`), and is *ongoing* until then. A *snapshot*
+//! (`Item::Checkpoint`) stores a writer's state before its frame, so it must be that frame's first item. A *trim*
+//! removes the beginning of the log. Each append is conditional on the last frame that its writer has seen.
 
 use bytes::Bytes;
 use ratified_protocol::Outcome;

@@ -2,6 +2,11 @@
 //!
 //! A read may be stale or fail. An append may be lost, delayed or rejected, or may lose its response. This file also
 //! injects the seeded defects that concern appends (`defects.rs`).
+//!
+//! A *frame* is a batch of items that is appended atomically, and a *lane* is the frames of one client or consumer. An
+//! append succeeds only if the lane's last frame is at `after`. `Command::Look` reads the log's bounds and the lane's
+//! last frame. `LogResponse::Unread` is a failed read, and `LogResponse::Unknown` is an append without a response. A
+//! read sees only the frames before `replica_end`.
 
 use bytes::Bytes;
 use ratified_topic::{Command, Frame, LaneName, LogResponse, Position, frame::Item};

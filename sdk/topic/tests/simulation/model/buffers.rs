@@ -1,6 +1,9 @@
 //! The transaction buffers of a simulated process: one for each lane (a client's or consumer's frames) it writes.
 //!
 //! Executing a command on the log and handling its response are separate steps, so other processes can run in between.
+//!
+//! A *transaction buffer* is the code under test. It takes requests, such as a write or a commit, and returns commands
+//! for the log, which read or append *frames* (batches of items).
 
 use std::collections::BTreeMap;
 

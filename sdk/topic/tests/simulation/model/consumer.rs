@@ -2,6 +2,11 @@
 //!
 //! It saves its cursor atomically with the messages that it has received, and a crash rolls back to that save. It also
 //! records the saved position in the log, so that trims keep the messages that it still needs.
+//!
+//! The log consists of *frames* (batches of items), and a *trim* removes its beginning. The consumer records its
+//! position by sending `LaneRequest::Seen` to its *lane*, its own sequence of frames. In log order (`Order::Position`),
+//! the reader must stop at the first message of an undecided transaction: the *max read position*. A `Defect` is a
+//! deliberate bug that the simulation must detect.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Cursor, LaneName, LaneRequest, LaneResponse, Next, Order, Position, Reader, RequestId};
@@ -99,6 +104,7 @@ impl Consumer {
                 }
             }
             Next::Read(from) => {
+                // Read at most 5 frames, from a replica that has only those before `replica_end`.
                 let mut frames = log.read(from, replica_end, 5);
                 if self.defect == Some(Defect::SkipsMissingFrame) && replica_end < log.end() && frames.len() > 1 {
                     frames.remove(0);
@@ -127,5 +133,6 @@ impl Consumer {
 
 fn new_reader(order: Order, has_small_read_ahead: bool, cursor: Cursor) -> Reader {
     let reader = Reader::new(order, cursor);
+    // The small limits are 3 commit or abort markers, and 500 bytes of frames.
     if has_small_read_ahead { reader.read_ahead_limits(3, 500) } else { reader }
 }

@@ -2,6 +2,10 @@
 //!
 //! It records the state and the messages of every transaction. The checks in `invariants.rs` compare the messages that
 //! consumers receive with these records.
+//!
+//! A *client* is a named writer, identified here by an index. Each process that takes it over becomes its *owner*, with
+//! a higher *epoch* that fences the earlier ones. A `StagedAt` is the location of a prepared transaction in the log. A
+//! decision is *applied* once the log has its commit or abort *marker*.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,11 @@
 //!    lane's ongoing transactions.
 //! 2. It writes and prepares one transaction after another. It stops if a write fails or is rejected.
 //! 3. At any time, it may append the commit or abort marker for a decided transaction of any client.
+//!
+//! A *frame* is a batch of items that is appended atomically. The process sends its requests to *transaction buffers*,
+//! the code under test, which append the frames. A transaction is *ongoing* while the lane has its messages but no
+//! marker. A `StagedAt` is the location of a prepared transaction. A `Defect` is a deliberate bug that the simulation
+//! must detect.
 
 use std::collections::BTreeMap;
 
@@ -76,6 +81,7 @@ impl Owner {
         self.pending_requests.insert(request_id, purpose);
     }
 
+    /// Returns whether the process has finished step 1.
     pub(crate) fn is_open(&self) -> bool {
         !matches!(self.phase, Phase::Opening)
     }

@@ -1,6 +1,12 @@
 //! A simulated process that trims the log once, as far as the consumers and the ongoing transactions allow.
 //!
 //! It executes the steps of a [`Trim`], and injects the seeded defects that concern trimming.
+//!
+//! A *trim* removes the log's oldest *frames* (batches of items). It first proposes a position to each *lane*, the
+//! frames of one client or consumer (`TrimStep::Ask`). The lane accepts and records it in a snapshot (`Trimmable`), or
+//! names an earlier position that it needs (`NeededFrom`). The trim then scans for unread commit markers
+//! (`TrimStep::Read`), and returns the final position (`TrimStep::Cut`). A *seeded defect* is a deliberate bug that the
+//! simulation must detect.
 
 use ratified_topic::{
     Frame, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep, frame::Item,
