@@ -126,7 +126,7 @@ async fn a_token_is_rotated_without_a_failed_call() {
     tokens.write();
     let known = api(&world, Credential::token_file(&next));
     while known.version().await.is_err() {
-        reloader.look();
+        reloader.reload();
         open(&job, &client).await.unwrap();
     }
     fs::rename(&next, &file).unwrap();
@@ -134,7 +134,7 @@ async fn a_token_is_rotated_without_a_failed_call() {
     tokens.write();
     let removed = || api(&world, Credential::token(old.clone()));
     while removed().version().await.is_ok() {
-        reloader.look();
+        reloader.reload();
         open(&job, &client).await.unwrap();
     }
     open(&job, &client).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_job_authenticates_by_certificate_and_reloads_a_new_one_and_a_new_auth
     next.write(&ca);
     let renewed = api(Tls::default().only_ca(&ca).identity(&job.certificate, &job.key));
     while open(&renewed, &client).await.is_err() {
-        world.coordinator.as_ref().unwrap().reloader().look();
+        world.coordinator.as_ref().unwrap().reloader().reload();
     }
     while open(&running, &client).await.is_err() {}
 }
@@ -224,13 +224,13 @@ async fn a_token_that_has_worked_is_retried_until_it_works_again() {
 
     fs::write(tokens.file(), without).unwrap();
     while unused().version().await.is_ok() {
-        reloader.look();
+        reloader.reload();
     }
     let restore = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
         tokens.write();
         while unused().version().await.is_err() {
-            reloader.look();
+            reloader.reload();
         }
     };
     tokio::join!(open(&job, &client), restore).0.unwrap();
