@@ -218,11 +218,10 @@ impl<S: TwoPhaseSink> Shared<S> {
         self.publish_pending_count(by_id);
     }
 
-    /// Releases the lock, and then publishes the number of joined transactions.
+    /// Publishes the number of joined transactions, and then releases the lock, so that counts arrive in order.
     fn publish_pending_count(&self, by_id: MutexGuard<'_, BTreeMap<TxnId, Arc<JoinedTxn<S>>>>) {
-        let pending = by_id.len();
+        self.progress.send_modify(|progress| progress.pending = by_id.len());
         drop(by_id);
-        self.progress.send_modify(|progress| progress.pending = pending);
     }
 
     /// Saves the identity of the coordinator's store in the pending store, if it has changed. The next process with
