@@ -123,7 +123,7 @@ async fn clean_up(world: Rc<World>, unneeded_participants: Vec<String>) {
     retire_participants(&world, unneeded_participants).await;
     while !world.have_jobs_ended() {
         // One reinstatement is not enough, because a delayed request to retire `p0` may still arrive.
-        let reinstate = action_request(Act::Reinstate(participant_name("p0")));
+        let reinstate = action_request(OperatorAction::Reinstate(participant_name("p0")));
         let _ = world.call_with_retries(&reinstate, None).await;
         world.sleep(200).await;
     }

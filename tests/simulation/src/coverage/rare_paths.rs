@@ -64,7 +64,7 @@ fn count_txn_change(
         }
     }
     let was_decided = old_state.is_some_and(|state| state.outcome().is_some());
-    if was_decided && matches!(calls::operator_action(input), Some(Act::Retire(_))) {
+    if was_decided && matches!(calls::operator_action(input), Some(OperatorAction::Retire(_))) {
         probes.hit(Probe::RetiredPending);
     }
 }
