@@ -64,6 +64,7 @@ pub fn run(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
 fn simulate(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let mut rng = Rng::new(seed);
     let world = WorldState::new(Rng::new(rng.next_u64()), defect, JobVariant::draw(&mut rng), verbose);
+    // Turmoil simulates the hosts, the network between them and tokio's clock.
     let mut sim = Builder::new()
         .rng_seed(rng.next_u64())
         .tick_duration(Duration::from_millis(TICK_MS))

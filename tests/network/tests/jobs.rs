@@ -2,6 +2,10 @@
 //!
 //! `job-seeds.txt` lists regression seeds, which once found a bug. Each entry has patterns for the trace lines that
 //! prove that the seed still reaches the bug's scenario.
+//!
+//! The job simulation runs whole jobs through random faults, and compares their output with a model. Each seed has a
+//! set of *choices*: properties of the job, and kinds of event such as a failover. A run of many seeds, a *campaign*,
+//! must cover every pair of compatible choices.
 
 use std::process::Command;
 
@@ -51,6 +55,7 @@ fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
 fn regression_seeds_still_reach_their_scenario_and_pass() {
     for entry in include_str!("../job-seeds.txt").split("\n\n").filter(|entry| !entry.starts_with('#')) {
         let lines: Vec<_> = entry.lines().collect();
+        // An entry is a line that names the rule under test, a line of replay arguments, and then the patterns.
         let [rule, arguments, patterns @ ..] = &lines[..] else { panic!("incomplete entry: {entry}") };
         let ["--trace", seed, "--choices", choices] = arguments.split(' ').collect::<Vec<_>>()[..] else {
             panic!("not replay arguments: {arguments}")

@@ -1,6 +1,8 @@
 //! Runs the simulation on the regression seeds in `seeds.txt`, and on fresh seeds derived from the current time.
 //!
 //! Also checks the simulation itself: it reaches every rare path, is deterministic, and notices a broken disk.
+//!
+//! A *campaign* is a run of many seeds. A *probe* counts how often one rare path was taken.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

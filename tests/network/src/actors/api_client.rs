@@ -3,6 +3,10 @@
 //! It ends its transactions in every possible way: by commit or abort, with or without a prepare, near a timeout, with
 //! two racing requests, and after a crash. The hosts `p-0` and `p-1` are the transactions' participants, which poll for
 //! the decisions. The client checks nothing itself: `invariants/responses.rs` checks each response that it receives.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must apply and acknowledge a transaction's outcome before the transaction finishes.
+//! The *oracle* records all responses, to detect contradictions. In the trace, this client is called `ledger`.
 
 use std::time::Duration;
 
@@ -63,6 +67,7 @@ async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     let coordinator = coordinator_api(world, host);
     let client: ClientName = CLIENT.parse().expect("a name");
     let create = !world.api_client().has_opened;
+    // The incarnation is a random id that lets the coordinator tell a retry of this `open` from a new owner.
     let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
     let epoch = coordinator.open(&client, &request).await?.epoch;
     world.api_client().has_opened = true;
@@ -115,6 +120,7 @@ impl Session {
         self.world.api_client().txns.push(RecordedTxn { id, is_finished: false });
         let plan = self.world.random_below(9);
         self.world.trace(format!("ledger {} plan {plan}", self.world.short_id(id)));
+        // Plan 8 sends a single batch request. Plans 0 to 7 are the arms of the `match` below.
         if plan == 8 {
             return self.run_as_one_batch(id).await;
         }
@@ -199,6 +205,7 @@ impl Session {
             BatchOp::Get,
         ];
         let items: Vec<_> = ops.into_iter().map(|op| BatchItem { txn_id: id, op }).collect();
+        // `true` makes the batch ordered.
         self.coordinator.batch(&self.client, &BatchRequest::new(&items, true)).await.map(drop)
     }
 }

@@ -8,6 +8,9 @@
 //! - It starts no attempt while an older one may still be opening. The attempt that opens last owns the sink, so a
 //!   superseded one could abort transactions that were prepared for a checkpoint which it does not know.
 //!   [`SeededDefect::SupersededAttemptOpens`] breaks this rule.
+//!
+//! A *zombie* is a worker that keeps running after its attempt has failed. `world` is the state that all simulated
+//! hosts share. `world.placement(JOB)` is the host on which the job should run, and a failover changes it.
 
 use std::time::Duration;
 
@@ -147,6 +150,8 @@ fn sink_name() -> SinkName {
     JOB.parse().expect("a name")
 }
 
+/// Configures one worker's sink. `pending` is the local disk on which it records its unfinished transactions, and
+/// `on_point` is a hook that may crash the host between two steps of a commit.
 fn sink_builder(
     world: &World,
     host: Host,

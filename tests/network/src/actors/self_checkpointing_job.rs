@@ -2,6 +2,9 @@
 //!
 //! It runs on the host where it is placed. After a failover the old host keeps running too, until the coordinator
 //! fences it. Depending on the seed, the job uses `Job::named` with dead letters, or the lower-level `Job::new`.
+//!
+//! `Job::named` is supervised: it restarts itself after a temporary error. `Job::new` is *unsupervised*, and returns
+//! the error. The trace and the host names call this job `split`.
 
 use std::time::Duration;
 
@@ -107,6 +110,8 @@ async fn run_unsupervised(world: &World, host: Host, is_first_start: bool, sourc
     Ok(job.run().await?.position)
 }
 
+/// Configures the job's sink. `pending` is the local disk on which it records its unfinished transactions, and
+/// `on_point` is a hook that may crash the host between two steps of a commit.
 fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_first_start: bool) -> JobSinkBuilder<S> {
     options
         .pending(PendingDisk { world: world.clone(), host })
@@ -123,6 +128,7 @@ fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_f
 /// Traces the error of an attempt, and records a violation if no injected fault can explain it.
 fn check_error(world: &World, host: Host, was_first_start: bool, error: &JobError) {
     world.trace(format!("{host} fails: {}", error_for_trace(error)));
+    // A first start may create the job's client at the coordinator. After that, the coordinator must know it.
     let is_violation = match error {
         JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first_start,
         JobError::Runtime(error) => is_unexpected(error),

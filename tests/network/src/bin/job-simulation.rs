@@ -1,4 +1,8 @@
 //! Runs seeds of the job simulation, each in a process of its own.
+//!
+//! The job simulation (`src/job/`) runs a whole job through random faults, and compares its output with a model. Each
+//! seed draws a set of *choices*: properties of the job, and kinds of event such as a failover. A *campaign* runs many
+//! seeds. It uses pairwise coverage: it fails unless every two compatible choices have occurred together in some seed.
 
 use std::{
     collections::BTreeMap,
@@ -74,6 +78,7 @@ struct Case {
 }
 
 impl Args {
+    /// Returns the seed with its choices, or `None` if the flags allow no complete set of choices.
     fn case(&self, seed: u64) -> Option<Case> {
         let choices = if self.choices.is_empty() {
             choices::draw(seed, &self.with, &self.without)?
@@ -132,7 +137,8 @@ fn trace(case: Case, args: &Args) -> bool {
         // Without a subscriber, a job prints its warnings.
         tracing_subscriber::fmt().with_max_level(LevelFilter::OFF).init();
     }
-    // The main thread may already have drawn the keys of its hash maps.
+    // The run needs a new thread. std draws the keys of its hash maps once per thread, and the main thread may already
+    // have drawn them from real randomness instead of the seed.
     let thread =
         thread::Builder::new().stack_size(16 << 20).spawn(move || job::run(case.seed, case.choices, is_verbose));
     let outcome = thread.expect("a thread").join().expect("no panic");
@@ -238,6 +244,7 @@ impl Tally {
         }
     }
 
+    /// Returns the lowest number of seeds in which any pair has occurred, and the pairs with that number.
     fn rarest(&self) -> (u64, Vec<(Choice, Choice)>) {
         let fewest = self.pairs.values().copied().min().unwrap_or(0);
         (fewest, self.pairs.iter().filter(|(_, count)| **count == fewest).map(|(pair, _)| *pair).collect())

@@ -135,6 +135,7 @@ impl Chaos {
                 "answers silenced"
             }
             7 => {
+                // A held link buffers its messages, and delivers them when it is released.
                 sim.hold(host, COORDINATOR);
                 "links held"
             }
@@ -155,6 +156,7 @@ impl Chaos {
                 return;
             }
             _ => {
+                // The coordinator's disk starts to fail after up to five more operations.
                 self.world.disk().successes_before_failure = Some(self.rng.below(6));
                 self.world.count("disk failures");
                 return;

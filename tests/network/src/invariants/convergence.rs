@@ -26,6 +26,8 @@ pub fn check_final_state(world: &World) {
     if !visible.iter().copied().eq(0..RECORDS) {
         world.record_violation(format!("of {} are visible {visible:?}", engine_job::JOB));
     }
+    // In the message, `split` is the self-checkpointing job, `ledger` is the API client, and "live" lists the
+    // unfinished transactions.
     if !has_converged(world) {
         let done_flags =
             (world.self_checkpointing_job().is_done, world.engine_job().is_done, world.api_client().is_done);

@@ -180,6 +180,7 @@ impl SentRequest {
         if let Some(key) = &self.key {
             oracle.begun.insert(key.clone());
         }
+        // `lastCommitted` names the client's last committed transaction, so it also reports an outcome.
         if let Some(id) = body["lastCommitted"]["txnId"].as_str().and_then(|id| id.parse().ok()) {
             oracle.record_outcome((client.clone(), id), Outcome::Committed)?;
         }

@@ -3,6 +3,10 @@
 //! - The SDK commits or aborts a transaction in the sink only after the coordinator has reported that outcome.
 //! - The sink never receives both outcomes of a transaction.
 //! - The sink publishes no record twice, and none that a zombie worker wrote.
+//!
+//! The *oracle* records every outcome that the coordinator has reported. A *zombie* is a worker that keeps running
+//! after its attempt has failed. It writes only offsets beyond the end of the source, which is how its records are
+//! recognized.
 
 use std::collections::BTreeSet;
 
@@ -31,6 +35,7 @@ impl SinkHooks {
         if self.is_committed(txn) {
             world.count("commits repeated");
         }
+        // This deliberate bug publishes a retried commit's records again. `check_visible` must detect that.
         if world.defect == SeededDefect::CommitsTwice {
             self.state().memory.with_contents(|contents| {
                 let earlier = contents.committed.iter().find(|(known, _)| *known == txn_key(txn)).cloned();

@@ -3,6 +3,11 @@
 //! The real coordinator's writer applies requests and syncs them in batches, on two threads. The `Writer` in this file
 //! does the same with tasks, on the simulated clock and disk. It also runs the sweeps, which are the periodic scans for
 //! timeouts and expired outcomes.
+//!
+//! To *load* is to rebuild the coordinator's state from its store at startup. The `Pipeline` is the real group commit.
+//! It applies each request, and *releases* the response once the changes behind it are synced. A `Ticket` identifies a
+//! request in the pipeline, and to *seal* a batch is to close it for writing. A *turn* is one iteration of the writer's
+//! loop.
 
 use std::{
     collections::BTreeMap,
@@ -85,11 +90,13 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
     let clock =
         Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), earlier_uptime_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
+    // The nonce identifies this load, and the cluster id identifies a new store. Both are random in production.
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
     let drawn = RandomIds { cluster_id: Uuid::from_bytes([7; 16]), nonce };
     match load(&mut disk, Limits::default(), BATCH_CAPACITY, clock.as_ref(), drawn) {
         Ok(loaded) => {
             world.trace(format!("coordinator load {}", loaded.history.store_id().max_load_count()));
+            // The queue holds at most 100 requests and 1 MiB.
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
             frontend.open(inbox.clone(), loaded.history);
             let sweeps = Sweeps::new(SWEEP_PERIODS, clock.now().uptime);
@@ -137,6 +144,7 @@ async fn serve_http(listener: turmoil::net::TcpListener, router: Router) {
 struct Writer {
     world: World,
     pipeline: Pipeline,
+    /// The proof of store ownership that each write carries.
     claim: Claim,
     inbox: Arc<Inbox>,
     sweeps: Sweeps,
@@ -173,6 +181,7 @@ impl Writer {
             if capacity.requests > 0 {
                 let deadline = self.pipeline.machine().next_deadline();
                 for sweep in self.sweeps.take_due(turn.sweep_at.uptime, deadline) {
+                    // The last argument is the size of the request body, which a sweep does not have.
                     self.pipeline.step(turn.sweep_at, Input::Sweep(sweep), 0)?;
                 }
             }

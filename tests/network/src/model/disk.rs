@@ -5,6 +5,9 @@
 //!   rewrote it while loading.
 //! - When a compaction finishes, the disk deletes all batches from before its start. A record that the compaction
 //!   missed is then lost.
+//!
+//! A *load* reads the whole store when the coordinator starts. A *compaction* writes every current record again in new
+//! batches, so that the older ones can be deleted. The *tail* is the batches that are written but not yet durable.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -50,6 +53,7 @@ impl DiskState {
         let synced_count = self.tail.iter().take_while(|written| written.is_synced).count();
         for TailBatch { batch, .. } in self.tail.drain(..synced_count) {
             apply(&mut self.durable, &batch);
+            // Only the batch that finishes a compaction has this field. It is the number of the first batch to keep.
             let compacted_since = batch.rewritten_since;
             self.durable_batches.push(batch);
             if let Some(first_kept) = compacted_since {

@@ -2,6 +2,10 @@
 //! a restarted job can finish it.
 //!
 //! Only `begin` and `begin_at_least_once` sync. A crash may undo all later changes, or lose the host's whole disk.
+//!
+//! The SDK calls this record the *pending log*. Besides the ids, it holds each transaction's *handle*, which is the
+//! data that the sink needs to finish it (`attach`). It also holds the identity of the coordinator's store
+//! (`note_store`), so that a job notices a replaced store.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,7 +36,7 @@ pub struct PendingDisk {
     pub host: Host,
 }
 
-/// A handle to one entry of [`PendingDisks`].
+/// An open pending log. It refers to one entry of [`PendingDisks`].
 struct OpenLog {
     world: World,
     key: (Host, ClientName),

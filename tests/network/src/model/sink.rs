@@ -71,6 +71,7 @@ impl MemoryHooks<Record> for SinkHooks {
         world.sleep_up_to(MAX_DELAY_MS).await;
         if world.draw_fault_one_in(25) {
             world.count("sink failures");
+            // A determinate error says that the call had no effect. An indeterminate one leaves that open.
             return Err(if world.random_below(2) == 0 {
                 SinkError::determinate("not now")
             } else {
@@ -116,6 +117,8 @@ impl MemoryHooks<Record> for SinkHooks {
 
 impl SinkHooks {
     fn into_sink(self) -> MemorySink<Record> {
+        // The clone shares its contents with the original. This sink stores no claims, which are the keys with which a
+        // job marks a destination as its own.
         self.state().memory.clone().store_claims(false).hooks(self)
     }
 

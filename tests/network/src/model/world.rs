@@ -78,6 +78,7 @@ pub type World = Arc<WorldState>;
 impl WorldState {
     /// Creates the state at time 0.
     pub fn new(rng: Rng, defect: SeededDefect, job_variant: JobVariant, verbose: bool) -> World {
+        // `split` is the self-checkpointing job. Each job has the hosts `-a` and `-b`, and starts on the first.
         let placement = BTreeMap::from([("split", "split-a"), ("engine", "engine-a")]);
         Arc::new(Self {
             defect,

@@ -24,6 +24,7 @@ pub fn start(world: &Rc<World>, history: &Rc<SharedHistory>) {
 async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
     while !world.is_healed.get() {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 15, 70]));
+        // This long poll returns the checks that are due. `most` is their maximum number.
         let request = Request::Checks { group: participant_name(GROUP), most: Some(3), wait_ms };
         if let Some(Answer::Checks(due)) = world.call_with_timeout(&request, wait_ms + 60).await {
             for check in due.checks {
@@ -46,5 +47,6 @@ async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
 fn random_check_response(world: &World, check_number: u64) -> TxnCall {
     use Verdict::{Abort, Commit, Unknown};
     let answer = world.draw(|rng| *rng.pick(&[Unknown, Unknown, Unknown, Commit, Abort]));
+    // `by` would name the responding member for the log.
     TxnCall::Check(CheckRequest { group: participant_name(GROUP), answer, number: Some(check_number), by: None })
 }

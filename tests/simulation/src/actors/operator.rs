@@ -6,6 +6,12 @@
 //!
 //! While faults occur, the operator picks actions at random, even ones that harm a job ([`start`]). Afterwards it
 //! cleans up, so that every transaction can finish ([`start_cleanup`]).
+//!
+//! A *participant* is a system that must acknowledge a transaction's outcome. A *client* is a named writer, like a
+//! Kafka transactional id, and its *tombstone* keeps only enough to prevent the reuse of its epochs and ids.
+//!
+//! The simulation's names start with a letter for their kind: `p` for participants, `r` for fuzzing clients, `j` for
+//! jobs under a checkpointing engine, and `s` for jobs that take their own checkpoints.
 
 use std::rc::Rc;
 
@@ -74,7 +80,7 @@ async fn take_random_action(world: &Rc<World>) {
             world.call_once(&action_request(action)).await;
         }
         7 => {
-            // The operator usually forgets a random client, and sometimes a job's client.
+            // The operator usually forgets a fuzzing client, and sometimes a job's client.
             let name = world.draw(|rng| *rng.pick(&["r0", "r1", "r0", "r1", "j0.1", "s0.0"]));
             world.call_once(&action_request(OperatorAction::Forget(client_name(name)))).await;
         }

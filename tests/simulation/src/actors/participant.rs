@@ -92,7 +92,7 @@ async fn apply_and_acknowledge(world: &Rc<World>, participant: &Participant, key
         Some(Answer::Problem(problem)) if problem.retryable => false,
         // The transaction has finished and its outcome was removed, so it needs no acknowledgement.
         Some(Answer::Problem(problem)) if problem.code == Code::OutcomeExpired => true,
-        // The coordinator must accept an acknowledgement of the outcome that it has reported.
+        // The coordinator must accept ("take") an acknowledgement of the outcome that it has reported ("told").
         Some(Answer::Problem(problem)) => {
             world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {problem}"));
             false

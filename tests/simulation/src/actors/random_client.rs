@@ -2,6 +2,11 @@
 //!
 //! It checks no response itself: the oracle, the simulation's reference model, does that. Purely random requests would
 //! nearly all be rejected, so the random clients share a history, and usually reuse its ids and epochs.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must acknowledge a transaction's outcome. A *check-back* is the coordinator's
+//! request to a producer group for the outcome of a prepared transaction, as in RocketMQ. `rng.permille(n)` is true
+//! with a probability of n in 1,000.
 
 use std::{cell::RefCell, rc::Rc};
 
@@ -103,6 +108,7 @@ fn random_open(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Req
     let incarnation = if !used.is_empty() && rng.permille(400) {
         *rng.pick(&used)
     } else {
+        // The high bit keeps the id from being zero.
         let new = Incarnation::new(uuid::Uuid::from_u128(u128::from(rng.next()) | 1 << 120));
         used.push(new);
         new
@@ -182,6 +188,7 @@ fn random_begin(
     epoch: Option<Epoch>,
     participant_count: u64,
 ) -> BeginRequest {
+    // The multiplication hashes the id, so the same id seeds the same parameters.
     let seed = if rng.permille(50) { rng.next() } else { txn_number(id).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20 };
     let mut parameter_rng = Rng::new(seed);
     let count = parameter_rng.below(3);

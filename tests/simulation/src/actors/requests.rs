@@ -1,4 +1,7 @@
 //! Builds the ids, names and requests that actors send.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* is a system that must apply and acknowledge a transaction's outcome.
 
 use ratified_core::{Request, TxnCall};
 use ratified_protocol::{

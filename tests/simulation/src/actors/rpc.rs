@@ -52,8 +52,9 @@ impl World {
     /// Sends a request once, like [`World::call_once`], but with the given timeout.
     pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
         let call_id = self.expect_reply();
-        // Each start of the coordinator increments the store's load number. A reply must not carry a lower number than
-        // any actor had seen before the request was sent.
+        // `loads` counts how often a coordinator has started on this store, and each reply carries it. A reply must not
+        // carry a lower count than any actor had seen before the request was sent, because that would mean that the
+        // store was rolled back. A count of 0 marks a rejection by a coordinator that is starting, stopping or failing.
         let min_loads = self.max_loads_seen.get();
         self.send_request(call_id, request);
         let deadline = self.now() + timeout_ms;

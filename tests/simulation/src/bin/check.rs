@@ -2,6 +2,9 @@
 //! prints the number of states. Fails if a property is violated or an expected state is never reached.
 //!
 //! Usage: `check [QUEUED_STEPS CRASHES TICKS EVICTIONS]`. The four numbers replace the default bounds of the search.
+//!
+//! They bound the state changes that may queue behind an unsynced batch, the coordinator's crashes, the times that the
+//! clock advances past all deadlines, and the passes that remove old outcomes.
 
 use std::{process::ExitCode, time::Instant};
 

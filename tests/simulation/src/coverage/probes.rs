@@ -2,6 +2,16 @@
 //!
 //! A path that no seed reaches is untested, so `tests/seeded_simulation.rs` fails. The ids C0 to C18 are the
 //! coordinator's crash points in the repository's `tests/failure-cases.md`.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must acknowledge a transaction's outcome. When a transaction ends, the coordinator
+//! replaces its record with a *preserved outcome*, so that a retried commit gets the same result. Old outcomes are
+//! *evicted* by count or *expire* by age. `lastCommitted` is the client's greatest committed transaction, which the
+//! client's record keeps even after that outcome is removed.
+//!
+//! A *step* applies one request or sweep to the state machine, and a *sweep* is periodic work such as timeouts. A
+//! *load* reads the store at startup, and then writes a *load record*, which counts the starts. A *tombstone* is what
+//! remains of a forgotten client.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! The product has no probes of its own. These functions infer the path from the state machine's statistics, from a
 //! changed record, or from a response.
+//!
+//! A *probe* is the counter of one path, and `probes.rs` describes each. A *step* applies one input to the state
+//! machine: a request, or a *sweep* (periodic work such as timeouts). A *call* is the part of a request that addresses
+//! one transaction. A response is `replayed` if it repeats the result of an earlier call.
 
 use ratified_core::{Answer, Input, Key, OperatorAction, Record, Request, Stats, Success, Sweep};
 use ratified_protocol::{ClientName, Code, EndReason, Problem, Txn, TxnId, TxnState};
@@ -72,6 +76,7 @@ fn count_txn_change(
 fn count_client_change(probes: &mut Probes, input: &Input, before: Option<&Record>, after: Option<&Record>) {
     let Some(after) = as_client(after) else { return };
     let was_forgotten = as_client(before).is_some_and(|before| before.forgotten);
+    // A forgotten client keeps only a tombstone. Either an operator or the sweep for idle clients forgets it.
     if after.forgotten && !was_forgotten {
         let is_idle_sweep = matches!(input, Input::Sweep(Sweep::IdleClients));
         probes.hit(if is_idle_sweep { Probe::IdleClientForgotten } else { Probe::Forgotten });
@@ -145,6 +150,7 @@ fn count_successful_call(probes: &mut Probes, call: &Call<'_>, txn: &Txn) {
         Call::Check(_) if txn.replayed && txn.state == TxnState::Prepared => probes.hit(Probe::CheckRepeated),
         _ => {}
     }
+    // The outcome's own record is gone, so the coordinator knew the commit only as the client's last one.
     if txn.state == TxnState::Committed && !txn.preserved {
         probes.hit(Probe::LastCommittedAlone);
     }

@@ -2,6 +2,11 @@
 //!
 //! Each is a branch in this crate, guarded by [`SeededDefect::is`]. `faults.txt` records a seed that finds each. In a
 //! direct commit, the destination's own transaction decides the outcome, and a marker written in it proves the commit.
+//!
+//! The *writer* is the coordinator's group commit loop, and a *load* reads its store at startup. A *client* is a named
+//! writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the previous owner. An
+//! *incarnation* is the unique id of the process that opens it. A *participant* must acknowledge a transaction's
+//! outcome before the transaction ends.
 
 use super::{core_defect, core_defect::CoreDefect};
 
@@ -50,7 +55,7 @@ model_defects! {
     IncarnationPerHost,
     /// A snapshot omits transactions that are decided but not finished.
     SnapshotWithoutDecided,
-    /// The client: a snapshot lists only the newest transaction.
+    /// A snapshot lists only the newest transaction.
     SnapshotNewestOnly,
     /// A job sends its commit once, and continues reading even if no response arrives.
     CommitNotAwaited,

@@ -1,4 +1,8 @@
 //! Injects process and clock faults at random times, and stops all faults at the time `Mix::heal_at`.
+//!
+//! `Mix` is the run's random configuration. A *participant* is a system that must acknowledge the outcomes of its
+//! transactions, until an operator *retires* it. `p0` to `p3` name external participants, and `r0` and `r1` the fuzzing
+//! clients.
 
 use std::rc::Rc;
 

@@ -3,6 +3,9 @@
 //!
 //! Each seed enables a different subset of the faults ("swarm testing"). A run with every fault at once seldom makes
 //! enough progress to expose a bug.
+//!
+//! A *participant* is a system that must acknowledge the outcomes of its transactions. A *check-back* is the
+//! coordinator's request to a producer group for the outcome of a prepared transaction, as in RocketMQ.
 
 use ratified_coordinator::{Periods, writer::BatchCapacity};
 use ratified_core::Limits;
@@ -121,6 +124,7 @@ impl Mix {
             rewinds: rng.permille(300),
             prepared_timeouts: rng.permille(100),
             stuck_participant: rng.permille(150),
+            // The remaining fields draw from discarded copies of the generator, and do not advance it. See `peek`.
             unnamed: *peek(rng, 0).pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
             generations: peek(rng, 0).permille(300),
             backup_at: *peek(rng, 0).pick(&[None, Some(300), None, None, Some(600)]),

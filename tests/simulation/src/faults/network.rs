@@ -1,4 +1,7 @@
 //! The network between the actors and the coordinator. It loses, duplicates and delays messages, which reorders them.
+//!
+//! `self.mix` holds the run's fault rates. `draw_fault(n)` is true with a probability of n in 1,000, until the faults
+//! stop. From then on (`is_healed`), every message arrives once, after 1 ms.
 
 use ratified_core::Request;
 

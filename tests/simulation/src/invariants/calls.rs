@@ -1,6 +1,10 @@
 //! Splits a request into its calls, one per transaction.
 //!
 //! The same call can arrive alone, as an item of a batch, or as an operator action. The invariants treat these alike.
+//!
+//! An *input* of the state machine is a request or a *sweep*, which is periodic work such as timeouts. An *epoch* is
+//! the number that fences a client's earlier owners, as in Kafka. The *preserver* keeps the outcomes of finished
+//! transactions.
 
 use ratified_core::{Input, OperatorAction, Request, TxnCall};
 use ratified_protocol::{

@@ -3,6 +3,13 @@
 //! A client is a named writer, like a Kafka transactional id. Each `open` carries an incarnation, which is a unique id
 //! of the opening process. A new incarnation raises the epoch, which fences the previous owner. A forgotten client
 //! keeps only a tombstone.
+//!
+//! A *step* applies one request or *sweep* (periodic work) to the state machine. `step.oracle` is the reference model
+//! before the step, and `step.machine` is the state machine after it.
+//!
+//! The coordinator keeps the outcomes of finished transactions for a while, and then *evicts* them. `evicted_through`
+//! is the greatest evicted id, and no id up to it may begin again. `lastCommitted` is the client's greatest committed
+//! transaction, which outlives its evicted outcome.
 
 use ratified_core::{ClientRecord, Input, Key, Request, Sweep};
 use ratified_protocol::{ClientName, Epoch, OpenRequest};

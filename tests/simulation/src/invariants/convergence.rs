@@ -2,6 +2,14 @@
 //!
 //! Every job and transaction must end, and every request must get a response. The periodic sweeps must also have
 //! removed the outcomes and idle clients that exceed the retention limits.
+//!
+//! The *oracle* is the simulation's reference model of the coordinator. Its `memory` mirrors the coordinator's records.
+//! A *sweep* is a periodic pass over those records, and a *load* is the coordinator's start from its store. When a
+//! transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit gets the
+//! same result.
+//!
+//! A *participant* must acknowledge a transaction's outcome before the transaction ends, unless an operator has
+//! *retired* it. Some runs have a *stuck* participant, which never acknowledges.
 
 use std::cmp::Reverse;
 
@@ -92,6 +100,7 @@ impl Oracle {
                 Some(&participant.name) == stuck && !participant.retired && !has_acked
             });
             let is_blocked = txn.state.outcome().is_some() && waits_for_stuck;
+            // Every transaction in this loop is unfinished, which only the stuck participant can excuse.
             ensure(is_blocked, || format!("every transaction ends: {client}/{id} is still {} {txn:?}", txn.state))?;
         }
         Ok(())
@@ -102,6 +111,7 @@ impl Oracle {
         let limits = self.limits;
         for outcome in Outcome::ALL {
             let mut newest_first: Vec<_> = self.outcomes(client).filter(|(_, kept)| kept.outcome == outcome).collect();
+            // `termination` numbers a client's outcomes in the order in which their transactions ended.
             newest_first.sort_by_key(|(_, kept)| Reverse(kept.termination));
 
             let by_count = RetentionRule {
@@ -133,7 +143,8 @@ impl Oracle {
         now: Uptime,
     ) -> Option<(TxnId, &'a OutcomeRecord)> {
         for (index, &(id, outcome)) in newest_first.iter().enumerate().skip(rule.keep_newest) {
-            // The outcome stopped being one of the newest when the one `keep_newest` places ahead of it ended.
+            // An outcome may be removed once it is old enough, and `keep_newest` newer ones exist. The second condition
+            // became true when the outcome `keep_newest` places earlier in this list ended.
             let (_, displacing) = newest_first[index - rule.keep_newest];
             let removable_at = displacing.ended.max(outcome.ended.plus_millis(rule.min_age_ms));
             if self.is_sweep_overdue(removable_at, rule.sweep_period_ms, now) {

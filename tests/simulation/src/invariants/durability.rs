@@ -3,6 +3,16 @@
 //! 1. A batch contains every change that the state machine has made since the previous batch.
 //! 2. A crash loses at most the unsynced batch, and loses it completely or not at all.
 //! 3. The recovered coordinator still has every transaction, outcome and epoch that a response has reported.
+//!
+//! The `Oracle` is the reference model. It keeps three copies of the records: `memory` mirrors the state machine,
+//! `durable` is what is synced, and `after_sync` is `durable` plus the batch *in flight*, which is written but not
+//! synced. A *step* applies one input to the state machine, and a *load* rebuilds it from the disk. *Uptime* is the
+//! coordinator's monotonic clock, which continues across restarts. A *probe* counts how often a rare path is taken.
+//!
+//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
+//! gets the same result. Removing (*evicting*) an outcome raises the client's *watermark*, `evicted_through`, and no id
+//! at or below it may begin again. `lastCommitted` is the client's greatest committed transaction, which the client's
+//! record keeps even after that outcome is removed.
 
 use std::collections::BTreeMap;
 

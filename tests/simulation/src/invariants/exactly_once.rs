@@ -1,6 +1,9 @@
 //! End-to-end checks of a finished job: each source record is visible once, and the sink has applied every outcome.
 //!
 //! A job that has halted on a permanent error is exempt. The job's actor checks whether that error was justified.
+//!
+//! An *engine job* runs under a checkpointing engine such as Flink. A *self-checkpointing job* stores its source
+//! position with each commit instead.
 
 use super::{CheckResult, ensure};
 use crate::{
@@ -49,7 +52,8 @@ pub fn check_self_checkpointing_job(world: &World, job: &SelfCheckpointingJob) -
         None => Err(format!("{} is not finished", job.client)),
         Some(Some(_halt_reason)) => Ok(()),
         Some(None) => {
-            // These jobs number their rows from job 100 on, to keep them apart from the engine jobs' rows.
+            // The job has finished. Its rows carry its number plus 100, to keep them apart from the engine jobs' rows.
+            // Its source has only partition 0.
             check_visible_once(world, 100 + job.number, 0)?;
             // A job that commits directly also writes each record to its own destination.
             job.destination.as_ref().map_or(Ok(()), |destination| destination.check_has_all_records(world.mix.records))

@@ -3,6 +3,18 @@
 //! It tracks the records in memory, the records that are durable, and everything that a response has reported. The
 //! other files of this folder check the coordinator against it. This file updates it after each step, which is one
 //! request or sweep that the state machine applies.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must acknowledge a transaction's outcome before the transaction ends. A *forgotten*
+//! client keeps only a tombstone.
+//!
+//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
+//! gets the same result. Removing (*evicting*) an outcome raises the client's *watermark*, `evicted_through`, and no id
+//! at or below it may begin again. `lastCommitted` is the client's greatest committed transaction, which the client's
+//! record keeps even after that outcome is removed.
+//!
+//! A *sweep* is periodic work such as timeouts. A batch is *in flight* while it is written but not synced. A *probe*
+//! counts how often a rare path is taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,7 +206,8 @@ impl Oracle {
                 changed.push((key, after));
             }
         };
-        // A touched transaction may have ended, so compare its outcome even if that key is not listed as touched.
+        // The dirty keys are those that the next batch will write. A dirty transaction may have ended, so compare its
+        // outcome even if the outcome's own key is not dirty.
         for key in machine.dirty_keys() {
             if let Key::Transaction(client, id) = key {
                 compare(Key::Outcome(client.clone(), *id));

@@ -6,7 +6,15 @@
 //! 2. Each statement must be backed by the durable records, and must agree with all earlier responses.
 //! 3. The oracle remembers the statements, so that no later response or crash can contradict them.
 //!
-//! A client's eviction watermark is the greatest transaction id whose outcome the coordinator has removed.
+//! The *oracle* is the simulation's reference model of the coordinator. A *client* is a named writer, like a Kafka
+//! transactional id. Opening it raises its *epoch*, which fences the previous owner. An *incarnation* is the unique id
+//! of the opening process. A response is `replayed` if it repeats the result of an earlier call. A *check-back* is the
+//! coordinator's request to a producer group for the outcome of a prepared transaction, as in RocketMQ.
+//!
+//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
+//! gets the same result. The *preserver* is the component that keeps these. Removing (*evicting*) an outcome raises the
+//! client's *watermark*, `evicted_through`, and no id at or below it may begin again. `lastCommitted` is the client's
+//! greatest committed transaction, which the client's record keeps even after that outcome is removed.
 
 use ratified_core::{Answer, ClientRecord, Key, OperatorAction, Request, Success, TxnCall};
 use ratified_protocol::{
@@ -424,6 +432,7 @@ fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckRes
         Call::Check(request) => request.answer != Verdict::Unknown,
         call => matches!(call, Call::Commit(_) | Call::Abort(_) | Call::Resolve(_)),
     });
+    // `Success::Accepted` is HTTP 202.
     let is_accepted = *status == Success::Accepted;
     let must_be_accepted = is_decision && !txn.state.is_terminal();
     ensure(is_accepted == must_be_accepted, || {

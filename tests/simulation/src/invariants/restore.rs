@@ -6,6 +6,11 @@
 //! 1. It contradicts no response of the original coordinator.
 //! 2. A restored client is read-only until an operator accepts it.
 //! 3. After that, the client reuses no epoch or transaction id.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. To *accept* a restored client is an operator action, which confirms that the client may continue
+//! from the restored state. The `Oracle` is the reference model, and remembers everything that the original coordinator
+//! has reported.
 
 use std::{collections::BTreeMap, fmt::Debug};
 
@@ -22,7 +27,7 @@ use uuid::Uuid;
 use super::{CheckResult, Oracle, ReportedTxn, TxnKey, ensure};
 use crate::coverage::probes::{Probe, Probes};
 
-/// How often the store had been loaded when the backup was taken. The value is arbitrary.
+/// The backup's load count: how often a coordinator had started on the store. The value is arbitrary.
 const BACKUP_LOADS: u64 = 1000;
 /// A time long after every deadline. No timeout may decide a transaction of a client that is not accepted yet.
 const NOW: Now = Now { uptime: Uptime::from_millis(1 << 40), wall: WallTime::from_unix_millis(1_700_000_000_000) };
@@ -35,6 +40,9 @@ struct RestoredCoordinator {
 
 impl RestoredCoordinator {
     fn from_backup(backup: &BTreeMap<Key, Record>, limits: Limits) -> Result<Self, String> {
+        // `Restoration` converts the backup's records into those of a new store. It needs the original store's id, and
+        // its lineage: the stores that it was itself restored from, here none. The incarnation is an arbitrary id that
+        // stands for the restore as the clients' owner. `Restoration::loads` is the new store's load count.
         let source = StoreId::new(Uuid::nil(), BACKUP_LOADS);
         let incarnation = Incarnation::new(Uuid::from_u128(0xbac));
         let restoration = Restoration::new(source, Lineage::default(), NOW.wall, incarnation, ShortText::default())
@@ -51,6 +59,7 @@ impl RestoredCoordinator {
 
     fn send(&mut self, request: Request) -> Answer {
         self.requests_sent += 1;
+        // The ticket matches the reply to this request.
         let own_ticket = Ticket(self.requests_sent);
         let mut input = Input::Request { ticket: own_ticket, request };
         loop {
@@ -63,7 +72,8 @@ impl RestoredCoordinator {
             if let Some(response) = response {
                 return response;
             }
-            // A call that touches many records takes several steps. This sweep runs its next step.
+            // There is no reply yet, because a request that touches many records takes several steps. The input
+            // `Sweep::Calls` runs its next step.
             input = Input::Sweep(Sweep::Calls);
         }
     }
@@ -137,6 +147,7 @@ fn check_no_contradiction(
 
 /// Commits as a job that is unaware of the restore would. The commit must change nothing.
 fn check_read_only(restored: &mut RestoredCoordinator, key: &TxnKey) -> CheckResult {
+    // The revision increases with every change of the stored state.
     let revision_before = restored.machine.revision();
     let response = restored.send_txn_call(key, TxnCall::Commit(CommitRequest::default()));
     let is_unchanged = restored.machine.revision() == revision_before;
@@ -159,6 +170,7 @@ fn check_no_reuse(
 
     let incarnation = Incarnation::new(Uuid::from_u128(0xbac2));
     let body = OpenRequest { create: true, ..OpenRequest::new(incarnation) };
+    // `OpenRestored` is the `open` of a caller that last used the original store.
     let response = restored.send(Request::OpenRestored { client: client.clone(), body, by: None });
     let Answer::Open(opened) = &response else { return Err(describe(&response)) };
     ensure(newest_epoch < Some(opened.epoch), || describe(&response))?;

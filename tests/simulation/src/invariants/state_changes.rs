@@ -4,6 +4,15 @@
 //! transition, and the step's input must justify it. A transaction's record exists only while it is unfinished. When
 //! it ends, the preserver keeps an outcome record instead, for retried commits. Removing that outcome later raises the
 //! client's eviction watermark, and no id at or below the watermark may begin again.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. `lastCommitted` is the client's greatest committed transaction, which its record keeps even after
+//! that outcome is removed. A *participant* must acknowledge a transaction's outcome, unless an operator has *retired*
+//! it. A *payload* is the opaque data that a prepare or commit stores. A *check-back* is the coordinator's request to a
+//! producer group for the outcome of a prepared transaction, as in RocketMQ.
+//!
+//! A request that touches many records handles one *page* of them per step. The input `Sweep::Calls` runs its later
+//! steps. `Sweep::Expiry` removes outcomes by age, and `Sweep::Gc` by count.
 
 use std::collections::BTreeMap;
 
@@ -428,8 +437,9 @@ fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, 
     })?;
     ensure(added.ended <= step.machine.uptime(), || format!("an end time is not in the future: {client}/{id}"))?;
 
-    // `termination` numbers a client's outcomes in the order in which they ended. The outcomes of a single step are
-    // checked in order of id instead, so they are exempt.
+    // `termination` numbers a client's outcomes in the order in which they ended, so no outcome that the model already
+    // has may have a number this high. A transaction that this same request addresses is exempt, because one step's
+    // outcomes are checked in order of id instead. Only requests are held to this rule, not sweeps.
     let ended_later = step
         .oracle
         .outcomes(client)
@@ -448,7 +458,8 @@ fn check_removed_outcome(
 ) -> CheckResult {
     let describe = |details: &str| format!("eviction follows the retention rules: {client}/{id} {removed:?} {details}");
     let record = step.client_after_step(client).ok_or_else(|| describe("has no client"))?;
-    // Otherwise a retried commit would get NOT_FOUND, and the id could begin again.
+    // The client's record must still account for the id. Otherwise a retried commit would get NOT_FOUND, and the id
+    // could begin again.
     let is_below_watermark = record.evicted_through.is_some_and(|watermark| id <= watermark);
     let is_last_committed = record.last_committed.is_some_and(|last| last.txn_id == id);
     ensure(is_below_watermark || is_last_committed, || describe("did not raise the watermark"))?;

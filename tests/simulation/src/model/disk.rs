@@ -5,6 +5,10 @@
 //!   not cover it, so the next crash may lose it. The `Store` contract therefore requires a load to rewrite it.
 //! - When a compaction finishes, the disk drops all earlier batches and rebuilds its contents from the rest. A record
 //!   that the compaction skipped is then lost, as in the real log.
+//!
+//! A *load* reads the whole store when the coordinator starts. A *compaction* writes every current record again in new
+//! batches, so that the older ones can be dropped. The *tail* is the batches that are written but not yet durable. Each
+//! `ModelDefect` branch is a deliberate bug that the invariants must find.
 
 use std::{
     collections::BTreeMap,
@@ -214,6 +218,7 @@ impl Store for Disk {
         self.crash_if_planned(LoadCrashPoint::Rewritten)
     }
 
+    // The claim proves ownership of the store. This disk has one writer at a time, so it ignores the claim.
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         self.fail_if_planned()?;
         let mut state = self.state();

@@ -39,8 +39,8 @@ pub struct Envelope {
 /// A response in transit to an actor.
 #[derive(Debug, Clone)]
 pub struct Reply {
-    /// How often the store has been loaded, as in the `Ratified-Store` header. It is 0 if the coordinator rejected the
-    /// request because it is starting, stopping or failing.
+    /// How often a coordinator has started on this store, as in the `Ratified-Store` header. A decrease would reveal a
+    /// rolled-back store. It is 0 if the coordinator rejected the request because it is starting, stopping or failing.
     pub loads: u64,
     /// The response.
     pub response: Answer,

@@ -45,7 +45,8 @@ pub struct World {
     pub killable: RefCell<BTreeSet<ProcessId>>,
     /// The jobs and participants.
     pub actors: RefCell<Actors>,
-    /// The highest load number that any actor has received in a reply. The store increments it at every start.
+    /// The highest load count that any actor has received in a reply. The count is how often a coordinator has started
+    /// on the store, so it must never decrease.
     pub max_loads_seen: Cell<u64>,
     /// Whether faults have stopped for the rest of the run.
     pub is_healed: Cell<bool>,

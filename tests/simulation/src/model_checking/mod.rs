@@ -4,6 +4,11 @@
 //! Messages stay in the network for ever, so each may arrive now, later, again, or never. Between any two requests, a
 //! sync may complete, time may pass, a sweep (periodic timeouts or eviction) may run, and the coordinator may crash.
 //! As in the real group commit, a batch is written as soon as none is in flight, and later changes join the next one.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. An *incarnation* is the unique id of the opening process. A *participant* must acknowledge a
+//! transaction's outcome. The coordinator *preserves* the outcome of an ended transaction for retries, until it
+//! *evicts* it. The *watermark* is the greatest evicted id.
 
 pub mod properties;
 pub mod state;
@@ -101,6 +106,8 @@ impl StateSpace {
         let txn = |txn_call| txn_request(&owning_client(), id, txn_call);
         let ack = |name: &str, outcome| txn(TxnCall::Ack(participant_name(name), AckRequest { outcome }));
         let participants = vec![participant_name("p"), participant_name("q")];
+        // `open(n)` comes from process n. `true` requires a prepare, and 5 is an arbitrary checkpoint id. The commit
+        // has no epoch, and the abort has the second owner's.
         let messages = vec![
             open(1),
             open(2),
@@ -131,6 +138,7 @@ impl StateSpace {
         let epoch = Epoch::FIRST;
         let mut messages = vec![open(1)];
         for id in ids {
+            // `false` allows a commit without a prepare.
             messages.push(txn_request(&owning_client(), id, begin(epoch, TIMEOUT_MS, false, Vec::new())));
             let request =
                 CommitRequest { epoch: Some(epoch), payload: Some(handle_payload(id)), ..CommitRequest::default() };

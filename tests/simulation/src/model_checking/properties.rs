@@ -2,6 +2,10 @@
 //!
 //! Stateright evaluates a property on a single state. Most properties here concern a transition or a response instead.
 //! The code that makes the transition checks those, and stores the name of a violated one in [`State::violation`].
+//!
+//! An *epoch* fences a client's earlier owners, as in Kafka, and an *incarnation* is the unique id of the process that
+//! received it. The coordinator eventually *evicts* the outcome of an ended transaction, and then reports it as
+//! expired. The *watermark* is the greatest evicted id.
 
 use ratified_protocol::{Outcome, TxnId, TxnState};
 use stateright::Property;

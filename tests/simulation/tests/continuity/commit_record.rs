@@ -3,6 +3,11 @@
 //! The record is a few keys in the destination that name the client's owner and its last commit. Each transaction locks
 //! and checks the record, and replaces it together with its output. Here, three processes compete to write two batches,
 //! and the destination fails over once to a stale standby. A process that takes no more steps has crashed or is frozen.
+//!
+//! The *destination* is the database that the job writes to, and its own transaction decides each outcome. A *client*
+//! is the job's name at the coordinator, like a Kafka transactional id, and opening it fences the previous owner. The
+//! *claim* is the record's key that names the owner. A transaction's *predecessor* is the commit that it expects to
+//! find in the record.
 #![allow(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use ratified_protocol::TxnId;
@@ -152,7 +157,9 @@ impl CommitRecordModel {
         record.check(&keys).is_ok()
     }
 
+    /// Applies the record's key changes and the transaction's batch to the destination.
     fn commit(&self, record: CommitRecord, txn: Txn, destination: &mut Destination) {
+        // The model needs no value in the keys. `true` says that no other sink has yet to publish its part.
         for (key, value) in record.prepared(Vec::new(), true).changes() {
             let bit = 1 << self.all_keys.iter().position(|known| *known == key).unwrap();
             if value.is_some() {
@@ -171,6 +178,7 @@ impl CommitRecordModel {
         let predecessor = process.last_committed;
         let txn = Txn { batch: predecessor.map_or(0, |last| last.batch + 1), process: number };
         let record = || CommitRecord::new(number.to_string(), txn.id(), predecessor.map(Txn::id));
+        // A batch locks and then prepares. One mistake swaps these two steps.
         let [first_step, second_step] = match self.mistake {
             Some(Mistake::PreparedBeforeLocking) => [Step::Prepare, Step::LockRecord],
             _ => [Step::LockRecord, Step::Prepare],
@@ -290,6 +298,8 @@ impl Model for CommitRecordModel {
 
 #[test]
 fn every_batch_is_committed_once_and_in_order() {
+    // Each array gives the coordinator of each process. In the second, process 1 is a copy of the job that uses another
+    // coordinator, so only the record can stop it.
     for coordinators in [[0, 0, 0], [0, 1, 0]] {
         let checked = CommitRecordModel::new(coordinators, None).checker().spawn_bfs().join();
         println!("{coordinators:?}: {} states", checked.unique_state_count());

@@ -9,6 +9,9 @@
 //! Three overlapping owners of one client write two batches. Commits arrive late or never, responses are lost, the
 //! destination times transactions out, and an operator forces outcomes. An owner that takes no more steps has crashed,
 //! and the next owner is its restart.
+//!
+//! A *client* is the job's name at the coordinator, like a Kafka transactional id. An *owner* is a process that has
+//! opened it, which raises the *epoch* and fences earlier owners. Stateright explores every order of the events.
 
 use ratified_protocol::{Outcome, TxnState};
 use ratified_runtime::runtime::decide::{Settlement, settlement};
@@ -161,6 +164,7 @@ impl World {
             txn.state = Some(TxnState::Aborting);
         }
         let is_committed = |txn: &Txn| txn.state.and_then(TxnState::outcome) == Some(Outcome::Committed);
+        // An id modulo `BATCHES` is its batch, so this is the batch after the last committed one.
         let position = self.txns.iter().rposition(is_committed).map_or(0, |last| last % BATCHES + 1);
         let Some(txn) = self.txns.iter().position(|txn| txn.state.is_some_and(|state| !state.is_terminal())) else {
             return Owner { step: Step::Begin, position, ..Owner::default() };
@@ -190,6 +194,7 @@ impl Txn {
     /// if the caller is fenced and the transaction is undecided.
     fn record(&mut self, outcome: Outcome, has_current_epoch: bool) -> Option<Outcome> {
         if has_current_epoch && self.state?.outcome().is_none() {
+            // `ending` is `COMMITTING` or `ABORTING`: decided, but not yet acknowledged.
             self.state = Some(outcome.ending());
         }
         self.state?.outcome()
@@ -272,6 +277,8 @@ impl DirectCommitModel {
             }
             _ => marker,
         };
+        // Outside recovery, the owner has just prepared the transaction. `Missing` means that only the coordinator has
+        // committed. `Unrecorded` means that the destination has committed, but the coordinator has aborted.
         match settlement(owner.state_at_open.or(Some(TxnState::Prepared)), outcome) {
             Settlement::RecordCommit => Step::RecordCommit,
             Settlement::Committed => Step::Publish,
@@ -301,6 +308,7 @@ fn apply_outcome(owner: Owner, txn: &mut Txn) -> Owner {
     if txn.staging == StagingState::Staged {
         txn.staging = if outcome == Outcome::Committed { StagingState::Published } else { StagingState::Absent };
     }
+    // After a recovery, the position from `open` already includes the transaction if it committed.
     match (owner.state_at_open, outcome) {
         (Some(_), _) => Owner { step: Step::Begin, position: owner.position, ..Owner::default() },
         (None, Outcome::Committed) => Owner { step: Step::Begin, position: owner.position + 1, ..Owner::default() },

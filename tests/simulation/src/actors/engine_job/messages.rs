@@ -1,4 +1,6 @@
 //! The messages between a simulated engine and its workers, and the contents of the engine's checkpoints.
+//!
+//! A *client* is the name under which a worker begins transactions at the coordinator, like a Kafka transactional id.
 
 use std::{collections::BTreeMap, rc::Rc};
 

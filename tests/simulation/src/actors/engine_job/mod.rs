@@ -9,6 +9,14 @@
 //!
 //! A rewind is an attempt that restores an older checkpoint than the newest, or none. The SDK must reject it if later
 //! output is already committed.
+//!
+//! A *client* is a worker's name at the coordinator, like a Kafka transactional id. A job *halts* when it fails
+//! permanently. The *oracle* is the simulation's reference model of the coordinator. It also remembers the events that
+//! justify a halt: an operator or a stale attempt has *overridden* a transaction's outcome, or the coordinator has
+//! *evicted* an old outcome or *forgotten* a client.
+//!
+//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
+//! faults stop. A *probe* counts how often a rare path is taken.
 
 pub mod messages;
 pub mod recovery;
@@ -408,8 +416,9 @@ async fn run_attempt(
                     }
                 }
             }
-            // The later checkpoints are kept until every worker has accepted the rewind. From then on, each report
-            // repeats the discard, which also removes the checkpoints that this attempt has completed.
+            // A worker that reports `Opened` has accepted the rewind. Once all have, the checkpoints after the restored
+            // one are obsolete. The condition stays true, so every later report repeats the discard. That also removes
+            // the checkpoints that this attempt has completed.
             if is_rewind && opened_count == worker_count {
                 discard_checkpoints_after(world, job, restored_id);
             }

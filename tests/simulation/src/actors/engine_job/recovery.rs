@@ -10,6 +10,10 @@
 //!
 //! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
 //! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
+//!
+//! A *slot* is a worker's index. *Staged* rows are written to the sink but not yet visible. `Findings` is the state
+//! that step 2 reads, and `Course` is the next step of a commit. The *oracle* is the simulation's reference model of
+//! the coordinator. A *probe* counts how often a rare path is taken.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -43,6 +47,7 @@ use crate::{
 /// Fails if another worker competes for a client, if the checkpoint must not be restored, or if one of its
 /// transactions cannot be committed.
 pub async fn recover(worker: &Rc<Worker>) -> Result<(), Failure> {
+    // `MAX_LOOKS` is the SDK's limit on recovery passes.
     for _ in 0..MAX_LOOKS {
         if run_recovery_pass(worker).await? == RecoveryPass::Done {
             return Ok(());
@@ -71,7 +76,7 @@ struct OpenedClient {
 async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
     let is_first_start = worker.config.is_first_start;
     let known_clients = list_clients(worker).await?;
-    // The worker's own client comes first.
+    // `to_raise` lists the clients whose epochs this worker must raise. Its own client comes first.
     let mut to_open = to_raise(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
         to_open.truncate(1);
@@ -96,6 +101,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     }
 
     let commands = plan(&worker.recovery_rules, &findings)?;
+    // `unclaimed` collects the prepared transactions that the plan leaves to other workers. Each pass starts anew.
     worker.state.borrow_mut().unclaimed.clear();
     for command in commands {
         if execute_command(worker, &opened_clients, &findings, command).await? == RecoveryPass::Retry {
@@ -114,6 +120,7 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
     let mut clients = Vec::new();
     let mut token = None;
     loop {
+        // `From` selects the names with this prefix. `visible` is the names that the caller may see.
         let names = ClientNames::From(format!("{}.", worker.job.sink_name));
         let request = Request::Clients { names, visible: NameSet::all(), page: Page { size: Some(2), token } };
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
@@ -129,12 +136,14 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
 
 /// Opens a client. The coordinator raises its epoch, which fences the previous owner.
 async fn open_client(worker: &Worker, target: ToRaise) -> Result<OpenedClient, Failure> {
+    // The incarnation below is this worker's unique id, so a retry of the request does not raise the epoch again.
     let ToRaise { client, may_create, .. } = target;
     let attempt = worker.config.attempt;
     let body = OpenRequest {
         owner: ShortText::try_from(format!("{}#{attempt}", worker.client)).ok(),
         create: may_create,
-        // With a generation, a late worker of an old attempt cannot fence a newer attempt.
+        // The generation is the attempt number, and the coordinator rejects an `open` with an older one. A late worker
+        // of an old attempt then cannot fence a newer attempt.
         generation: worker.world.mix.generations.then(|| Generation::new(attempt)),
         ..OpenRequest::new(worker.incarnation)
     };
@@ -287,6 +296,7 @@ fn may_skip_lost_txn(worker: &Worker, findings: &Findings, error: &RuntimeError,
     }
     let found = findings.clients.iter().find(|found| found.client == *client);
     let last_committed = found.and_then(|found| found.last_committed);
+    // `given_up` returns the kind of loss if the policies allow the skip.
     given_up(&worker.recovery_rules, &policies, error, *id, last_committed).is_some()
 }
 
@@ -297,6 +307,7 @@ fn may_skip_lost_txn(worker: &Worker, findings: &Findings, error: &RuntimeError,
 pub async fn abort_txn(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<RecoveryPass, Failure> {
     let (client, id) = key;
     let result = worker.world.call_txn((client, *id), abort(epoch), None).await;
+    // `of_abort` returns `None` if the abort found the transaction committed.
     let is_committed = of_abort(client, *id, result)?.is_none();
     if is_committed {
         return Ok(RecoveryPass::Retry);

@@ -7,6 +7,13 @@
 //!
 //! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
 //! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must acknowledge a transaction's outcome before the coordinator finishes it.
+//! `Course` is the next step of a commit.
+//!
+//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
+//! faults stop. A *probe* counts how often a rare path is taken.
 
 use std::{
     cell::RefCell,
@@ -112,6 +119,9 @@ pub struct Worker {
     inbox: Rc<RefCell<VecDeque<Command>>>,
 }
 
+/// Builds the input of the SDK's recovery plan. `named` is the transactions that this worker's restored snapshots list.
+/// `unnamed` is the policy for a prepared transaction that no snapshot lists. `share` says whether other workers have
+/// snapshots too, and `run` is the label of the job's own transactions.
 fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> Rules {
     Rules::Engine {
         restored: config.restored.map(CheckpointId::new),
@@ -252,6 +262,7 @@ impl Worker {
         if self.job.number == 1 && self.world.mix.participants > 0 {
             participants.push(participant_name("p0"));
         }
+        // The transaction times out after 250 ms without a keep-alive. `true` requires a prepare before the commit.
         let mut call = begin(epoch, 250, true, participants);
         // The label lets a restart without a checkpoint recognize this job's own prepared transactions.
         if let TxnCall::Begin(BeginRequest { labels, .. }) = &mut call {
@@ -274,7 +285,7 @@ impl Worker {
     /// later checkpoint would otherwise skip the records of the failed transaction.
     async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &SourcePositions) -> Result<(), Failure> {
         let barrier = Barrier::checkpoint(CheckpointId::new(checkpoint));
-        // The SDK rejects a barrier that is out of order.
+        // `may_draw` rejects a barrier that is out of order. `drawn`, below, records that the barrier is processed.
         self.state.borrow().barriers.may_draw(barrier)?;
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {
@@ -311,6 +322,7 @@ impl Worker {
         }
         let epoch = self.state.borrow().epoch;
         let timeout_ms = self.world.mix.prepared_timeouts.then_some(400);
+        // The payload is the transaction's handle: the data that another process needs to finish it.
         self.call_own_txn(id, prepare(epoch, checkpoint, handle_payload(id), timeout_ms)).await?;
         let element = Element { client: self.client.clone(), txn_id: id, checkpoint };
         self.state.borrow_mut().barriers.prepared(id, CheckpointId::new(checkpoint), element);
@@ -496,6 +508,7 @@ impl Worker {
     pub async fn acknowledge(&self, key: &TxnKey, outcome: Outcome) -> Result<(), Failure> {
         let (client, id) = key;
         let result = self.world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
+        // The message means: the coordinator must accept an acknowledgement of the outcome that it reported.
         if let Err(error) = of_ack(result) {
             self.world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
             return Err(error.into());

@@ -9,6 +9,11 @@
 //! 5. It commits at the coordinator, which stores the source position.
 //!
 //! After a crash, the next instance of the job settles the unfinished transactions in the same way.
+//!
+//! The database is the [`Destination`]. The *sink* is a second, separate output, whose staged rows stay invisible until
+//! they are published. An *epoch* fences the job's earlier instances. `draw_fault(n)` is true with a probability of n
+//! in 1,000, until the faults stop. A *probe* counts how often a rare path is taken. Each `ModelDefect` branch is a
+//! deliberate bug that the invariants must find.
 
 use std::{
     cell::RefCell,
@@ -81,6 +86,7 @@ impl Destination {
     pub(super) fn check_same_outcome(&self, key: &TxnKey, applied: Outcome) -> CheckResult {
         let (_, id) = key;
         let decided = self.outcome_from_marker(*id);
+        // In the message, the "members" are the database and the sink.
         if decided == applied { Ok(()) } else { Err(format!("the members agree: {key:?} is {decided} and {applied}")) }
     }
 
@@ -199,6 +205,7 @@ pub(super) async fn recover(
         }
         let key = (txn.client_name.clone(), txn.txn_id);
         let outcome = settle(world, destination, txn.txn_id).await;
+        // The SDK's `settlement` compares the coordinator's state with the database's outcome.
         match settlement(txn.state.known(), outcome) {
             Settlement::RecordCommit => record_recovered_commit(world, &key, opened.epoch).await?,
             // The job's ordinary recovery runs next, and finishes the transactions of these two arms.

@@ -10,6 +10,14 @@
 //!
 //! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
 //! responses. In a job with a [`Destination`], that database decides each outcome instead: see [`direct_commit`].
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. A *participant* must acknowledge a transaction's outcome before the coordinator finishes it. The
+//! SDK's `Progress` tracks the position and checkpoint number of the last commit.
+//!
+//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
+//! faults stop. A *probe* counts how often a rare path is taken. Each `ModelDefect` branch is a deliberate bug that the
+//! invariants must find.
 
 pub mod direct_commit;
 
@@ -166,6 +174,7 @@ async fn finish_earlier_txns(
         staged: world.sink.borrow().staged(&job.client),
     };
     let findings = Findings { owned: vec![owned], ..Findings::default() };
+    // These are the recovery rules for a job that resumes from its last commit, and has no engine's checkpoint.
     let rules = Rules::LastCommit;
     let commands = check_sink(&rules, &findings, is_first_start)
         .and_then(|()| plan(&rules, &findings))
@@ -264,6 +273,7 @@ async fn begin_and_write(
     // The job's sink is a participant, so the coordinator keeps the transaction until the sink has applied its outcome.
     let participants =
         if world.has_defect(ModelDefect::NotAParticipant) { Vec::new() } else { vec![(&job.client).into()] };
+    // The transaction times out after 300 ms. `false` allows a commit without a prepare.
     let request = txn_request(&job.client, id, begin(epoch, 300, false, participants));
     match world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await {
         Ok(Answer::Txn(_, txn)) if txn.state == TxnState::Open => {}
@@ -277,6 +287,7 @@ async fn begin_and_write(
         if world.draw_fault(world.mix.sink_failure) {
             return Err(StopReason::Restart);
         }
+        // The offset of 100 keeps these rows apart from those of the engine jobs.
         let row = Row { job: 100 + job.number, partition: 0, index };
         world.sink.borrow_mut().write(&(job.client.clone(), id), &[row]);
     }
@@ -297,6 +308,7 @@ async fn commit_with_position(
     position: u64,
 ) -> Result<bool, StopReason> {
     let (client, id) = key;
+    // The handle is the data that another instance needs to finish the transaction. This sink needs only the id.
     let handle = Some(id.as_bytes().to_vec());
     let payload = progress.payload(Slot::new(0), handle, &position.to_be_bytes());
     let commit = CommitRequest {
@@ -368,6 +380,7 @@ async fn commit_in_sink(world: &Rc<World>, job: &SelfCheckpointingJob, key: &Txn
 async fn acknowledge(world: &Rc<World>, key: &TxnKey, outcome: Outcome) -> Result<(), StopReason> {
     let (client, id) = key;
     let result = world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
+    // The message means: the coordinator must accept an acknowledgement of the outcome that it reported.
     if let Err(error) = of_ack(result) {
         world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
         return Err(StopReason::Restart);

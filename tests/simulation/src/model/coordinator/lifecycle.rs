@@ -3,6 +3,10 @@
 //! A start runs the real `load`, which rebuilds the state machine from the disk and may itself crash. Every exit and
 //! every failed load schedules another start. A probe is a coverage counter: here, the probes record how far the
 //! coordinator's work had progressed at each crash.
+//!
+//! The *oracle* is the simulation's reference model of the coordinator. The `Pipeline` is the real group commit, and a
+//! batch is *in flight* while it is written but not synced. Probe names such as `C01` refer to the crash points in
+//! `tests/failure-cases.md`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -59,6 +63,7 @@ impl World {
         let had_unsynced = self.disk.state().has_unsynced();
         let clock = SimClock::default();
         let mut disk = self.disk.clone();
+        // The nonce identifies this load, and the cluster id identifies a new store. Both are random in production.
         let nonce = LoadNonce::new(Uuid::from_u128(self.scheduler.borrow_mut().next_unique_id().into()));
         let ids = RandomIds { cluster_id: CLUSTER_ID, nonce };
         let loaded = match load(&mut disk, self.mix.limits, self.mix.batch_capacity, &clock, ids) {
@@ -116,6 +121,7 @@ impl World {
 
     /// Kills the coordinator, as a power failure does.
     pub fn crash_coordinator(self: &Rc<Self>) {
+        // An action that returns an error makes the process exit.
         self.with_coordinator(|_| Err(ExitReason::Crash));
     }
 
@@ -136,7 +142,7 @@ impl World {
             for queued in std::mem::take(&mut process.inbox) {
                 self.reject(queued.envelope.call_id, Code::ShuttingDown);
             }
-            // Everything is synced, so this exit loses nothing.
+            // `Crash` is reused here to end the process. Everything is synced, so this exit loses nothing.
             Err(ExitReason::Crash)
         });
     }

@@ -11,6 +11,11 @@
 //! The process may crash between any two of these actions. Production syncs on a separate thread. Here the end of a
 //! sync is an event, so requests are also applied while a sync is in flight. `lifecycle.rs` starts and stops the
 //! process.
+//!
+//! A *load* rebuilds the state machine from the store at startup. The pipeline *seals* a batch to close it for writing,
+//! and *releases* a response once it may be sent. The state machine's *revision* increases with every stored change. A
+//! *probe* counts how often a rare path is taken. `draw_fault(n)` is true with a probability of n in 1,000, until the
+//! faults stop. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
 
 mod lifecycle;
 
@@ -216,6 +221,7 @@ impl World {
     /// Sends an error response that does not come from the state machine.
     fn reject(&self, call_id: CallId, code: Code) {
         let response = Answer::Problem(Box::new(Problem::new(code, "")));
+        // `loads` normally counts the coordinator's starts on this store. 0 means that the reply carries no count.
         self.send_reply(call_id, &Reply { loads: 0, response });
     }
 
@@ -336,6 +342,7 @@ impl World {
         if process.in_flight_batch.max_outcomes_per_client() > 1 {
             self.hit_probe(Probe::FlushCoalesced);
         }
+        // Only the batch that finishes a compaction has this field.
         if batch.rewritten_since.is_some() {
             self.hit_probe(Probe::CompactionFinished);
         }

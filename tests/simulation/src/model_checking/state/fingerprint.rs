@@ -38,6 +38,7 @@ impl State {
             let is_deadline_ahead = machine.next_deadline().map(|deadline| deadline.as_millis() > self.now_ms);
             (bytes, is_deadline_ahead)
         });
+        // The batch in flight is written but not synced. `held` is the responses that wait for a sync.
         let in_flight = self.in_flight.as_ref().map(|batch| (batch.fingerprint, &batch.held));
         let budgets = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
         let responses = (&self.held, &self.reported, &self.epochs, &self.received_decisions);

@@ -4,6 +4,15 @@
 //! responses have reported (`observations.rs`). States are compared by a hash (`fingerprint.rs`). The transitions model
 //! group commit: [`State::step`] changes memory and holds back the response, [`State::write_batch`] writes the changes,
 //! and [`State::sync`] makes them durable and sends the response.
+//!
+//! A batch is *in flight* while it is written but not synced. The state machine's *revision* increases with every
+//! change, and a response is held until the revision that it depends on is synced. A *load* rebuilds the state machine
+//! after a crash. A *sweep* is periodic work such as timeouts.
+//!
+//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
+//! previous owner. When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a
+//! retried commit gets the same result. `lastCommitted` is the client's greatest committed transaction, which the
+//! client's record keeps even after that outcome is removed.
 
 mod fingerprint;
 mod observations;
@@ -283,7 +292,8 @@ impl State {
             _ => None,
         };
         let is_superseded = caller_epoch.is_some() && caller_epoch < self.epochs.keys().max().copied();
-        // An abort is exempt, because the transaction may have timed out in the same step.
+        // A fenced call must not advance the transaction. An abort or the transaction's end is exempt, because the
+        // transaction may have timed out in the same step.
         let is_caused_by_call = after.is_some() && after != Some(TxnState::Aborting);
         if is_superseded && is_caused_by_call {
             self.record_violation(properties::OLD_EPOCHS_ARE_FENCED, describe);
@@ -352,6 +362,7 @@ impl State {
         }
         let Some(machine) = &mut self.machine else { return };
         let mut effects = Vec::new();
+        // Sealing closes the batch, and emits its writes as effects.
         machine.seal(&mut effects);
         self.queued_steps = 0;
         let writes: Arc<[_]> = effects
@@ -412,6 +423,7 @@ impl State {
     /// Recovers the state machine from the durable records. Recovers it twice, to check that the results are equal.
     pub fn load(&mut self, space: &StateSpace) {
         let recover = || {
+            // The 1 is the count of the coordinator's starts, which this model keeps constant.
             let mut recovery = Recovery::new(space.limits(), 1);
             self.durable.values().cloned().try_for_each(|record| recovery.add(record))?;
             recovery.finish(self.now())
