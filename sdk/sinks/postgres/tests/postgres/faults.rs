@@ -98,7 +98,7 @@ async fn a_call_cut_at_any_moment_loses_and_duplicates_nothing_that_is_prepared(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_cut_at_any_moment_loses_and_duplicates_nothing_that_is_prepared() {
+async fn a_response_cut_at_any_moment_loses_and_duplicates_nothing_that_is_prepared() {
     cut_everywhere(Staging::Prepared, Side::Server).await;
 }
 
@@ -108,7 +108,7 @@ async fn a_call_cut_at_any_moment_loses_and_duplicates_nothing_of_the_ledger() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_cut_at_any_moment_loses_and_duplicates_nothing_of_the_ledger() {
+async fn a_response_cut_at_any_moment_loses_and_duplicates_nothing_of_the_ledger() {
     cut_everywhere(Staging::Ledger, Side::Server).await;
 }
 
