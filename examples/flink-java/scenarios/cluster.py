@@ -1,4 +1,4 @@
-"""A real Flink: a JobManager and TaskManagers as processes of their own, out of the jars that Maven has copied."""
+"""Runs a real Flink cluster from the jars that Maven has copied. The JobManager and each TaskManager are processes."""
 import glob
 import json
 import os
@@ -17,7 +17,7 @@ SETTINGS = {
     "taskmanager.host": "127.0.0.1",
     "taskmanager.bind-host": "127.0.0.1",
     "taskmanager.numberOfTaskSlots": 28,
-    # All of it is said here, since Flink's shell scripts, which work it out, are not in its jars.
+    # Flink's shell scripts normally derive these resources, but its jars do not include the scripts.
     "taskmanager.cpu.cores": 1,
     "taskmanager.memory.framework.heap.size": "64m",
     "taskmanager.memory.framework.off-heap.size": "64m",
@@ -33,7 +33,7 @@ SETTINGS = {
     "pekko.startup-timeout": "120 s",
     "rest.address": "127.0.0.1",
     "rest.bind-address": "127.0.0.1",
-    # A restart waits for slots, rather than fail again and again until there are some.
+    # A restart waits for slots, instead of failing repeatedly until some are available.
     "resourcemanager.standalone.start-up-time": 86400000,
     "heartbeat.interval": 500,
     "heartbeat.timeout": 6000,
@@ -49,15 +49,15 @@ def call(method, url, body=None, headers=None):
     data = body if isinstance(body, (bytes, type(None))) else json.dumps(body).encode()
     request = urllib.request.Request(url, method=method, data=data, headers=headers or {"Content-Type": "application/json"})
     try:
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return json.loads(answer.read() or b"{}")
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return json.loads(response.read() or b"{}")
     except urllib.error.HTTPError as error:
         error.msg += ": " + error.read().decode()[:2000]
         raise
 
 
 def wait(condition, what, limit=120, step=0.05):
-    """What the condition tells once it holds; an address where nobody listens yet is no answer."""
+    """Polls until the condition returns a true value, and returns it. Network errors count as false."""
     end = time.monotonic() + limit
     while time.monotonic() < end:
         try:
@@ -119,7 +119,7 @@ class Cluster:
         self.task_managers.append(self._java("448m", "org.apache.flink.runtime.taskexecutor.TaskManagerRunner"))
 
     def is_up(self):
-        """Waits for the JobManager and as many TaskManagers as run, and hands the job over."""
+        """Waits until all running TaskManagers have registered with the JobManager, then uploads the job's jar."""
         wait(lambda: self._are_running() and self._get("/overview")["taskmanagers"] == len(self.task_managers), "the cluster")
         if not self._jar_id:
             with open(self._jar, "rb") as jar:
@@ -129,7 +129,7 @@ class Cluster:
             self._jar_id = os.path.basename(uploaded["filename"])
 
     def use(self, jar):
-        """From now on jobs come out of this jar."""
+        """Uses this jar for all later jobs."""
         self._jar, self._jar_id = jar, None
         self.is_up()
 
@@ -156,7 +156,7 @@ class Cluster:
         return self.state(job)
 
     def cause(self, job):
-        """What the job has failed with, from the outermost exception to the innermost."""
+        """Returns the job's exception messages, from the outermost to the innermost."""
         entries = self._get("/jobs/%s/exceptions" % job).get("exceptionHistory", {}).get("entries", [])
         return "\n".join(line for e in entries for line in e["stacktrace"].splitlines() if not line.startswith("\t"))
 
@@ -166,12 +166,12 @@ class Cluster:
             self.end(job)
 
     def stop(self, job):
-        """Stops with a savepoint, and tells where that is."""
+        """Stops the job with a savepoint, and returns the savepoint's location."""
         trigger = call("POST", "%s/jobs/%s/stop" % (self.rest, job), {"drain": False})["request-id"]
         status = wait(lambda: (s := self._get("/jobs/%s/savepoints/%s" % (job, trigger)))["status"]["id"] == "COMPLETED" and s, "the savepoint")
         return status["operation"]["location"]
 
     def newest_checkpoint(self, job):
-        """As an operator finds it: on the disk, since the JobManager may be gone."""
+        """Finds the job's newest checkpoint on disk, as an operator would, because the JobManager may be gone."""
         found = glob.glob(os.path.join(self.dir, "checkpoints", job, "chk-*", "_metadata"))
         return max((os.path.dirname(path) for path in found), key=lambda path: int(path.rsplit("-", 1)[1]), default=None)

@@ -1,4 +1,4 @@
-"""A real ratifyd, and a proxy before it that loses, holds, delays and repeats calls, and notes what became of each."""
+"""A real ratifyd, and a proxy in front of it that drops, holds and duplicates requests, and records each result."""
 import http.client
 import json
 import os
@@ -14,13 +14,13 @@ TXN = re.compile(r"/v1/clients/[^/]+/txns/([^/?]+)(/[^?]*)?$")
 
 
 class Ratifyd:
-    """Who calls it needs a token, and has the rights of a job of this name."""
+    """A coordinator process that requires a token. The token has the permissions of the job with this name."""
 
     def __init__(self, program, directory, job):
         self.data, self.token_file = os.path.join(directory, "data"), os.path.join(directory, "token")
         self._program, self._dir, self._rights = program, directory, os.path.join(directory, "tokens.toml")
-        with open(self._rights, "w") as rights:
-            subprocess.run([program, "token", job, "--out", self.token_file], stdout=rights, check=True)
+        with open(self._rights, "w") as tokens:
+            subprocess.run([program, "token", job, "--out", self.token_file], stdout=tokens, check=True)
         with open(self.token_file) as token:
             self._head = {"Authorization": "Bearer " + token.read().strip(), "Content-Type": "application/json"}
         self.start()
@@ -38,9 +38,9 @@ class Ratifyd:
         kill(self.process)
 
     def restore(self, backup):
-        """Into an empty directory, while it does not run; its clients wait for an operator then."""
-        with open(self._rights, "a") as rights:
-            rights.write('operate = ["*"]\n')
+        """Restores a backup into the empty data directory while ratifyd is stopped. Each client then needs `accept`."""
+        with open(self._rights, "a") as tokens:
+            tokens.write('operate = ["*"]\n')
         subprocess.run([self._program, "restore", "--from", backup, "--data-dir", self.data], stdout=subprocess.DEVNULL, check=True)
 
     def accept(self, client):
@@ -58,10 +58,14 @@ class Ratifyd:
 
 class Fault:
     """
-    What happens to the next `times` calls of a kind:
-    lose: nobody hears of the call; lose-answer: it is carried out, and nothing comes back; hold: carried out when `release`
-    is set; hold-answer: carried out, and never answered; twice: carried out again after `seconds`; kill: ratifyd is killed
-    while it is carried out.
+    A fault for the next `times` requests of one kind, such as "commit". The modes are:
+
+    lose: the request is dropped.
+    lose-answer: the request is applied, and the connection closes without a response.
+    hold: the request is applied only once `release` is set.
+    hold-answer: the request is applied, and the connection hangs until `release` is set. There is no response.
+    twice: the request is applied again after `seconds`.
+    kill: ratifyd is killed `seconds` after the request is sent.
     """
 
     def __init__(self, kind, mode, times, seconds):
@@ -74,7 +78,7 @@ class Server(ThreadingHTTPServer):
     request_queue_size = 64
 
     def handle_error(self, request, address):
-        """A caller that was killed, or gave up: part of the play."""
+        """Ignores broken connections, because the scenarios kill callers and let them time out."""
 
 
 class Proxy:
@@ -111,7 +115,7 @@ class Proxy:
             fault.release.set()
 
     def count(self, **like):
-        """How many calls were like this, and answered like this."""
+        """Counts the recorded calls whose fields have these values."""
         with self._lock:
             return sum(1 for c in self.calls if all(c.get(k) == v for k, v in like.items()))
 
@@ -135,28 +139,28 @@ class Proxy:
         fault = self._take(kind)
         head = {k: v for k, v in request.headers.items() if k.lower() in ("content-type", "ratified-known", "authorization")}
         send = lambda: self._forward(request.command, request.path, body, head, kind)
-        answer = None
+        response = None
         if fault.mode == "hold":
             fault.hit.set()
             fault.release.wait(120)
         if fault.mode == "kill":
             threading.Timer(fault.seconds, self.ratifyd.process.kill).start()
         if fault.mode != "lose":
-            answer = send()
+            response = send()
         if fault.mode == "twice":
             threading.Timer(fault.seconds, send).start()
         fault.hit.set()
         if fault.mode == "hold-answer":
             fault.release.wait(120)
-        if answer is None or fault.mode in ("lose-answer", "hold-answer"):
+        if response is None or fault.mode in ("lose-answer", "hold-answer"):
             request.close_connection = True
             return
-        status, told, headers = answer
+        status, content, headers = response
         request.send_response(status)
         for name, value in headers:
             request.send_header(name, value)
         request.end_headers()
-        request.wfile.write(told)
+        request.wfile.write(content)
 
     def _forward(self, method, path, body, head, kind):
         note = {"kind": kind}
@@ -164,17 +168,17 @@ class Proxy:
             connection = http.client.HTTPConnection(self.ratifyd.address, timeout=60)
             connection.request(method, path, body or None, head)
             response = connection.getresponse()
-            told = response.read()
+            content = response.read()
             connection.close()
         except (OSError, http.client.HTTPException):
             note["status"] = None
             return None
         else:
-            answer = json.loads(told)
-            reason = answer.get("endReason") or (answer.get("txn") or {}).get("endReason")
-            note.update(status=response.status, code=answer.get("code"), state=answer.get("state"), replayed=answer.get("replayed"), reason=reason)
+            fields = json.loads(content)
+            reason = fields.get("endReason") or (fields.get("txn") or {}).get("endReason")
+            note.update(status=response.status, code=fields.get("code"), state=fields.get("state"), replayed=fields.get("replayed"), reason=reason)
             keep = ("content-type", "content-length", "ratified-store", "ratified-load", "retry-after")
-            return response.status, told, [(k, v) for k, v in response.getheaders() if k.lower() in keep]
+            return response.status, content, [(k, v) for k, v in response.getheaders() if k.lower() in keep]
         finally:
             with self._lock:
                 self.calls.append(note)

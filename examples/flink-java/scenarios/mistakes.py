@@ -1,4 +1,4 @@
-"""Mistakes that a sink may have, put into this one. A scenario that does not notice its own proves nothing."""
+"""Deliberate bugs to inject into the sink. Each must fail its scenario, which shows that the scenario can detect it."""
 import glob
 import os
 import shutil
@@ -33,7 +33,7 @@ MISTAKES = [
 
 
 def build(mistake, example, target, directory):
-    """The jar of the job with a mistake in it."""
+    """Builds the job's jar with one bug injected, and returns its path."""
     shutil.copytree(os.path.join(example, "src/main/java"), os.path.join(directory, "src"))
     path = os.path.join(directory, "src/ratified/flink", mistake.file)
     with open(path) as file:

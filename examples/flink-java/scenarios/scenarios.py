@@ -1,4 +1,4 @@
-"""What is broken, each time in a scene of its own."""
+"""The fault scenarios. Each gets a Scene from scene.py, and its docstring is its label in the results."""
 import os
 import shutil
 import signal
@@ -195,7 +195,7 @@ def job_manager_killed(s):
     s.finish(s.restore())
 
 
-# These leave the cluster alone, and mostly wait: side by side.
+# These do not disturb the Flink cluster and mostly wait, so they run concurrently.
 TOGETHER = [plain, coordinator_killed, answer_lost, rescaled, savepoint, old_checkpoint, coordinator_away, late_and_repeated, store_lost,
             store_restored, late_attempt, submitted_twice]
 ALONE = [task_manager_killed, task_manager_frozen, job_manager_killed]

@@ -1,4 +1,4 @@
-"""One run of one scenario: a coordinator, an output and a name of the sink of its own, and the judge."""
+"""Runs one scenario with its own coordinator, output directory and sink name, and checks the output."""
 import collections
 import os
 import time
@@ -27,7 +27,7 @@ class Scene:
         return self.jobs[-1]
 
     def restore(self, parallelism=2):
-        """A new job from the newest checkpoint of the last one that has any."""
+        """Submits a new job from the newest checkpoint of the latest job that has one."""
         newest = next(c for c in map(self.cluster.newest_checkpoint, reversed(self.jobs)) if c)
         return self.submit(newest, parallelism)
 
@@ -35,7 +35,7 @@ class Scene:
         return [name for name in os.listdir(self.out) if not name.startswith(".")]
 
     def commits(self, more):
-        """Waits until so many more transactions are visible."""
+        """Waits until `more` further transactions are published."""
         target = len(self.files()) + more
         wait(lambda: len(self.files()) >= target, "%d more commits of %s" % (more, self.name))
 
@@ -45,13 +45,13 @@ class Scene:
         return fault
 
     def finish(self, job):
-        """Lets the job read the rest at full speed: it has to end by itself."""
+        """Lets the job read the rest of its input at full speed, and asserts that it finishes."""
         os.remove(self._slow)
         state = self.cluster.end(job)
         assert state == "FINISHED", "the job is %s: %s" % (state, self.cluster.cause(job))
 
     def refused(self, job, why):
-        """The job has to fail for good, and to say why. One that goes on writing is not waited for."""
+        """Asserts that the job fails permanently with `why` in its error. Fails early if the job keeps writing."""
         limit = len(self.files()) + 8
         wait(lambda: self.cluster.state(job) in ENDED or len(self.files()) > limit, "the job to be refused")
         state, cause = self.cluster.state(job), self.cluster.cause(job)
@@ -59,7 +59,7 @@ class Scene:
         self.told.append("refused: " + why)
 
     def seen(self, what, count):
-        """What the scenario is about has to have happened."""
+        """Asserts that the scenario's intended event happened at least once, and adds the count to the result."""
         assert count > 0, "there was no " + what
         self.told.append("%s: %d" % (what, count))
 
@@ -84,7 +84,7 @@ class Scene:
 
 
 def run(cluster, ratifyd, scenario, name):
-    """What came of a scenario, as a row of the table."""
+    """Runs a scenario, and returns its row of the result table."""
     start = time.monotonic()
     result = {"scenario": scenario.__doc__}
     scene = Scene(cluster, ratifyd, name)
@@ -93,7 +93,7 @@ def run(cluster, ratifyd, scenario, name):
         result.update(scene.judge())
         wrong = [k for k in ("lost", "doubled", "strange", "left") if result[k]]
         result["verdict"] = "WRONG: " + ", ".join(wrong) if wrong else EXACTLY_ONCE
-    except Exception as error:  # told in the table, and by the exit code; the others go on
+    except Exception as error:  # The table and the exit code report it. Other scenarios continue.
         result["verdict"] = "FAILED: %s: %s" % (type(error).__name__, error)
     finally:
         scene.close()

@@ -21,7 +21,7 @@ import org.apache.flink.util.ParameterTool;
 import ratified.flink.FileTarget;
 import ratified.flink.RatifiedSink;
 
-/** Counts, and writes each number on a line: it is plain to see what is missing, and what is there twice. */
+/** A job that writes consecutive numbers, one per line, so that lost and duplicated rows are easy to detect. */
 public final class Numbers {
     public static void main(String[] args) throws Exception {
         ParameterTool p = ParameterTool.fromArgs(args);
@@ -46,7 +46,7 @@ public final class Numbers {
         env.execute("numbers");
     }
 
-    /** A row each 10 ms and source while a file exists, so that there is time to break something; then as fast as it goes. */
+    /** Limits each source subtask to one row per 10 ms while the file exists, which leaves time to inject a fault. */
     private static RateLimiterStrategy<NumberSequenceSplit> pacedBy(String file) {
         return parallelism -> rows -> !file.isEmpty() && Files.exists(Path.of(file))
                 ? CompletableFuture.runAsync(() -> {}, CompletableFuture.delayedExecutor(10, TimeUnit.MILLISECONDS))

@@ -22,9 +22,13 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * The calls of protocol v1 that a sink needs. Each may be repeated, so a lost answer, a coordinator that is down or loading,
- * and a proxy that answers in its place are one thing: nobody has answered, ask again. A definite refusal is a
- * {@link Refusal}. For one thread; each has a connection of its own, which ends with it.
+ * An HTTP client for the coordinator, with the calls of protocol v1 that a sink needs. In this protocol, a
+ * <i>client</i> is a named writer of transactions, like a {@code transactional.id} in Kafka.
+ *
+ * <p>Every call is idempotent. A lost response, a coordinator that is down or loading, and an error from a proxy are
+ * therefore all handled by a retry. A definite rejection throws a {@link Refusal}.
+ *
+ * <p>An instance is not thread-safe. It has its own connection, which lives as long as the instance.
  */
 final class Coordinator {
     private static final Logger LOG = LoggerFactory.getLogger(Coordinator.class);
@@ -40,7 +44,7 @@ final class Coordinator {
     private int next;
     private String known;
 
-    /** @param patience how long to go on asking when nobody answers; waiting can always be interrupted */
+    /** @param patience how long to retry a call that gets no response; an interrupt ends the retries at any time */
     Coordinator(String urls, String tokenFile, Duration patience) {
         this.urls = urls.split("/*,|/*$");
         this.tokenFile = tokenFile;
@@ -49,22 +53,28 @@ final class Coordinator {
 
     void patience(Duration patience) { this.patience = patience; }
 
-    /** The store that has answered last, and which load of it; null before there was an answer. */
+    /**
+     * Returns the store id and the load number from the latest response, or null before the first. The load number
+     * grows each time that a coordinator loads the store.
+     */
     String known() { return known; }
 
-    /** From here on the coordinator does nothing unless its store is this one, as it was then or later. */
+    /**
+     * Sets the store identity that requests carry. The coordinator rejects them if it has another store, or an older
+     * copy of this one.
+     */
     void knows(String known) { this.known = known; }
 
-    /** Raises the epoch: whoever had the client is fenced, and what it had OPEN is aborted. */
+    /** Increments the client's epoch. This fences its previous owner, and aborts that owner's OPEN transactions. */
     JsonNode open(String client, String owner, boolean create) throws IOException, InterruptedException {
         Map<String, ?> body = Map.of("incarnation", UUID.randomUUID().toString(), "owner", owner, "create", create);
-        return call("POST", "/v1/clients/" + client + "/open", body, answer -> answer.has("epoch"));
+        return call("POST", "/v1/clients/" + client + "/open", body, json -> json.has("epoch"));
     }
 
-    /** The clients {@code <sink>.<number>}. */
+    /** Lists the clients named {@code <sink>.<number>}. */
     List<JsonNode> clients(String sink) throws IOException, InterruptedException { return list("/v1/clients?sink=" + sink); }
 
-    /** What of a client is neither committed nor aborted to its end. */
+    /** Lists the client's transactions that are not yet COMMITTED or ABORTED. */
     List<JsonNode> unfinished(String client) throws IOException, InterruptedException { return list("/v1/txns?client=" + client); }
 
     void begin(String client, String txnId, long epoch, Duration timeout, String job) throws IOException, InterruptedException {
@@ -81,7 +91,7 @@ final class Coordinator {
         txn("POST", handle.client(), handle.txnId(), "/prepare", Map.of("epoch", epoch, "checkpointId", checkpoint, "payload", payload));
     }
 
-    /** Without an epoch: whoever has the handle of a completed checkpoint may commit it. */
+    /** Commits without an epoch, because any process with the handle of a completed checkpoint may commit it. */
     JsonNode commit(Handle handle) throws IOException, InterruptedException {
         return txn("POST", handle.client(), handle.txnId(), "/commit", Map.of());
     }
@@ -90,7 +100,7 @@ final class Coordinator {
         txn("POST", client, txnId, "/abort", Map.of("epoch", epoch));
     }
 
-    /** Says that the storage is as the outcome wants it. Nobody waits for what is no longer known. */
+    /** Acknowledges that the outcome is applied to the storage. An expired outcome needs no acknowledgement. */
     void ack(String client, String txnId, String outcome) throws IOException, InterruptedException {
         try {
             txn("POST", client, txnId, "/participants/" + client + "/ack", Map.of("outcome", outcome));
@@ -99,13 +109,13 @@ final class Coordinator {
         }
     }
 
-    /** The handle of a transaction that is prepared or decided: what it was sealed with is its payload. */
+    /** Rebuilds the handle of a prepared or decided transaction. The coordinator stores its seal as the payload. */
     Handle handle(String client, String txnId) throws IOException, InterruptedException {
         String payload = txn("GET", client, txnId, "", null).path("payload").asText();
         return new Handle(client, txnId, new String(Base64.getDecoder().decode(payload), StandardCharsets.UTF_8));
     }
 
-    /** Empty if the coordinator has none to tell. */
+    /** Returns the transaction's state, or an empty string if the coordinator has no record of it. */
     String state(String client, String txnId) throws IOException, InterruptedException {
         try {
             return txn("GET", client, txnId, "", null).path("state").asText();
@@ -116,30 +126,31 @@ final class Coordinator {
     }
 
     private JsonNode txn(String method, String client, String txnId, String what, Map<String, ?> body) throws IOException, InterruptedException {
-        return call(method, "/v1/clients/" + client + "/txns/" + txnId + what, body, answer -> answer.path("txnId").asText().equals(txnId));
+        return call(method, "/v1/clients/" + client + "/txns/" + txnId + what, body, json -> json.path("txnId").asText().equals(txnId));
     }
 
     private List<JsonNode> list(String path) throws IOException, InterruptedException {
         List<JsonNode> items = new ArrayList<>();
         for (String page = ""; ; ) {
-            JsonNode answer = call("GET", path + "&pageSize=1000" + page, null, one -> one.has("items"));
-            // What is hidden may be what forbids to go on.
-            if (answer.has("visible")) throw new IOException("the token lacks permission to list all of " + path + "; grant it write on <sink>.*");
-            answer.get("items").forEach(items::add);
-            if (!answer.hasNonNull("nextPageToken")) return items;
-            page = "&pageToken=" + answer.get("nextPageToken").asText();
+            JsonNode json = call("GET", path + "&pageSize=1000" + page, null, one -> one.has("items"));
+            // The token's permissions hide part of the list. A hidden item could be the reason that the job must stop.
+            if (json.has("visible")) throw new IOException("the token lacks permission to list all of " + path + "; grant it write on <sink>.*");
+            json.get("items").forEach(items::add);
+            if (!json.hasNonNull("nextPageToken")) return items;
+            page = "&pageToken=" + json.get("nextPageToken").asText();
         }
     }
 
-    private JsonNode call(String method, String path, Map<String, ?> body, Predicate<JsonNode> isAnswer)
+    /** Sends a request, and retries it on the next URL until it gets a definite response or the timeout passes. */
+    private JsonNode call(String method, String path, Map<String, ?> body, Predicate<JsonNode> isExpected)
             throws IOException, InterruptedException {
         long start = System.nanoTime();
         for (int attempt = 1; ; attempt++) {
             String why;
             try {
                 HttpResponse<String> response = http.send(request(method, path, body), HttpResponse.BodyHandlers.ofString());
-                JsonNode answer = answer(method + " " + path, response, isAnswer);
-                if (answer != null) return answer;
+                JsonNode json = answer(method + " " + path, response, isExpected);
+                if (json != null) return json;
                 why = response.statusCode() + " " + response.body();
             } catch (Refusal refusal) {
                 throw refusal;
@@ -161,13 +172,16 @@ final class Coordinator {
                 .method(method, body == null ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofByteArray(JSON.writeValueAsBytes(body)));
         if (body != null) request.header("Content-Type", "application/json");
         if (known != null) request.header("Ratified-Known", known);
-        // Read each time: tokens are exchanged while jobs run.
+        // Read the file for each request, because tokens can be rotated while a job runs.
         if (tokenFile != null) request.header("Authorization", "Bearer " + Files.readString(Path.of(tokenFile)).strip());
         return request.build();
     }
 
-    /** Null unless it is the coordinator that answers, and for good. */
-    private JsonNode answer(String call, HttpResponse<String> response, Predicate<JsonNode> isAnswer) throws IOException {
+    /**
+     * Parses a response. Returns null if the request must be retried, because the response is not from the coordinator
+     * or has a retryable error.
+     */
+    private JsonNode answer(String call, HttpResponse<String> response, Predicate<JsonNode> isExpected) throws IOException {
         String store = response.headers().firstValue("Ratified-Store").orElse(null);
         String load = response.headers().firstValue("Ratified-Load").orElse(null);
         if (store == null || load == null) return null;
@@ -176,8 +190,8 @@ final class Coordinator {
             if (!json.has("code") || json.path("retryable").asBoolean()) return null;
             throw new Refusal(call, json);
         }
-        if (!isAnswer.test(json)) return null;
-        // A list of several partitions comes from several loads, and says nothing about one.
+        if (!isExpected.test(json)) return null;
+        // A list that spans partitions names several loads, so it cannot serve as the store identity.
         if (!store.contains(",")) known = store + "." + load;
         return json;
     }

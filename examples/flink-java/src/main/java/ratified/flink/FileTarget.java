@@ -18,12 +18,14 @@ import java.util.zip.CheckedOutputStream;
 import org.apache.flink.api.common.serialization.Encoder;
 
 /**
- * A file for each transaction, made visible by a rename. The file is also the proof that it was: readers copy it, and leave it
- * there for as long as a job may be restored that has written it last.
+ * Writes one file for each transaction, and publishes it with a rename.
  *
- * @param root an existing directory on a POSIX file system that all TaskManagers share; what readers must not see is in
- *     {@code .staged}
- * @param encoder writes a row with all that separates it from the next one
+ * <p>The published file is also the proof of that commit. Readers must copy it, and leave it in place for as long as a
+ * job can be restored from the checkpoint that wrote it.
+ *
+ * @param root an existing directory on a POSIX file system that all TaskManagers share; unpublished files are in its
+ * subdirectory {@code .staged}
+ * @param encoder writes a row, including its separator
  */
 public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T> {
 
@@ -33,7 +35,8 @@ public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T
 
     @Override public Staged<T> stage(String client, String txnId) throws IOException {
         if (!Files.isDirectory(directory(client))) {
-            // Not made here: where it is missing the file system is not mounted, and nobody else would find the rows.
+            // Never create the root. If it is missing, the shared file system is not mounted, and other hosts would not
+            // see the rows.
             if (!Files.isDirectory(Path.of(root))) throw new IOException(root + " is not a directory on this TaskManager; create or mount it");
             Files.createDirectories(directory(client));
             sync(directory(client).getParent());
@@ -72,7 +75,7 @@ public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T
             } catch (NoSuchFileException e) {
                 isStaged = false;
             }
-            // Somebody else may have been faster.
+            // Another process may have published the file in the meantime.
             if (!isStaged && !isVisible(handle)) {
                 throw new StopJob("staged file " + staged + " is missing or changed, and was not published as " + visible
                         + "; restore the file, then restore the newest checkpoint");
@@ -81,7 +84,7 @@ public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T
         sync(Path.of(root));
     }
 
-    /** Whether a file has the length and the checksum of what was staged. */
+    /** Returns whether the file exists, and has the length and the checksum that the seal records. */
     private static boolean isWhole(Path path, String seal) throws IOException {
         CRC32 crc32 = new CRC32();
         try (CheckedInputStream in = new CheckedInputStream(Files.newInputStream(path), crc32)) {

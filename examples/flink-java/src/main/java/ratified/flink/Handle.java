@@ -8,9 +8,10 @@ import java.io.IOException;
 import org.apache.flink.core.io.SimpleVersionedSerializer;
 
 /**
- * All that another process needs to finish a transaction. Flink keeps it in its checkpoints.
+ * The sink's committable: everything that another process needs to finish a transaction. Flink stores it in
+ * checkpoints.
  *
- * @param seal what {@link Target.Staged#seal} has returned
+ * @param seal the result of {@link Target.Staged#seal}, which identifies the staged data
  */
 public record Handle(String client, String txnId, String seal) {
 

@@ -6,11 +6,14 @@ import java.util.Collection;
 import org.apache.flink.api.connector.sink2.Committer;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 
-/** Commits what a completed checkpoint covers: decide, make visible, acknowledge. Each may be repeated, by anybody. */
+/**
+ * Commits the transactions of a completed checkpoint in three steps: record the decision at the coordinator, publish
+ * the rows, and acknowledge. Any process may repeat each step.
+ */
 final class HandleCommitter implements Committer<Handle> {
     /**
-     * Flink's own retries come without a pause, and are used up within milliseconds. As long as this waits no checkpoint
-     * completes, so that Flink's checkpoint timeout says how long is too long.
+     * Commits retry without limit here, because Flink's own retries have no backoff and run out within milliseconds. No
+     * checkpoint completes meanwhile, so Flink's checkpoint timeout bounds the wait.
      */
     private static final Duration FOR_EVER = Duration.ofDays(10_000);
 
@@ -22,7 +25,7 @@ final class HandleCommitter implements Committer<Handle> {
         target = sink.target();
     }
 
-    /** After a restart Flink gives again what was committed long ago, to any subtask. */
+    /** After a restart, Flink may pass handles that were committed long ago, to any subtask. */
     @Override public void commit(Collection<CommitRequest<Handle>> requests) throws IOException, InterruptedException {
         for (CommitRequest<Handle> request : requests) {
             Handle handle = request.getCommittable();
@@ -30,12 +33,14 @@ final class HandleCommitter implements Committer<Handle> {
             try {
                 decided = coordinator.commit(handle);
             } catch (Refusal refusal) {
-                // Nothing but a decided commit makes rows visible: where they are, nothing is lost by what was forgotten.
+                // Rows are published only after a decision to commit. If they are visible, an expired outcome is
+                // harmless.
                 if (!refusal.code.equals("OUTCOME_EXPIRED") || !target.isVisible(handle)) throw refusal.ofCommit();
                 request.signalAlreadyCommitted();
                 continue;
             }
-            // Repeated, and acknowledged before. A repeat alone says only that it was decided.
+            // COMMITTED means that the rows were published and acknowledged. A replayed response alone proves only the
+            // decision.
             if (decided.path("replayed").asBoolean() && decided.path("state").asText().equals("COMMITTED")) {
                 request.signalAlreadyCommitted();
                 continue;

@@ -14,14 +14,14 @@ import org.apache.flink.api.connector.sink2.WriterInitContext;
 import org.apache.flink.core.io.SimpleVersionedSerializer;
 
 /**
- * Writes each row exactly once. A transaction holds what one subtask writes between two checkpoints; {@code ratifyd} decides
- * about it and remembers, the target stages it and makes it visible.
+ * A sink that writes each row exactly once. One transaction holds the rows that one subtask writes between two
+ * checkpoints. The target stages and publishes the rows, and the coordinator, {@code ratifyd}, records the outcome.
  *
- * @param coordinator where ratifyd listens: one URL, or several with commas between them
- * @param tokenFile a file with the job's token, on each TaskManager; null if ratifyd keeps no rights
- * @param name of the sink, the same over restarts and job ids, and of no other sink
- * @param target where the rows go
- * @param openTimeout how long ratifyd holds what is not prepared when its writer is silent
+ * @param coordinator the URL of ratifyd, or several separated by commas
+ * @param tokenFile the path of the job's token on each TaskManager, or null if ratifyd requires no authentication
+ * @param name the sink's name, which must be unique and stay the same across restarts and job ids
+ * @param target the storage that receives the rows
+ * @param openTimeout how long ratifyd keeps an unprepared transaction whose writer sends no keep-alive
  */
 public record RatifiedSink<T>(String coordinator, String tokenFile, String name, Target<T> target, Duration openTimeout)
         implements Sink<T>, SupportsCommitter<Handle>, SupportsWriterState<T, String> {

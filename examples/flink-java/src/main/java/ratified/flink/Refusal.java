@@ -4,7 +4,7 @@ import java.io.IOException;
 import java.util.Set;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 
-/** The coordinator refuses, for certain. Its code says what that means, never its prose. */
+/** The coordinator has definitely rejected a request. Callers must inspect the error code, never the message. */
 final class Refusal extends IOException {
     private static final long serialVersionUID = 1;
     private static final Set<String> UNKNOWN = Set.of("TXN_NOT_FOUND", "OUTCOME_EXPIRED", "CLIENT_NOT_FOUND");
@@ -21,10 +21,15 @@ final class Refusal extends IOException {
         owner = problem.path("owner").asText();
     }
 
-    /** Whether the coordinator has no outcome to tell: none there ever was, or none is kept any longer. */
+    /**
+     * Returns whether the coordinator has no outcome for the transaction, because it never had one or it has expired.
+     */
     boolean isUnknown() { return UNKNOWN.contains(code); }
 
-    /** For a commit that a completed checkpoint counts on: its rows are not read again, so this is a loss to be looked at. */
+    /**
+     * Returns the exception to throw when the commit of a completed checkpoint is rejected. Flink will not read those
+     * rows again, so a commit that can never succeed stops the job for an operator to investigate.
+     */
     IOException ofCommit() {
         return isUnknown() || ANOTHER_STORE.contains(code) || code.equals("OUTCOME_ABORTED")
                 ? new StopJob("a completed checkpoint has a transaction that cannot be committed: " + getMessage())
@@ -32,9 +37,11 @@ final class Refusal extends IOException {
     }
 
     /**
-     * For a writer: whether somebody else has its client now, or the coordinator has lost it. Anything else, a transaction
-     * that was aborted under its hands among it, is mended by a restart from the last checkpoint. So is a late attempt of
-     * this very job that took the client: the next one takes it back.
+     * Returns the exception to throw when a writer's request is rejected.
+     *
+     * <p>The job stops if another job has fenced it, or if the coordinator has lost its state. A restart from the last
+     * checkpoint fixes any other error, such as a transaction that was aborted while it was open. That includes being
+     * fenced by a late attempt of the same job, because the next attempt fences that one in turn.
      */
     IOException ofWriter(String job) {
         boolean isLost = isUnknown() || ANOTHER_STORE.contains(code);

@@ -4,7 +4,7 @@ import java.io.IOException;
 import org.apache.flink.runtime.throwable.ThrowableAnnotation;
 import org.apache.flink.runtime.throwable.ThrowableType;
 
-/** Rows would be lost or written twice if the job went on, and a restart would end here again: Flink must not try. */
+/** Fails the job without a restart. Continuing would lose or duplicate rows, and a restart would hit the same error. */
 @ThrowableAnnotation(ThrowableType.NonRecoverableError)
 public final class StopJob extends IOException {
     private static final long serialVersionUID = 1;

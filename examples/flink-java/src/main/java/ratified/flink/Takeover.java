@@ -13,12 +13,13 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * What a subtask does before it writes: check that the job may start from its checkpoint, fence the previous owners, check
- * again, and finish their transactions. The first check keeps a rejected job from fencing a healthy one. The second covers
- * commits made in between.
+ * The recovery that a subtask runs before it writes. It checks that the job may start from its checkpoint, fences the
+ * previous owners, checks again, and finishes their transactions. The first check keeps a rejected job from fencing a
+ * healthy one. The second covers commits made in between.
  *
- * <p>The clients of a sink are {@code <sink>.<slot>}. Subtask i of P writes with slot i, and owns all whose slot modulo P is
- * i: what a greater parallelism has left has one owner.
+ * <p>A <i>client</i> is a named writer, like a {@code transactional.id} in Kafka. The clients of a sink are named
+ * {@code <sink>.<slot>}. With parallelism P, subtask i writes with slot i, and owns every slot that equals i modulo P.
+ * Each slot that is left from a higher parallelism therefore has exactly one owner.
  */
 final class Takeover {
     private static final Logger LOG = LoggerFactory.getLogger(Takeover.class);
@@ -31,9 +32,10 @@ final class Takeover {
     private final int subtask;
     private final int parallelism;
     private final OptionalLong restored;
+    /** The prepared transactions that the restored checkpoint covers. Flink should commit them from its state. */
     private final List<Handle> held = new ArrayList<>();
 
-    /** A client that this subtask owns now. */
+    /** A client that this subtask has opened. */
     record Client(String name, long epoch, TxnIds ids) {}
 
     Takeover(Coordinator coordinator, Target<?> target, String sink, InitContext context) {
@@ -50,10 +52,10 @@ final class Takeover {
         owner = text.substring(0, Math.min(text.length(), 250));
     }
 
-    /** How the owner text of every subtask and attempt of a job begins. */
+    /** Returns the prefix of the owner description that all subtasks and attempts of a job share. */
     static String ownerPrefix(String job) { return "job " + job + " "; }
 
-    /** The client to write with. */
+    /** Runs the recovery, and returns the client that this subtask writes with. */
     Client take() throws IOException, InterruptedException {
         checkBeforeFencing();
         List<Client> owned = new ArrayList<>(List.of(open(sink + "." + subtask)));
@@ -71,7 +73,7 @@ final class Takeover {
         return owned.get(0);
     }
 
-    /** Covers all clients of the sink, so that no subtask fences while another one rejects the start. */
+    /** Checks all clients of the sink, so that no subtask fences while another one rejects the start. */
     private void checkBeforeFencing() throws IOException, InterruptedException {
         // The restored store identity is for open to verify. These reads must not replace it.
         String restoredStore = coordinator.known();
@@ -86,7 +88,7 @@ final class Takeover {
                 }
             }
         }
-        // Listed last: a transaction that was no longer prepared above shows as a commit here.
+        // List the clients last. A transaction that was no longer prepared above then appears as a commit here.
         for (JsonNode client : coordinator.clients(sink)) refuseRewind(client.path("clientName").asText(), client.path("lastCommitted"));
         coordinator.knows(restoredStore);
     }
@@ -94,10 +96,10 @@ final class Takeover {
     private Client open(String name) throws IOException, InterruptedException {
         JsonNode opened;
         try {
-            // A sink that has met a store before is known there, or the store is lost.
+            // Create the client only if no store is known yet. Otherwise a missing client can mean a lost store.
             opened = coordinator.open(name, owner, coordinator.known() == null);
         } catch (Refusal refusal) {
-            // A greater parallelism needs more clients than there were.
+            // If the sink has other clients, the store is intact, and a higher parallelism needs a new one.
             if (!refusal.code.equals("CLIENT_NOT_FOUND") || coordinator.clients(sink).isEmpty()) throw refusal;
             opened = coordinator.open(name, owner, true);
         }
@@ -107,7 +109,9 @@ final class Takeover {
         return new Client(name, opened.get("epoch").asLong(), ids);
     }
 
-    /** The output must not be ahead of what the job restores: the rows in between would be written twice. */
+    /**
+     * Stops the job if a commit is newer than the restored checkpoint, because the rows in between would be duplicated.
+     */
     private void refuseRewind(String client, JsonNode lastCommitted) throws StopJob {
         if (!lastCommitted.hasNonNull("txnId")) return;
         long committed = lastCommitted.path("checkpointId").asLong();
@@ -121,8 +125,9 @@ final class Takeover {
         }
     }
 
+    /** Applies the client's decided transactions, and aborts the prepared ones that the checkpoint does not cover. */
     private void finish(Client client) throws IOException, InterruptedException {
-        // Newest first: if an abort turns out to come too late, nothing older was ended.
+        // Newest first, so that no older transaction has been aborted if an abort turns out to be too late.
         Comparator<JsonNode> byId = Comparator.comparing(txn -> txn.path("txnId").asText());
         for (JsonNode txn : coordinator.unfinished(client.name).stream().sorted(byId.reversed()).toList()) {
             String txnId = txn.path("txnId").asText();
@@ -145,7 +150,10 @@ final class Takeover {
         }
     }
 
-    /** What the restored checkpoint covers is committed by who restores its handle. The rows of the rest are read again. */
+    /**
+     * Returns whether the restored checkpoint covers a prepared transaction. If so, the subtask that restores its
+     * handle commits it. Otherwise the source reads its rows again.
+     */
     private boolean isInCheckpoint(String client, JsonNode prepared) throws StopJob {
         if (restored.isPresent()) return prepared.path("checkpointId").asLong() <= restored.getAsLong();
         refuseOtherJob(client, prepared);
@@ -165,7 +173,10 @@ final class Takeover {
         coordinator.ack(client, txnId, "ABORTED");
     }
 
-    /** An owner that was fenced may have staged something after the abort. What is not known to be aborted stays. */
+    /**
+     * Removes data that a fenced owner staged after the abort. Data stays unless its transaction is known to be
+     * aborted.
+     */
     private void removeAborted(String client) throws IOException, InterruptedException {
         for (String txnId : target.staged(client)) {
             if (coordinator.state(client, txnId).equals("ABORTED")) target.remove(client, txnId);
@@ -173,8 +184,8 @@ final class Takeover {
     }
 
     /**
-     * At the first barrier all tasks have restored and committed their handles. What is still prepared has no handle in the
-     * checkpoint that covers it: somebody has restored the job without the state of this sink.
+     * Detects a restore without this sink's state. By the first barrier, all tasks have committed their restored
+     * handles. A covered transaction that is still prepared therefore had no handle in the restored state.
      */
     void refuseUnnamed() throws IOException, InterruptedException {
         for (Handle handle : held) {
@@ -183,7 +194,7 @@ final class Takeover {
                 throw new StopJob("checkpoint " + restored.getAsLong() + " covers the rows of " + handle.txnId() + " of " + handle.client()
                         + ", but the state of the sink was not restored with it: commit the transaction (ratify resolve), or they are lost");
             }
-            // It was committed after the backup that the coordinator was restored from.
+            // The rows are published, so the commit happened after the backup that the coordinator was restored from.
             coordinator.commit(handle);
             coordinator.ack(handle.client(), handle.txnId(), "COMMITTED");
         }

@@ -6,32 +6,35 @@ import java.io.Serializable;
 import java.util.List;
 
 /**
- * What a {@link RatifiedSink} needs of a storage. Any call may be repeated, by another process, and by two at once: what a
- * task was at when it was killed or lost from sight is done again by the next one.
+ * The storage behind a {@link RatifiedSink}. Every method must be idempotent, even if two processes call it at once,
+ * because a new task repeats the work of one that was killed or became unreachable.
  */
 public interface Target<T> extends Serializable {
-    /** A place for what one transaction writes, which nobody sees yet. */
+    /** Starts to stage the rows of one transaction. Readers must not see them yet. */
     Staged<T> stage(String client, String txnId) throws IOException;
 
-    /** Whether a transaction is visible, read from the storage itself: that nothing is staged any longer proves nothing. */
+    /**
+     * Returns whether a transaction is published. This must check the published data, because missing staged data
+     * proves nothing.
+     */
     boolean isVisible(Handle handle) throws IOException;
 
-    /** Makes a transaction visible, if it is not. Throws {@link StopJob} if it is not staged either. */
+    /** Publishes a transaction unless it is already published. Throws {@link StopJob} if its staged data is missing. */
     void show(Handle handle) throws IOException;
 
-    /** Removes what is staged under this id, if anything is. Never what is visible. */
+    /** Removes the staged data of a transaction, if there is any. It never removes published data. */
     void remove(String client, String txnId) throws IOException;
 
-    /** The ids of what is staged under a client. */
+    /** Returns the ids of the client's transactions that have staged data. */
     List<String> staged(String client) throws IOException;
 
-    /** What one transaction writes. */
+    /** The staged rows of one transaction. */
     interface Staged<T> extends Closeable {
         void write(T row) throws IOException;
 
         /**
-         * Afterwards all of it survives a crash, and is still invisible. Returns what {@link Target#show} needs to know it
-         * again: at most 64 KiB, which the coordinator keeps, too.
+         * Makes the rows durable without publishing them. Returns a <i>seal</i>: a text of at most 64 KiB with which
+         * {@link Target#show} identifies them. The coordinator stores it too.
          */
         String seal() throws IOException;
     }

@@ -3,11 +3,14 @@ package ratified.flink;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
 
-/** Draws UUIDv7s, each greater than all before as the protocol compares them: by their bytes, which their text keeps. */
+/**
+ * Generates strictly increasing UUIDv7 transaction ids. The protocol orders ids by bytes, which equals their text
+ * order.
+ */
 final class TxnIds {
     private String last = new UUID(0, 0).toString();
 
-    /** Ids drawn from now on are greater than this one; an empty text sets no bound. */
+    /** Makes all later ids greater than {@code floor}. An empty string sets no bound. */
     void above(String floor) {
         if (floor.compareTo(last) > 0) last = floor;
     }

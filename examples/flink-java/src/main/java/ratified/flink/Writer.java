@@ -15,8 +15,9 @@ import org.slf4j.LoggerFactory;
 /** Stages rows, and prepares them at the barrier. Everything runs on the task's own thread. */
 final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWriter<T, Handle> {
     private static final Logger LOG = LoggerFactory.getLogger(Writer.class);
-    /** Then the task fails, and says in Flink's dashboard who does not answer. */
+    /** How long a request is retried. The task then fails, and Flink's dashboard shows which URL did not respond. */
     private static final Duration PATIENCE = Duration.ofMinutes(2);
+    /** How long a request is retried while the writer closes. */
     private static final Duration CLOSING = Duration.ofSeconds(2);
 
     private final Coordinator coordinator;
@@ -30,7 +31,7 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
     private String txnId;
     private Target.Staged<T> staged;
 
-    /** @param stores the writers' states in the restored checkpoint */
+    /** @param stores the writer states in the restored checkpoint, each of which identifies the coordinator's store */
     Writer(RatifiedSink<T> sink, WriterInitContext context, Collection<String> stores) throws IOException {
         coordinator = new Coordinator(sink.coordinator(), sink.tokenFile(), PATIENCE);
         target = sink.target();
@@ -50,31 +51,31 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
         keepAliveLater();
     }
 
-    /** The first row begins a transaction: an interval without rows makes none. */
+    /** The first row after a checkpoint begins a transaction, so an interval without rows has none. */
     @Override public void write(T row, Context context) throws IOException, InterruptedException {
         if (staged == null) {
             txnId = client.ids().draw();
-            // The coordinator knows an id before anything is staged under it.
+            // Begin first, so that the coordinator knows the id of any staged data.
             ask(() -> coordinator.begin(client.name(), txnId, client.epoch(), openTimeout, job));
             staged = target.stage(client.name(), txnId);
         }
         staged.write(row);
     }
 
-    /** Nothing: what was written is sealed at the barrier, by {@link #prepareCommit}. */
+    /** Does nothing, because {@link #prepareCommit} makes the rows durable at the barrier. */
     @Override public void flush(boolean endOfInput) {}
 
     @Override public Collection<Handle> prepareCommit() throws IOException, InterruptedException {
         if (staged == null) return List.of();
         Handle handle = new Handle(client.name(), txnId, staged.seal());
-        // Flink does not tell the number of the checkpoint here. None between the last one that was seen and this one can
-        // complete, so the least that it may be is as good.
+        // Flink does not pass the checkpoint id here, so use the lowest id that it can have. That is equivalent,
+        // because no checkpoint between the last one seen and this one can complete.
         ask(() -> coordinator.prepare(handle, client.epoch(), lastCheckpoint + 1));
         staged = null;
         return List.of(handle);
     }
 
-    /** The store that was met: the next job must not go on with another one, or with an older copy. */
+    /** Saves the identity of the coordinator's store, so that a restored job detects another store or an older copy. */
     @Override public List<String> snapshotState(long checkpoint) throws IOException {
         try {
             takeover.refuseUnnamed();
@@ -98,6 +99,7 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
         void run() throws IOException, InterruptedException;
     }
 
+    /** Runs a call to the coordinator, and turns a rejection that a restart cannot fix into a {@link StopJob}. */
     private void ask(Call call) throws IOException, InterruptedException {
         try {
             call.run();
@@ -106,7 +108,7 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
         }
     }
 
-    /** Ends what no checkpoint has. If that fails, the next owner does it. */
+    /** Aborts the open transaction, which no checkpoint covers. If that fails, the client's next owner aborts it. */
     @Override public void close() throws IOException {
         if (staged == null) return;
         staged.close();
