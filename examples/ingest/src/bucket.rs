@@ -65,7 +65,7 @@ impl Bucket {
     }
 }
 
-/// Files of lines, without a header or a footer.
+/// A file format with one line for each record, and no header or footer.
 struct Text<R> {
     extension: &'static str,
     write: fn(&R, &mut Vec<u8>) -> Result<(), Cause>,

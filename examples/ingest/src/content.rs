@@ -1,4 +1,5 @@
-//! Classifies and compares local files by their bytes. A file that cannot be read matches nothing, and its job reports it.
+//! Classifies and compares local files by their bytes. An unreadable file matches nothing here, and its job reports the
+//! error.
 
 use std::{
     fs::File,
@@ -17,13 +18,13 @@ pub(crate) fn is_parquet(file: &Path) -> bool {
     first_bytes(file) == Some(*b"PAR1") || Kind::of(&file.to_string_lossy()) == Some(Kind::Parquet)
 }
 
-/// Whether this is a `.json` file with indented objects, which may only describe the others.
+/// Returns whether this is a `.json` file with indented objects, which may only describe the other files.
 pub(crate) fn is_json_document(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "json")
         && matches!(first_bytes(file), Some([b'{', b'\r' | b'\n', ..]))
 }
 
-/// Whether `file` starts with all bytes of `original`.
+/// Returns whether `file` starts with all bytes of `original`.
 pub(crate) fn starts_with(file: &Path, original: &Path) -> bool {
     let compare = || -> io::Result<bool> {
         let mut file = File::open(file)?;

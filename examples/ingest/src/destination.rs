@@ -1,4 +1,4 @@
-//! The output directory or bucket, and the small notes that it keeps between runs.
+//! The output directory or bucket. It also stores *notes*: small files that keep this program's state between runs.
 
 use std::{
     fs,
@@ -46,12 +46,12 @@ impl Destination {
         fs::create_dir_all(&self.path).with_context(|| format!("cannot create the directory {}", self.path.display()))
     }
 
-    /// Only a directory can have output of a release that kept no notes.
+    /// Returns whether the output may be from a release that kept no notes, which is possible only for a directory.
     pub(crate) fn may_have_output(&self) -> bool {
         self.path.read_dir().is_ok_and(|mut entries| entries.next().is_some())
     }
 
-    /// The store and the name of a note such as `_state/glob`.
+    /// Returns the store and the key of a note such as `_state/glob`.
     fn note<'a>(&self, path: &'a str) -> (Arc<dyn StateStore>, &'a str) {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         #[cfg(feature = "s3")]
@@ -71,7 +71,7 @@ impl Destination {
         store.put(name, content.to_vec()).await.map_err(plain).context("cannot write to OUTPUT_DIR")
     }
 
-    /// Gives a job its dead letters and its state.
+    /// Configures where a job keeps its dead letters and its state.
     pub(crate) fn complete<J: JobSource, S: TwoPhaseSink>(&self, job: JobBuilder<J, S>) -> Result<JobBuilder<J, S>> {
         #[cfg(feature = "s3")]
         if let Some(bucket) = &self.bucket {

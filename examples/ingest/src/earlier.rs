@@ -1,4 +1,5 @@
-//! Finds out what the first job of an output has read, from its stored position.
+//! Reads the stored position of an output's *first job*, the job that loaded its first input, to find out what that
+//! input was.
 
 use std::{
     fmt::Debug,
@@ -21,7 +22,8 @@ use crate::{
     plan::{key_of_file, key_of_root},
 };
 
-/// Shows a position of type `P` as JSON. `status` shows any other as the source that stored it has described it.
+/// An empty source that makes the `status` command show a position of type `P` as JSON. For a position of another type,
+/// `status` shows the description that the original source stored.
 struct Probe<P>(PhantomData<fn() -> P>);
 
 #[async_trait]
@@ -67,13 +69,13 @@ impl<S: TwoPhaseSink, F: Fn() -> Result<S>> FirstJob<'_, F> {
         Ok(report.clients.into_iter().find(|status| status.client.as_str() == self.name))
     }
 
-    /// `None` unless it reads one file, and has committed some of it.
+    /// Returns the job's position, or `None` unless it reads a single file and has committed part of it.
     pub(crate) async fn position(&self) -> Result<Option<FilePosition>> {
         let position = self.status::<FilePosition>().await?.and_then(|status| status.position);
         Ok(position.and_then(|json| serde_json::from_str(&json).ok()))
     }
 
-    /// The owners of an output that has no record of them, as one of release 0.4.0.
+    /// Rebuilds the assignment of inputs to jobs for an output that has none stored, such as one from release 0.4.0.
     pub(crate) async fn owners(&self, inputs: &[PathBuf]) -> Result<Owners> {
         let mut owners = Owners::new(self.name);
         if !self.destination.may_have_output() {

@@ -1,4 +1,4 @@
-//! The input's options and format.
+//! The command-line options for the input, and the sources that they configure. It also detects whether text is JSON.
 
 use std::{
     collections::BTreeSet,
@@ -17,30 +17,32 @@ use crate::{
     plan::is_url,
 };
 
-/// How long a file that is named by itself must be unchanged before a last line without a line end is a record.
+/// How long an explicitly named file must be unchanged before an unterminated last line counts as a record.
 const NAMED_SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// One run of one job.
+/// One job's share of a run: the job's name, and the input that it reads.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     pub(crate) job: String,
     pub(crate) path: PathBuf,
     pub(crate) scope: Scope,
     pub(crate) kind: Option<Kind>,
-    /// It may have both CSV and JSON files.
+    /// Whether the input may have both CSV and JSON files.
     pub(crate) is_mixed: bool,
     pub(crate) infers_quoting: bool,
 }
 
+/// Which files under a [`Load`]'s path the job reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Scope {
     File,
-    /// A directory or a glob. Unless it `is_exact`, stray files that arrive during the run are left out too.
+    /// A directory or a glob, without the `excluded` names. Unless `is_exact` is set, files that arrive during the run
+    /// are also skipped if their names show that they are not data.
     Directory {
         excluded: BTreeSet<String>,
         is_exact: bool,
     },
-    /// These files of a directory.
+    /// Only these files of a directory.
     Named(BTreeSet<String>),
 }
 
@@ -236,22 +238,22 @@ impl Input {
         LineSource::new(path).skip_blank_lines(true).encoding(self.encoding.unwrap_or(TextEncoding::UTF_8))
     }
 
-    /// The files of a directory or a glob, each with its relative name.
+    /// Lists the files of a directory or a glob, as pairs of relative name and path.
     pub(crate) fn list(&self, path: &Path) -> Result<Vec<(String, PathBuf)>> {
         directory(self.lines(path)).lister()().map_err(|cause| anyhow!("{}", cause.as_error()))
     }
 
-    /// Whether a file starts with the rows before a position.
+    /// Returns whether a file starts with the same content that a job had read up to `position`.
     pub(crate) async fn holds(&self, file: &Path, position: &FilePosition) -> bool {
         FileSource::from(self.json::<serde_json::Map<_, _>>(file)).seek(Some(position)).await.is_ok()
     }
 
-    /// Decides by the first line, and then by the extension. `None` if the input has no content.
+    /// Returns whether the input is JSON, from its first line or its extension. Returns `None` if the input is empty.
     pub(crate) async fn is_json(&self, load: &Load) -> Result<Option<bool>> {
         if load.is_mixed || (is_url(&load.path) && load.kind.is_some()) {
             return Ok(Some(load.kind == Some(Kind::Json)));
         }
-        // The job reports a bad file or a wrong encoding when it gets there.
+        // Skip bad files and wrong encodings here. The job reports them when it reaches them.
         let lines = self.directory(load, self.lines(&load.path).into());
         let mut lines = lines.settle_time(Duration::ZERO).set_aside_bad_files(true).on_rewrite(OnRewrite::Detect);
         let mut has_bad_file = false;
@@ -274,7 +276,7 @@ impl Input {
     }
 }
 
-/// Whether files in this directory could match an input.
+/// Returns whether `input` could match files in `dir`.
 pub(crate) fn contains(input: &Path, dir: &Path) -> bool {
     let is_other_type = |glob: &Path| {
         glob.extension().is_some_and(|found| ["csv", "tsv", "gz", "zst"].iter().any(|known| found == *known))
@@ -290,7 +292,7 @@ pub(crate) fn contains(input: &Path, dir: &Path) -> bool {
     !is_other_type(glob) && dir.strip_prefix(root).is_ok_and(is_reached)
 }
 
-/// Restates the library's remedies in terms of the command line.
+/// Formats an error, and replaces the library's suggested settings with this program's flags.
 pub(crate) fn explain(error: &anyhow::Error) -> String {
     const NEW_OUTPUT: &str = "use a new OUTPUT_DIR";
     let cause = match error.downcast_ref().and_then(RunError::job_error) {

@@ -60,7 +60,7 @@ pub(crate) async fn load(run: Run<'_>, load: &Load, sink: impl TwoPhaseSink<Reco
     run.text(load, run.args.input.files(load, run.is_json(load).await?, || ToJsonLines), sink).await
 }
 
-/// CSV cells become strings, so `007` stays `007`. JSON values are copied as written.
+/// Converts rows to JSON Lines. CSV cells become strings, so `007` stays `007`. JSON values are copied as written.
 pub(crate) struct ToJsonLines;
 
 impl BatchFormat for ToJsonLines {

@@ -1,4 +1,5 @@
-//! Tells data files from stray ones by their names and first lines. No I/O.
+//! Detects a file's format from its name and first lines, and recognizes *stray* files, which are not data. This file
+//! does no I/O.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ const NOT_DATA: [&str; 38] = [
     "xlsx", "ods", "bak", "orig", "old", "swp", "metadata",
 ];
 const DOCUMENTS: [&str; 7] = ["readme", "license", "licence", "notice", "changelog", "copying", "manifest"];
-/// With the extension `.json`, these describe a data set.
+/// The stems of `.json` files that describe a data set, and are not part of it.
 const DESCRIPTIONS: [&str; 6] = ["metadata", "dataset-metadata", "dataset_info", "datapackage", "schema", "manifest"];
 const PACKINGS: [&str; 8] = ["gz", "gzip", "zst", "zstd", "bz2", "xz", "zip", "snappy"];
 
@@ -26,7 +27,7 @@ fn parts(name: &str) -> Vec<String> {
 }
 
 impl Kind {
-    /// Also for names such as `a.csv.gz` and `a.jsonl.1`.
+    /// Returns the format that a name's extensions indicate. It also handles names such as `a.csv.gz` and `a.jsonl.1`.
     pub(crate) fn of(name: &str) -> Option<Self> {
         parts(name).iter().skip(1).rev().find_map(|part| match part.as_str() {
             "csv" | "tsv" => Some(Self::Csv),
@@ -36,35 +37,35 @@ impl Kind {
         })
     }
 
-    /// Like [`of`](Self::of), unless an unknown extension follows, as in the sidecar `a.csv.index`.
+    /// Like [`of`](Self::of), but returns `None` if an unknown extension follows, as in the sidecar `a.csv.index`.
     pub(crate) fn declared_by(name: &str) -> Option<Self> {
         Self::of(&format!(".{}", extension(name)?))
     }
 }
 
-/// The last extension that is neither a compression format nor a number.
+/// Returns the last extension that is neither a compression format nor a number.
 fn extension(name: &str) -> Option<String> {
     let is_suffix = |part: &String| PACKINGS.contains(&part.as_str()) || !part.contains(char::is_alphabetic);
     parts(name).into_iter().skip(1).rfind(|part| !is_suffix(part))
 }
 
-/// What a file holds, by its own name and first bytes.
+/// The classification of a file by its name and first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content {
     Records(Kind),
-    /// Neither says, as with a list of words.
+    /// Text of no recognized format, such as a list of words.
     Unclear,
-    /// Indented JSON. One object by itself may as well describe the other files.
+    /// Indented JSON. A single object may be data, or only a description of the other files.
     Indented {
         has_several: bool,
     },
-    /// The job that loads it reports the cause.
+    /// The file cannot be read. The job that loads it reports the cause.
     Unreadable,
     Stray,
 }
 
 impl Content {
-    /// `None` if the first bytes are needed.
+    /// Classifies a file by its name. Returns `None` if its first bytes are needed.
     pub(crate) fn by_name(name: &str) -> Option<Self> {
         if is_stray(name) {
             return Some(Self::Stray);
@@ -72,7 +73,7 @@ impl Content {
         Kind::declared_by(name).filter(|_| !name.ends_with(".json")).map(Self::Records)
     }
 
-    /// `start` is decompressed.
+    /// Classifies a file by its name and its first bytes, which must already be decompressed.
     pub(crate) fn by_start(name: &str, start: &[u8]) -> Self {
         if start.starts_with(b"PAR1\x15") {
             return Self::Records(Kind::Parquet);
@@ -113,7 +114,7 @@ fn without_wide_characters(start: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether a name is that of a document, a description, a script, a checksum or a backup.
+/// Returns whether a name is that of a document, a description, a script, a checksum or a backup.
 pub(crate) fn is_stray(name: &str) -> bool {
     let parts = parts(name);
     let is_document = parts.first().is_some_and(|stem| DOCUMENTS.contains(&stem.as_str())) && Kind::of(name).is_none();

@@ -1,4 +1,10 @@
 //! Loads CSV, JSON or Parquet files into a directory exactly once: `cargo run -p ingest -- INPUT... OUTPUT_DIR`.
+//!
+//! 1. Read which job has loaded each earlier input (`owners.rs`), and follow inputs that have moved (`moves.rs`).
+//! 2. Assign each input to a job, which keeps its own position (`plan.rs`).
+//! 3. Run those jobs in turn (`run.rs`). They write JSON Lines (`json_lines.rs`) or Parquet (`parquet/`).
+//!
+//! For Parquet output, a *survey* first scans the unread input to find its columns and their types.
 
 #[cfg(feature = "s3")]
 mod bucket;
@@ -35,10 +41,10 @@ use crate::{
     run::Run,
 };
 
-/// A run starts again at most this often for input that arrived after its survey.
+/// The maximum number of restarts for input that arrived after the survey and needs other columns.
 const MAX_RESTARTS: usize = 10;
 
-/// Input that arrived during the run needs a new or wider column.
+/// The error for input that arrived during the run and needs a new or wider column.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "parquet"), allow(dead_code, reason = "only Parquet files have a schema"))]
 struct Outdated;
@@ -162,7 +168,7 @@ async fn to_json_lines<S: TwoPhaseSink<Record = json_lines::Lines>>(
     Run { args, destination }.all(loads, async |run, load| json_lines::load(run, load, sink()?).await).await
 }
 
-/// Records the owners of new inputs before any job reads them.
+/// Assigns the inputs to jobs, and stores that assignment before any job reads them.
 async fn plan<S: TwoPhaseSink>(
     args: &Args,
     inputs: &[PathBuf],
@@ -194,7 +200,7 @@ async fn plan<S: TwoPhaseSink>(
     Ok(loads)
 }
 
-/// The load goes on if nobody reads the report.
+/// Prints a line. It ignores a closed pipe, so that the load continues.
 fn report(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

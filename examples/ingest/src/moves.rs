@@ -18,7 +18,7 @@ fn id_of(dir: &Path) -> Option<DirectoryId> {
     Some((metadata.ino(), metadata.created().ok()?))
 }
 
-/// The local files of these inputs. The planner reports a path that cannot be listed.
+/// Returns the local files of these inputs. It skips a path that cannot be listed, which the planner reports.
 pub(crate) fn files_of(input: &Input, paths: &[PathBuf]) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for path in paths.iter().filter(|path| !is_url(path)) {
@@ -32,7 +32,7 @@ pub(crate) fn files_of(input: &Input, paths: &[PathBuf]) -> Vec<PathBuf> {
     files
 }
 
-/// Finds the folders that have moved with the output or the working directory, and those that were renamed.
+/// Updates the folders that have moved with the output or the working directory, and those that were renamed.
 pub(crate) fn follow(owners: &mut Owners, input: &Input, paths: &[PathBuf], output: &Path) {
     let roots: Vec<_> = paths.iter().map(|path| key_of_root(path)).collect();
     owners.move_anchor(&key_of_root(output), &roots);
@@ -42,7 +42,7 @@ pub(crate) fn follow(owners: &mut Owners, input: &Input, paths: &[PathBuf], outp
     }
 }
 
-/// The local inputs, by their directory as the command line has it.
+/// Groups the local inputs by their directory, as it was written on the command line.
 fn by_directory(paths: &[PathBuf]) -> BTreeMap<PathBuf, Vec<PathBuf>> {
     let mut grouped = BTreeMap::<PathBuf, Vec<PathBuf>>::new();
     for path in paths.iter().filter(|path| !is_url(path) && root_of(&Path::new(".").join(path)).exists()) {
@@ -53,7 +53,8 @@ fn by_directory(paths: &[PathBuf]) -> BTreeMap<PathBuf, Vec<PathBuf>> {
     grouped
 }
 
-/// A relative path continues its job in another working directory, unless the earlier one still has other files there.
+/// Lets a relative path keep its job in another working directory, unless the earlier directory still exists and has
+/// different files.
 fn follow_working_directory(owners: &mut Owners, input: &Input, given: &Path, paths: &[PathBuf]) {
     let root = key_of_root(given);
     let is_known = [false, true].iter().any(|is_parquet| owners.folder_of(&root.join("file"), *is_parquet).is_some());
@@ -87,7 +88,7 @@ fn follow_renames(owners: &mut Owners, input: &Input, paths: &[PathBuf]) {
     }
 }
 
-/// Records what the next run needs for that, once the output exists.
+/// Records the paths and directory ids that the next run needs to detect moves. The output must already exist.
 pub(crate) fn note_places(owners: &mut Owners, paths: &[PathBuf], output: &Path) {
     owners.anchor = key_of_root(output);
     let given: BTreeMap<_, _> = by_directory(paths).into_keys().map(|dir| (key_of_root(&dir), dir)).collect();

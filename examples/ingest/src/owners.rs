@@ -1,6 +1,8 @@
-//! Records which job loads which input, so that each file is loaded once, however it is named later. No I/O.
+//! Records which job loads which input, so that each file is loaded once, however a later run names it. This file does
+//! no I/O.
 //!
-//! The first file or directory of an output gets the first job. Any other file belongs to a job of its directory.
+//! The first file or directory that is loaded into an output belongs to the *first job*. Any other file belongs to the
+//! job of its [`Folder`].
 
 use std::{
     collections::BTreeMap,
@@ -13,47 +15,48 @@ use serde::{Deserialize, Serialize};
 
 use crate::kinds::Kind;
 
-/// The inode number and the creation time of a directory, which a rename keeps.
+/// The inode number and the creation time of a directory. Both survive a rename.
 pub(crate) type DirectoryId = (u64, SystemTime);
 
-/// All paths are absolute, or URLs.
+/// The assignment of inputs to jobs, which is stored in the output. Paths are absolute or URLs, unless noted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owners {
     version: Version<1>,
     pub(crate) first_job: String,
-    /// The first job is from a release that read the quotes of every TSV file.
+    /// Whether the first job was created by a release that parsed quotes in every TSV file. It must keep doing so.
     pub(crate) keeps_quoting: bool,
-    /// The names that the file of the first job has had.
+    /// Every path that the first job's file has had. Empty unless that job reads a single file.
     pub(crate) first_file: Vec<PathBuf>,
-    /// That file is gone, and no input or neighbour has its content.
+    /// Whether that file is gone, and no input or neighbouring file has its content.
     #[serde(default)]
     pub(crate) has_lost_first_file: bool,
     pub(crate) folders: Vec<Folder>,
-    /// One job sends all dead letters, because it alone remembers them.
+    /// The job that redrives all dead letters. It must stay the same, because only it records which were redriven.
     pub(crate) redriving_job: Option<String>,
-    /// Where the last run had its output.
+    /// The output's path in the last run.
     #[serde(default)]
     pub(crate) anchor: PathBuf,
-    /// The formats of the objects whose names do not declare one.
+    /// The detected formats of the objects whose names do not show one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) objects: BTreeMap<PathBuf, Kind>,
 }
 
+/// An input directory, and the job that loads its files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Folder {
     pub(crate) root: PathBuf,
     pub(crate) job: String,
-    /// Such a job has another type of position.
+    /// Whether the job reads Parquet. Parquet files need their own job, because its position has another type.
     pub(crate) is_parquet: bool,
-    /// The folder was an input itself, so its job also has the files in its subdirectories.
+    /// Whether the folder itself was an input, in which case its job also loads its subdirectories.
     pub(crate) is_tree: bool,
     pub(crate) kind: Option<Kind>,
     #[serde(default)]
     pub(crate) id: Option<DirectoryId>,
-    /// The root as the last command line had it, which may be relative.
+    /// The root as it was written on the last command line. It may be relative.
     #[serde(default)]
     pub(crate) given: Option<PathBuf>,
-    /// It has loaded text of no clear format, and keeps doing so whatever arrives beside it.
+    /// Whether the job has loaded text of no recognized format. It keeps doing so, even if other formats arrive.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) takes_any_text: bool,
 }
@@ -78,12 +81,12 @@ impl Owners {
         self.first_file.is_empty() && self.folders.iter().all(|folder| folder.job != self.first_job)
     }
 
-    /// The latest directory of the first job.
+    /// Returns the most recent directory of the first job.
     pub(crate) fn first_root(&self) -> Option<&Path> {
         self.folders.iter().rev().find(|folder| folder.job == self.first_job).map(|folder| folder.root.as_path())
     }
 
-    /// Notes that a directory has moved, with everything in it.
+    /// Records that a directory has moved, with everything in it.
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) {
         for path in self.first_file.iter_mut().chain(self.folders.iter_mut().map(|folder| &mut folder.root)) {
             if let Ok(below) = path.strip_prefix(from) {
@@ -98,7 +101,7 @@ impl Owners {
         }
     }
 
-    /// Gives a copy of a directory the jobs of the original.
+    /// Assigns a copy of a directory to the same jobs as the original.
     pub(crate) fn add_copy(&mut self, original: &Path, copy: &Path) {
         let mut copied = self.clone();
         copied.first_file.retain(|file| file.starts_with(original));
@@ -108,7 +111,8 @@ impl Owners {
         self.folders.extend(copied.folders);
     }
 
-    /// The folders that were given by this relative path, the latest first. Release 0.5.0 recorded only their roots.
+    /// Returns the roots of the folders that earlier runs named by this relative path, the latest first. Release 0.5.0
+    /// did not record that path, so its folders match by the end of their roots.
     pub(crate) fn namesakes(&self, given: &Path) -> Vec<PathBuf> {
         let has_name = |folder: &&Folder| match &folder.given {
             Some(earlier) => earlier == given,
@@ -117,7 +121,7 @@ impl Owners {
         self.folders.iter().rev().filter(has_name).map(|folder| folder.root.clone()).collect()
     }
 
-    /// Follows inputs that were moved or copied together with their output.
+    /// Records the output's current path, and updates the inputs that were moved or copied together with it.
     pub(crate) fn move_anchor(&mut self, anchor: &Path, inputs: &[PathBuf]) {
         let mut from = std::mem::replace(&mut self.anchor, anchor.to_owned());
         let mut to = anchor.to_owned();
@@ -131,7 +135,7 @@ impl Owners {
         }
     }
 
-    /// The deepest folder that has this file.
+    /// Returns the deepest folder that contains this file.
     pub(crate) fn folder_of(&self, file: &Path, is_parquet: bool) -> Option<&Folder> {
         let has_file = |folder: &&Folder| {
             folder.is_parquet == is_parquet
@@ -140,14 +144,14 @@ impl Owners {
         self.folders.iter().filter(has_file).max_by_key(|folder| folder.root.as_os_str().len())
     }
 
-    /// The folder of a file, which is added if there is none.
+    /// Returns the folder of a file, and adds one if there is none.
     pub(crate) fn add_file(&mut self, file: &Path, is_parquet: bool) -> Folder {
         let known = self.folder_of(file, is_parquet).cloned();
         known.unwrap_or_else(|| self.add(file.parent().unwrap_or(file), is_parquet, None))
     }
 
-    /// The folder of a directory: its own, or one above it. With `takes_first_job`, a new one starts or continues the
-    /// first job.
+    /// Returns the folder that covers a directory, and adds one if there is none. If `takes_first_job` is set, a new
+    /// folder may use the first job.
     pub(crate) fn add_directory(&mut self, root: &Path, kind: Option<Kind>, takes_first_job: bool) -> Folder {
         let is_parquet = kind == Some(Kind::Parquet);
         let known = self.folder_of(&root.join("file"), is_parquet).cloned();
@@ -164,7 +168,7 @@ impl Owners {
     fn add(&mut self, root: &Path, is_parquet: bool, job: Option<String>) -> Folder {
         let mut name = crc32fast::Hasher::new_with_initial(is_parquet.into());
         name.update(root.as_os_str().as_encoded_bytes());
-        // A folder that has moved away keeps the name that it got here.
+        // A folder that has moved away from this path keeps its job name, so skip the names that are in use.
         let mut names = (u64::from(name.finalize())..).map(|number| format!("{}-{number:08x}", self.first_job));
         let job = job
             .or_else(|| names.find(|name| self.folders.iter().all(|folder| folder.job != *name)))

@@ -1,4 +1,8 @@
-//! Turns the paths of a command line into the jobs that load them.
+//! Assigns the paths of a command line to the jobs that load them.
+//!
+//! Each file must stay with the job that first loaded it, because only that job's position records it. The *first job*
+//! loads an output's first input. Other files belong to the job of their *folder*, a directory that `owners.rs` tracks.
+//! A *stray* file is one that is not data, such as a README.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,25 +33,25 @@ fn is_glob(path: &Path) -> bool {
     !path.exists() && path.to_string_lossy().contains(['*', '?', '['])
 }
 
-/// The directory of a glob, as the directory source finds it.
+/// Returns the longest prefix of a path that has no wildcards, as the directory source does.
 pub(crate) fn root_of(path: &Path) -> &Path {
     path.ancestors().find(|dir| !is_glob(dir)).unwrap_or(path)
 }
 
-/// The same for every spelling of a directory.
+/// Returns the canonical form of [`root_of`], which is the same for every spelling of a directory.
 pub(crate) fn key_of_root(path: &Path) -> PathBuf {
     let root = root_of(path);
     Path::new(".").join(root).canonicalize().unwrap_or_else(|_| root.to_string_lossy().trim_end_matches('/').into())
 }
 
-/// A link counts under its own name.
+/// Returns the canonical path of a file. A symbolic link keeps its own name.
 pub(crate) fn key_of_file(path: &Path) -> PathBuf {
     let parent = path.parent().unwrap_or(path);
     let parent = Path::new(".").join(parent).canonicalize().unwrap_or_else(|_| parent.to_owned());
     parent.join(path.file_name().unwrap_or_default())
 }
 
-/// The names of the files that may have records.
+/// Returns the names of the files that may contain records.
 fn data_names(listed: &[(String, PathBuf)]) -> BTreeSet<String> {
     listed
         .iter()
@@ -56,7 +60,7 @@ fn data_names(listed: &[(String, PathBuf)]) -> BTreeSet<String> {
         .collect()
 }
 
-/// The format of a data file, if its name has that extension.
+/// Returns the format of a data file, if its extension matches its content.
 fn named_kind(listed: &Listed) -> Option<Kind> {
     Kind::of(&listed.name).filter(|kind| listed.content == Content::Records(*kind))
 }
@@ -65,13 +69,13 @@ pub(crate) struct Planner<'a> {
     input: &'a Input,
     owners: &'a mut Owners,
     loads: Vec<Load>,
-    /// The files that are named one by one, by their folder's root and job.
+    /// The files that are loaded by name, grouped by their folder's root and job.
     named: BTreeMap<(PathBuf, String), Named>,
     skipped: Vec<PathBuf>,
 }
 
 struct Named {
-    /// The root as the command line has it.
+    /// The folder's root as it was written on the command line.
     path: PathBuf,
     is_parquet: bool,
     names: BTreeSet<String>,
@@ -82,7 +86,7 @@ impl<'a> Planner<'a> {
         Self { input, owners, loads: Vec::new(), named: BTreeMap::new(), skipped: Vec::new() }
     }
 
-    /// `position` looks up that of the first job.
+    /// Returns the loads for these inputs. `position` fetches the first job's committed position.
     pub(crate) async fn plan(
         mut self,
         paths: &[PathBuf],
@@ -114,7 +118,8 @@ impl<'a> Planner<'a> {
         Ok(self.finish())
     }
 
-    /// The first job takes a file that is the only input, if it has none yet, or if this is its file under another name.
+    /// Assigns a run's only input file to the first job, if that job has no input yet, or if this is its file under
+    /// another name.
     async fn claim_first_job(
         &mut self,
         file: &Path,
@@ -139,7 +144,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Looks once for the first job's file under another name, as after it was moved or compressed.
+    /// Searches for the first job's file under another name, in case it was moved or compressed. It searches only in
+    /// the first run after the file has disappeared.
     async fn follow_first_file(
         &mut self,
         paths: &[PathBuf],
@@ -166,7 +172,8 @@ impl<'a> Planner<'a> {
     fn add_file(&mut self, path: &Path, is_parquet: bool) -> Result<()> {
         let key = key_of_file(path);
         if self.owners.first_file.contains(&key) {
-            // Of two names of that file, the later one is the longer.
+            // If the inputs include two names of that file, load only the later one, which is taken to be the longer
+            // copy.
             self.loads.retain(|load| load.scope != Scope::File);
             self.loads.push(self.load(&self.owners.first_job, path, Scope::File, None));
             return Ok(());
@@ -183,7 +190,7 @@ impl<'a> Planner<'a> {
 
     async fn add_directory(&mut self, path: &Path, is_only_input: bool) -> Result<()> {
         let (root, glob) = (key_of_root(path), path.to_string_lossy());
-        // A glob with an extension says which files are data.
+        // A glob with an extension selects the data files itself, so none of its matches is skipped as stray.
         let is_exact = is_glob(path) && path.extension().is_some_and(|extension| extension != "*");
         let is_shared =
             !self.owners.first_file.is_empty() || self.owners.folders.iter().any(|other| other.root != root);
@@ -206,7 +213,7 @@ impl<'a> Planner<'a> {
         let without = |others: &[Listed]| others.iter().map(|other| &other.name).chain(&skipped).cloned().collect();
         if !text.is_empty() || !has_parquet {
             let named = declared.or_else(|| text.iter().find_map(named_kind));
-            // A glob of another format does not change that of its folder.
+            // A glob does not change the format that is already recorded for its folder.
             let recorded = named.filter(|_| !is_exact || earlier.is_none());
             let folder = self.owners.add_directory(&root, recorded, takes_first_job);
             if !is_exact && text.iter().any(|listed| listed.content == Content::Unclear) {
@@ -221,10 +228,11 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Removes the files that are not loaded, and returns their names.
+    /// Removes the stray files from `files`, and returns their names.
     fn skip_strays(&mut self, root: &Path, files: &mut Vec<Listed>, earlier: Option<Kind>) -> BTreeSet<String> {
         let has_text = files.iter().any(|listed| matches!(listed.content, Content::Records(Kind::Csv | Kind::Json)));
-        // A folder that starts without any extension of a format, such as one of word lists, takes any text from then on.
+        // If no file had a known format at first, as in a folder of word lists, the folder accepts any text from then
+        // on.
         let is_typed = earlier.is_some() || files.iter().any(|one| one.content == PARQUET || named_kind(one).is_some());
         let takes_any_text = !is_typed || self.owners.folders.iter().any(|one| one.root == root && one.takes_any_text);
         let is_skipped = |listed: &mut Listed| match listed.content {
@@ -241,7 +249,8 @@ impl<'a> Planner<'a> {
         names
     }
 
-    /// Loads these files of a directory with the folder's job, except those that have another.
+    /// Adds a load of these files by the folder's job. A file that already belongs to another job is loaded by that
+    /// job.
     fn add_load(
         &mut self,
         path: &Path,
@@ -272,15 +281,17 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Whether a directory may continue the first job, as after a move or a copy. One with other files under the same names
-    /// needs its own job, because a job knows files by their relative names.
+    /// Returns whether the first job may continue in this directory, as it should after a move or a copy.
+    ///
+    /// A job identifies files by their relative names. A directory with different files under the same names therefore
+    /// needs its own job.
     fn replaces_first_root(&self, root: &Path, names: &BTreeSet<String>) -> Result<bool> {
         let Some(first) = self.owners.first_root() else { return Ok(true) };
         if is_url(first) || self.owners.folders.iter().any(|folder| folder.root == root) {
             return Ok(false);
         }
         let left = if first.is_dir() { data_names(&self.input.list(first)?) } else { BTreeSet::new() };
-        // The job compares an object with the file that was synced from it.
+        // Objects are not compared here. The job itself compares each one with the file that was synced from it.
         let is_copy = |name: &String| is_url(root) || starts_with(&root.join(name), &first.join(name));
         Ok(left.intersection(names).all(is_copy))
     }

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 /// A JSON object whose values keep their text, so that no number changes.
 pub(crate) type Object<'a> = Record<Cow<'a, str>, &'a RawValue>;
 
-/// Parses the line at this index of a batch.
+/// Parses a JSON line. `index` is its position in the batch, for the error.
 pub(crate) fn object(index: usize, line: &str) -> Result<Object<'_>, BatchError> {
     let Record::<Name<'_>, _>(fields) = serde_json::from_str(line).map_err(|error| {
         let reason = parse_json_line::<Record<String, Box<RawValue>>>(line).err();
@@ -21,7 +21,7 @@ pub(crate) fn object(index: usize, line: &str) -> Result<Object<'_>, BatchError>
     Ok(Record(fields.into_iter().map(|(name, value)| (name.0, value)).collect()))
 }
 
-/// Borrows a name that has no escapes.
+/// A field name. It borrows from the input unless it has escapes.
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 

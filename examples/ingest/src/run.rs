@@ -32,7 +32,7 @@ pub(crate) struct Run<'a> {
 pub(crate) type Outcome = (ExitCode, u64);
 
 impl Run<'_> {
-    /// Stops at the first that fails.
+    /// Runs the loads in order, and stops at the first that fails.
     pub(crate) async fn all(
         self,
         loads: Vec<Load>,
@@ -60,15 +60,18 @@ impl Run<'_> {
         self.args.command.as_ref().is_none_or(|command| matches!(command, JobCommand::Run))
     }
 
-    /// Whether text input is JSON. A log is empty just after its rotation, while the rotated file may have unread records.
+    /// Returns whether text input is JSON.
+    ///
+    /// For empty input, it returns the result that an earlier run has stored. A log is empty just after its rotation,
+    /// while the rotated file may still have unread records.
     pub(crate) async fn is_json(self, load: &Load) -> Result<bool> {
         let (Load { path, .. }, out) = (load, self.destination);
         let (found, was_json) = (self.args.input.is_json(load).await?, out.read(IS_JSON).await?.is_some());
-        // An inbox may be empty, but only a glob that has matched before is known to be right.
+        // A glob may match nothing only if it has matched before. Otherwise it is probably mistyped.
         let (glob, last_glob) = (path.as_os_str().as_encoded_bytes(), out.read(LAST_GLOB).await?);
         let has_matched = last_glob.as_ref().map_or_else(|| out.path.join("_state").exists(), |last| last == glob);
         let has_other_files = matches!(&load.scope, Scope::Directory { excluded, .. } if !excluded.is_empty());
-        // The format of a bucket's glob is known without an object.
+        // A bucket glob's format comes from its extension, so `found` does not prove that any object matches.
         let is_glob = self.is_load() && matches!(load.scope, Scope::Directory { .. });
         let is_first_glob = is_glob && is_url(path) && load.kind.is_some() && last_glob.is_none() && !has_matched;
         let has_match = found.is_some() && !(is_first_glob && self.args.input.list(path)?.is_empty());
@@ -86,7 +89,8 @@ impl Run<'_> {
         Ok(found.unwrap_or(was_json))
     }
 
-    /// A job without a disk notes its commits in that directory, which a restore of the output must not take back too.
+    /// Returns the directory for the source's index of loaded files, or `None` if the state is kept in the destination.
+    /// Such a job also records its commits in that directory, so a restore of the output must not roll it back.
     fn index_dir(self) -> Option<PathBuf> {
         self.destination.has_state_dir.then(|| self.destination.path.join("_state/files"))
     }
@@ -125,7 +129,8 @@ impl Run<'_> {
             } else {
                 DeadLetterBudget::default()
             })
-            // The owners say which job has an input, so one job is never a new name of another.
+            // `Owners` assigns the inputs, so an additional job is always new, and never an existing job under another
+            // name.
             .first_start(!["ingest", "ingest-parquet"].contains(&load.job.as_str()))
             .checkpoint_interval(Duration::from_secs(if is_slow { 10 } else { 1 }))
             .on_progress(move |progress| {

@@ -1,4 +1,4 @@
-//! Reads the first bytes of the files and objects whose names do not say what they hold.
+//! Detects the format of files and objects from their first bytes, if their names do not show it.
 
 use std::{
     collections::BTreeMap,
@@ -17,13 +17,13 @@ use crate::{
 const TEXT_BYTES: u64 = 64 * 1024;
 
 pub(crate) struct Listed {
-    /// Relative to its folder.
+    /// The file's path relative to the listed directory.
     pub(crate) name: String,
     pub(crate) file: PathBuf,
     pub(crate) content: Content,
 }
 
-/// `objects` keeps the formats of the objects below `root` between runs, so that each is requested once.
+/// Classifies the files below `root`. `objects` caches their formats between runs, so that each object is fetched once.
 pub(crate) async fn classify(
     root: &Path,
     files: Vec<(String, PathBuf)>,
@@ -62,7 +62,7 @@ pub(crate) async fn classify(
 async fn request(root: &Path, objects: Vec<(String, PathBuf)>) -> Result<Vec<Listed>> {
     use futures_util::{StreamExt as _, stream};
 
-    /// Holds the first block of a zstd file.
+    /// Enough for the first block of a zstd file.
     const REQUEST_BYTES: u64 = 132 * 1024;
     const REQUESTS_AT_ONCE: usize = 32;
     const PROGRESS_OBJECTS: usize = 5000;
@@ -99,7 +99,7 @@ fn decompressed_start(mut bytes: impl Read) -> Option<Vec<u8>> {
         _ => Box::new(whole),
     };
     let mut start = Vec::new();
-    // The start of a compressed object ends in an error.
+    // Only the start of an object is fetched, so its decompression can end in an error. Keep the bytes before that.
     let read = text.take(TEXT_BYTES).read_to_end(&mut start);
     (read.is_ok() || !start.is_empty()).then_some(start)
 }

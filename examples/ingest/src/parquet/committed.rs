@@ -1,4 +1,5 @@
-//! The schema of the committed output. Each Parquet file carries it, so it changes only with a commit. Blocks.
+//! Reads and stores the schema of the committed output. Each Parquet file carries the schema in its metadata, so it
+//! changes only with a commit. The functions in this file block.
 
 use std::{
     collections::HashMap,
@@ -33,7 +34,7 @@ pub(super) fn to_arrow(schema: &Schema) -> arrow::Schema {
     arrow::Schema::new_with_metadata(fields, HashMap::from_iter(stored.map(|json| (METADATA_KEY.to_owned(), json))))
 }
 
-/// A file without the metadata has text columns, or is from release 0.3.0.
+/// Recovers the schema from a file. A file without the metadata has only text columns, or is from release 0.3.0.
 fn from_arrow(found: &arrow::Schema) -> Result<Schema> {
     if let Some(json) = found.metadata().get(METADATA_KEY) {
         return Ok(serde_json::from_str(json)?);
@@ -47,10 +48,10 @@ fn from_arrow(found: &arrow::Schema) -> Result<Schema> {
     Ok(Schema::new(columns.iter().any(|column| column.kind != ColumnType::Text), columns))
 }
 
-/// Outlasts files that a consumer removes.
+/// A copy of the schema, which remains if a consumer removes the Parquet files.
 const COPY: &str = "_state/schema.json";
 
-/// Waits on another thread, because this one may belong to the job's runtime.
+/// Runs a future to completion on another thread, because the current one may belong to the job's runtime.
 fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
     static RUNTIME: LazyLock<io::Result<Runtime>> =
         LazyLock::new(|| Builder::new_multi_thread().worker_threads(1).enable_all().build());
@@ -58,7 +59,9 @@ fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> 
     thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join()).unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// `None` before the first row. `is_first` means that the job has no position, so a copy is left from a failed run.
+/// Returns the committed schema, or `None` if no row is committed.
+///
+/// `is_first` means that the job has no position. A copy without any Parquet file is then left from a failed run.
 pub(super) fn load(destination: &Destination, is_first: bool) -> Result<Option<Schema>> {
     let failed = || format!("cannot read {}; restore or remove it", destination.path.join(COPY).display());
     // A crash can leave a new copy empty.
@@ -75,7 +78,7 @@ pub(super) fn load(destination: &Destination, is_first: bool) -> Result<Option<S
     })
 }
 
-/// Reads only its footer.
+/// Returns the schema of the newest object. It downloads only the footer.
 #[cfg(feature = "s3")]
 async fn of_newest_object(bucket: &crate::bucket::Bucket) -> Result<Option<Schema>> {
     use ratified::object_store::{
@@ -98,7 +101,7 @@ async fn of_newest_object(bucket: &crate::bucket::Bucket) -> Result<Option<Schem
     read.await.map(Some).with_context(|| format!("cannot read the schema of {}; restore or remove it", newest.location))
 }
 
-/// A file's name has its slot, and then its transaction id, which grows with time.
+/// Returns the schema of the newest file. A name has the writer's slot, then a transaction id that grows with time.
 fn of_newest_file(dir: &Path) -> Result<Option<Schema>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -1,4 +1,4 @@
-//! Converts rows to the output's columns.
+//! Converts CSV and JSON rows to Arrow batches with the output's columns.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -34,14 +34,14 @@ pub(super) struct Columns {
     pub(super) parquet: Parquet<RecordBatch>,
     arrow: ArrowFormat,
     by_name: HashMap<String, Column>,
-    /// They hold all input that was there when the run started.
+    /// Whether a survey has fitted the columns to all input that existed when the run started.
     is_surveyed: bool,
 }
 
-/// Why a value has no place in the columns.
+/// Why a value does not fit the columns.
 enum Misfit {
     Invalid(String),
-    /// It would have one with this type.
+    /// The value would fit a column of this type.
     Needs(ColumnType),
 }
 
@@ -76,7 +76,7 @@ impl Column {
     }
 }
 
-/// The format of the job.
+/// The batch format that the job reads its input with.
 pub(crate) struct ToColumns(pub(super) Arc<Output>);
 
 impl ToColumns {
@@ -84,7 +84,9 @@ impl ToColumns {
         self.0.columns().map_err(|error| BatchError::Unusable(format!("{error:#}")))
     }
 
-    /// `invalid` makes the error of the row. A run that has surveyed its input starts again instead, if that helps.
+    /// Returns the error for a value that does not fit. `invalid` builds the error that rejects its row.
+    ///
+    /// If a new or wider column would help and the input was surveyed, the row arrived later. The run then restarts.
     fn error(
         &self,
         columns: &Columns,
@@ -105,7 +107,7 @@ impl ToColumns {
         }
     }
 
-    /// Quotes the values that must reach their column as written.
+    /// Validates a JSON line, and quotes the values that must reach their column exactly as written.
     fn quoted(&self, columns: &Columns, index: usize, line: &str) -> Result<String, BatchError> {
         let Record(parsed) = object(index, line)?;
         let mut fields = Vec::new();
@@ -130,7 +132,7 @@ impl ToColumns {
                 {
                     RawValue::from_string(if whole == "-0" { "0" } else { whole }.to_owned())
                 }
-                // Declaring the type accepts that digits are rounded.
+                // A user who declares `double` accepts rounding.
                 (ColumnType::Double, _) if column.is_declared && !is_string => match text.parse::<f64>() {
                     Ok(number) if number.is_normal() => to_raw_value(&number),
                     _ => Ok(RawValue::to_owned(value)),

@@ -1,4 +1,10 @@
-//! Parquet output. Columns are text, unless their types are inferred or declared.
+//! Parquet output. Columns are text, unless their types are inferred or declared. For CSV and JSON input, a run has
+//! these steps:
+//!
+//! 1. Read the schema of the committed output (`committed.rs`).
+//! 2. *Survey* the unread input: scan it for its columns and values (`survey.rs`, `values.rs`).
+//! 3. Add and widen columns to fit (`output.rs`, `schema.rs`, `types.rs`).
+//! 4. Read the input again, and convert it to that schema (`convert.rs`).
 
 mod committed;
 mod convert;
@@ -75,7 +81,8 @@ pub(crate) async fn load(run: Run<'_>, load: &Load) -> Result<Outcome> {
     Ok((code, rows))
 }
 
-/// The columns of all local files, each with its first type. Of a bucket, only the first object is downloaded for this.
+/// Returns the columns of all Parquet inputs, each with the first type found. For a bucket, it reads only the first
+/// object.
 fn schema_of_input(run: Run<'_>, load: &Load) -> Result<Option<Schema>> {
     let names: Vec<_> = match &load.scope {
         Scope::Directory { excluded, .. } => run
@@ -93,7 +100,7 @@ fn schema_of_input(run: Run<'_>, load: &Load) -> Result<Option<Schema>> {
         return Ok(None);
     }
     let mut fields = run.parquet_files(load).schema().map_err(plain)?.fields().to_vec();
-    // The job reports a damaged file when it gets there.
+    // Skip a damaged file here. The job reports it when it reaches it.
     let local = names.into_iter().filter(|_| !is_url(&load.path));
     for schema in local.filter_map(|name| ParquetSource::new(&load.path).only([name]).schema().ok()) {
         let new: Vec<_> =
@@ -103,7 +110,7 @@ fn schema_of_input(run: Run<'_>, load: &Load) -> Result<Option<Schema>> {
     Ok(Some(Schema::new(fields.iter().map(|field| Field::clone(field).with_nullable(true)).collect::<Vec<_>>())))
 }
 
-/// Parquet files whose schema is decided after the sink has been built, and before it receives a row.
+/// A Parquet format whose schema is decided after the sink is built, but before the sink receives a row.
 struct LateParquet {
     output: Arc<Output>,
     undecided: Parquet<RecordBatch>,

@@ -1,4 +1,4 @@
-//! The schema of one run: the committed one, extended for the unread input.
+//! Decides the schema of one run. It is the committed schema, extended by a *survey*: a scan of the unread input.
 
 use std::{
     sync::{
@@ -22,12 +22,12 @@ use crate::{Outdated, destination::Destination, report};
 const MAX_COLUMNS: usize = 10_000;
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Shared by the survey, the conversion and the sink.
+/// The schema of the current run, which the survey, the conversion and the sink share.
 pub(crate) struct Output {
     destination: Destination,
     flags: Flags,
     state: Mutex<State>,
-    /// Input that arrived after the survey needs other columns.
+    /// Whether input that arrived after the survey needs other columns.
     is_outdated: AtomicBool,
 }
 
@@ -62,7 +62,7 @@ impl Output {
         self.state().columns.clone()
     }
 
-    /// Without a survey, as in a redrive, these are the committed and the declared columns.
+    /// Returns the run's columns. Without a survey, as in a redrive, these are the committed and the declared columns.
     pub(super) fn columns(&self) -> Result<Arc<Columns>> {
         let mut state = self.state();
         if let Some(columns) = &state.columns {
@@ -76,7 +76,7 @@ impl Output {
         self.is_outdated.store(true, Relaxed);
     }
 
-    /// Called after a run that has committed rows.
+    /// Stores a copy of a typed schema. Call this after a run that has committed rows.
     pub(crate) fn finish(&self) -> Result<()> {
         let typed = self.decided().filter(|columns| columns.schema.is_typed());
         typed.map_or(Ok(()), |columns| committed::save_copy(&self.destination, &columns.schema))

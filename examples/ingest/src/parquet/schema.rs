@@ -15,9 +15,9 @@ pub(super) struct Column {
     pub(super) name: String,
     #[serde(rename = "type")]
     pub(super) kind: ColumnType,
-    /// A declared type also converts values such as `007`, and only a flag widens it.
+    /// Whether `--column-type` set the type. Such a column also converts values like `007`, and only a flag widens it.
     pub(super) is_declared: bool,
-    /// Some value was written with a trailing zero, as in `1.10`.
+    /// Whether any value was written with a trailing zero, as in `1.10`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_padded: bool,
 }
@@ -29,7 +29,7 @@ pub(super) struct Schema {
     pub(super) columns: Vec<Column>,
 }
 
-/// The types that the command line asks for.
+/// The type options of the command line.
 #[derive(Debug, Clone)]
 pub(super) struct Flags {
     infers_types: bool,
@@ -52,7 +52,7 @@ impl Flags {
         Ok(Self { infers_types, declared })
     }
 
-    /// The committed columns with the declared types. Fails if old and new files could not be read together.
+    /// Applies the declared types to the committed columns. Fails if old and new files could not be read together.
     pub(super) fn apply(&self, committed: Option<&Schema>) -> Result<Schema> {
         const REMEDY: &str = "Omit the flag, or use a new OUTPUT_DIR";
         let Some(mut schema) = committed.cloned() else {
@@ -77,7 +77,7 @@ impl Flags {
         Ok(schema)
     }
 
-    /// Adds the columns of the unread input, and widens types for its values. Also returns what the user must know.
+    /// Adds the columns of the unread input, and widens types to fit its values. Also returns warnings for the user.
     pub(super) fn extend(&self, mut schema: Schema, findings: &Findings) -> Result<(Schema, Vec<String>)> {
         let mut notes = Vec::new();
         let old = schema.columns.len();
@@ -111,7 +111,7 @@ impl Flags {
         Ok((schema, notes))
     }
 
-    /// Many readers ignore the case of names, and would hide one of the two columns.
+    /// Rejects a new column whose name differs from an existing one only in case. Many readers would hide one of them.
     fn check_spelling(&self, schema: &Schema, findings: &Findings) -> Result<()> {
         let is_known = |name: &String| schema.columns.iter().chain(&self.declared).any(|column| column.name == *name);
         for Found { name, values, .. } in findings.columns.iter().filter(|found| !is_known(&found.name)) {
@@ -129,7 +129,7 @@ impl Flags {
         Ok(())
     }
 
-    /// Adds the declared columns that the output lacks. A redrive has no input that could show them.
+    /// Adds the declared columns that the output lacks. A redrive needs this, because it does not survey any input.
     pub(super) fn with_declared(&self, mut schema: Schema) -> Schema {
         let is_new = |declared: &&Column| schema.columns.iter().all(|column| column.name != declared.name);
         let added: Vec<_> = self.declared.iter().filter(is_new).cloned().collect();
@@ -139,7 +139,7 @@ impl Flags {
 }
 
 impl Column {
-    /// Widens an inferred column. Returns a note if its type may not be what the values mean.
+    /// Widens an inferred column. Returns a warning if its type may misrepresent the values.
     fn take(&mut self, found: &Found) -> Option<String> {
         self.kind = found.wider.iter().fold(self.kind, |kind, value| kind.widened(*value).unwrap_or(kind));
         let flag = |kind| format!("--column-type {:?}", format!("{}={kind}", self.name));
@@ -176,14 +176,14 @@ impl Schema {
         self.is_inferred || self.columns.iter().any(|column| column.is_declared)
     }
 
-    /// Whether this can be a later state of the other schema.
+    /// Returns whether this schema can result from `other` by adding and widening columns.
     pub(super) fn extends(&self, other: &Self) -> bool {
         let mut pairs = other.columns.iter().zip(&self.columns);
         self.columns.len() >= other.columns.len()
             && pairs.all(|(old, new)| old.name == new.name && old.kind.may_become(new.kind))
     }
 
-    /// What the report says about this schema, if it is new or has changed.
+    /// Describes the new and changed columns for the report, or returns `None` if there is nothing to report.
     pub(super) fn changes(&self, committed: Option<&Self>) -> Option<String> {
         let old = committed.map(|committed| committed.columns.as_slice()).unwrap_or_default();
         let is_changed = |(index, new): &(usize, &Column)| old.get(*index).is_none_or(|old| old.kind != new.kind);

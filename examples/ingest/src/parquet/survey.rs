@@ -1,4 +1,5 @@
-//! Finds the columns and types in the unread input, because any record may add a column or rule out a type.
+//! The *survey*: a scan of all unread input for its columns and types. A sample would not do, because any record may
+//! add a column or rule out a type.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -12,13 +13,13 @@ use super::{
 };
 use crate::record::object;
 
-/// What the input has in one column.
+/// The survey's result for one column.
 #[derive(Debug, Clone)]
 pub(super) struct Found {
     pub(super) name: String,
-    /// For a committed column, only the values that it can take.
+    /// A summary of the values. For a committed column, it covers only those that the column can be widened to hold.
     pub(super) values: Values,
-    /// Those that need a wider type than the committed one.
+    /// The values that need a wider type than the committed one.
     pub(super) wider: Vec<Values>,
     pub(super) old_scale: Option<usize>,
     pub(super) may_group_thousands: bool,
@@ -70,7 +71,7 @@ impl Findings {
     }
 }
 
-/// The format of the survey.
+/// The batch format that the survey reads the input with.
 pub(crate) struct ToFindings(pub(super) Arc<Output>);
 
 /// The columns that the output has before the survey.
@@ -81,7 +82,7 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Whether the values of a column matter, and its type so far.
+    /// Returns whether a column's values can affect its type, and its current type if it has one.
     fn rule(&self, name: &str) -> (bool, Option<ColumnType>) {
         match self.columns.get(name) {
             Some(column) => (!column.is_declared && column.kind.is_numeric(), Some(column.kind)),

@@ -11,7 +11,7 @@ const MAX_DIGITS: usize = 38;
 /// A decimal with this many digits is stored in eight bytes.
 pub(super) const SHORT_DIGITS: usize = 18;
 const BIGINT_DIGITS: usize = 19;
-/// Later rows may be larger than those that were seen.
+/// Extra digits for a new or widened decimal, because later values may be larger.
 const SPARE_DIGITS: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl fmt::Display for ColumnType {
 }
 
 impl ColumnType {
-    /// The type of a new column with these values.
+    /// Returns the type for a new column with these values.
     pub(super) fn of(values: Values) -> Self {
         match values {
             Values::Numbers(numbers) if numbers.are_bigints => Self::Bigint,
@@ -98,7 +98,7 @@ impl ColumnType {
         }
     }
 
-    /// The digits before and after the point.
+    /// Returns the number of digits before and after the point, for an integer or decimal type.
     const fn digits(self) -> Option<(usize, usize)> {
         match self {
             Self::Integer => Some((10, 0)),
@@ -116,8 +116,8 @@ impl ColumnType {
         self.digits().map(|(_, scale)| scale)
     }
 
-    /// The type of an inferred column that also holds this value. `None` if it would have to be of another kind, or would
-    /// leave too few digits before the point.
+    /// Returns this type, widened if necessary to hold `value`. Returns `None` if the value is of another kind, or
+    /// would leave too few digits before the point.
     #[inline]
     pub(super) fn widened(self, value: Values) -> Option<Self> {
         let number = match (self, value) {
@@ -133,12 +133,13 @@ impl ColumnType {
             return Some(self);
         }
         let wanted = if needed > whole { needed + SPARE_DIGITS } else { whole };
-        // A reader that combines old and new files would round if the widest of each part did not fit one type.
+        // The longest integer part and the longest fraction must fit one type. Otherwise a reader that combines old and
+        // new files would round.
         let fits = needed.max(whole) + places <= MAX_DIGITS;
         fits.then(|| Self::Decimal((wanted + places).min(MAX_DIGITS) as u8, places as u8))
     }
 
-    /// Whether a column may change to the other type, so that a reader can combine old and new files without rounding.
+    /// Returns whether a column may change to `other`, so that a reader can combine old and new files without rounding.
     pub(super) fn may_become(self, other: Self) -> bool {
         match (self, other) {
             (Self::Integer, Self::Bigint) => true,

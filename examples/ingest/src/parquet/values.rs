@@ -1,10 +1,10 @@
-//! What the text of a value shows about its type.
+//! Infers types from the text of CSV cells and JSON values.
 
 use ratified::{job::CsvRows, value::PlainTime};
 
 use super::types::{ColumnType, SHORT_DIGITS};
 
-/// What the values of a column have in common.
+/// A summary of one or more values, from which a column's type is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Values {
     Null,
@@ -21,11 +21,11 @@ pub(super) struct Numbers {
     pub(super) min_scale: u8,
     /// The most digits after the point without trailing zeros.
     pub(super) places: u8,
-    /// They are written as integers.
+    /// Whether all values are written as 64-bit integers.
     pub(super) are_bigints: bool,
-    /// They may also be written as `2.0`.
+    /// Whether all values equal 64-bit integers, even if some are written like `2.0`.
     pub(super) fit_bigint: bool,
-    /// Some fraction has a trailing zero, as in `1.10`.
+    /// Whether any fraction has a trailing zero, as in `1.10`.
     pub(super) is_padded: bool,
 }
 
@@ -53,7 +53,7 @@ impl Values {
         }
     }
 
-    /// A JSON string stays text unless it is a date or a time, for which JSON has no other form.
+    /// Classifies a JSON value. A string stays text unless it is a date or a time, for which JSON has no other form.
     pub(super) fn of_json(text: &str) -> Self {
         match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
             Some(string) => Self::of_string(string),
@@ -62,7 +62,8 @@ impl Values {
         }
     }
 
-    /// A column cannot keep an offset or nanoseconds.
+    /// Classifies a string as a date, a timestamp or text. A time with a non-zero offset or with nanoseconds stays
+    /// text, because a timestamp column cannot preserve those.
     #[inline]
     fn of_string(text: &str) -> Self {
         let time = PlainTime::parse(text.as_bytes()).filter(|time| time.micros().is_some());
@@ -78,6 +79,7 @@ impl Values {
         self == Self::TEXT
     }
 
+    /// Combines two summaries. Values of different kinds make a text column.
     #[inline]
     pub(super) fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -97,7 +99,7 @@ impl Values {
     }
 }
 
-/// Whether this is a number such as `12.000`, which is twelve thousand where the comma is the decimal mark.
+/// Returns whether this is a number such as `12.000`, which is twelve thousand where the comma is the decimal mark.
 pub(super) fn may_group_thousands(text: &str) -> bool {
     let unsigned = text.trim().trim_start_matches(['-', '+']);
     unsigned.split_once('.').is_some_and(|(whole, rest)| {
@@ -108,7 +110,8 @@ pub(super) fn may_group_thousands(text: &str) -> bool {
     })
 }
 
-/// `None` for text that a number would not preserve, such as `007` or `+44`. In CSV, `12E3` may be a code.
+/// Classifies a number. Returns `None` for text that a number would not preserve, such as `007` or `+44`. That includes
+/// `12E3` in CSV, where it may be a code.
 #[inline]
 fn number(text: &str, is_json: bool) -> Option<Values> {
     let digits = |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();

@@ -50,7 +50,7 @@ impl Site {
         run(&mut self.command(args))
     }
 
-    /// A proxy that answers some requests itself.
+    /// A proxy that responds to some requests itself.
     fn proxy(&self, answer: impl Fn(&Request) -> Option<io::Result<Response>> + Send + Sync + 'static) -> HttpProxy {
         let server = self.server.address();
         HttpProxy::start(move |mut request| {

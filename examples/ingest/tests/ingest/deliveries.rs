@@ -1,4 +1,4 @@
-//! Inboxes as producers fill them.
+//! Input directories, or *inboxes*, that a producer writes to while the job runs.
 
 use std::{collections::BTreeMap, io::Write as _, path::PathBuf, time::SystemTime};
 
@@ -192,7 +192,7 @@ fn a_killed_job_loads_what_a_busy_producer_has_written() {
 }
 
 #[test]
-fn each_refusal_names_the_flag_that_loads_the_file() {
+fn each_error_names_the_flag_that_loads_the_file() {
     for (content, flag, option) in [
         (&b"1,ada\n2,bo\n"[..], "--columns", "--columns id,name"),
         (b"id,name\n1,Ren\xe9\n2,M\xfcnchen\n", "--encoding", "--encoding windows-1252"),

@@ -1,4 +1,4 @@
-//! The kinds of input that people have, and several inputs for one output.
+//! Common kinds of input, and several inputs for one output.
 
 use super::*;
 use crate::deliveries::ids;
@@ -179,7 +179,7 @@ fn inputs_keep_their_jobs_if_they_move_with_the_output_or_it_moves_alone() {
 }
 
 #[test]
-fn a_glob_of_another_format_leaves_that_of_its_folder() {
+fn glob_of_another_format_does_not_change_the_format_of_its_folder() {
     let dir = tempdir().unwrap();
     put(&dir, "in/a.csv", "note,id\nx,1\n");
     ingest(&dir, "in out").unwrap();

@@ -1,4 +1,4 @@
-//! What Firehose, Spark and CloudTrail write by default.
+//! Input in the formats that Firehose, Spark and CloudTrail write by default.
 
 use super::*;
 
