@@ -14,18 +14,18 @@ use ratified_servers::Postgres;
 const TABLES: [&str; 2] =
     ["CREATE TABLE orders (id bigint, customer text, cents bigint)", "CREATE TABLE rejects (line bigint, why text)"];
 
-/// What the job says, and whether it ended well.
+/// Runs the job. Returns whether it succeeded, and its standard output and standard error.
 fn run(dir: &Path, database: &str, coordinator: &str, args: &[&str]) -> (bool, String) {
     let mut job = Command::new(env!("CARGO_BIN_EXE_csv-to-postgres"));
     let job = job.current_dir(dir).args(args).env("DATABASE_URL", database).env("RATIFYD_URL", coordinator);
     // RATIFYD_URL takes precedence.
     let output = job.env("RATIFY_URL", "not a URL").output().unwrap();
-    let told = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8(told).unwrap())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8(printed).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_other_table() {
+async fn each_valid_row_is_loaded_once_and_invalid_rows_become_dead_letters() {
     let (dir, server) = (tempfile::tempdir().unwrap(), Postgres::start_with(&[("max_prepared_transactions", "0")]));
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
     let (url, database) = (coordinator.base_url(), server.url());
@@ -36,16 +36,16 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
     let rows = "id,customer,cents\n1,ada,1250\n2,grace,many\n3,edsger,99\n";
     fs::write(&file, rows).unwrap();
 
-    let (is_well, told) = run(dir.path(), &database, &url, &["--first-start"]);
-    assert!(is_well, "{told}");
-    assert!(told.contains("2 written") && told.contains("1 dead letter,"), "{told}");
-    let (is_well, told) = run(dir.path(), &database, &url, &[]);
-    assert!(is_well, "{told}");
-    assert!(told.contains(" 0 written"), "{told}");
+    let (is_ok, printed) = run(dir.path(), &database, &url, &["--first-start"]);
+    assert!(is_ok, "{printed}");
+    assert!(printed.contains("2 written") && printed.contains("1 dead letter,"), "{printed}");
+    let (is_ok, printed) = run(dir.path(), &database, &url, &[]);
+    assert!(is_ok, "{printed}");
+    assert!(printed.contains(" 0 written"), "{printed}");
 
     fs::write(&file, format!("{rows}4,barbara,7\n")).unwrap();
-    let (is_well, told) = run(dir.path(), &database, &url, &[]);
-    assert!(is_well, "{told}");
+    let (is_ok, printed) = run(dir.path(), &database, &url, &[]);
+    assert!(is_ok, "{printed}");
     assert_eq!(
         server.sql("SELECT id, customer, cents FROM orders ORDER BY id"),
         "1|ada|1250\n3|edsger|99\n4|barbara|7"
@@ -54,8 +54,8 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
 
     server.sql("ALTER TABLE orders ADD CHECK (cents < 1000000) NOT VALID");
     fs::write(&file, format!("{rows}4,barbara,7\n5,mal\0lory,1\n6,mallory,1000000\n7,donald,2\n")).unwrap();
-    let (is_well, told) = run(dir.path(), &database, &url, &[]);
-    assert!(is_well, "{told}");
+    let (is_ok, printed) = run(dir.path(), &database, &url, &[]);
+    assert!(is_ok, "{printed}");
     assert_eq!(server.sql("SELECT id FROM orders WHERE id > 4"), "7");
     assert_eq!(
         server.sql("SELECT line, why LIKE '%NUL%', why LIKE '%orders%' FROM rejects WHERE line > 3"),
@@ -65,7 +65,7 @@ async fn every_row_is_in_the_database_once_and_rows_that_are_none_are_in_the_oth
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_that_each_stop_names_leads_to_the_right_rows() {
+async fn command_suggested_by_each_error_recovers_the_expected_rows() {
     let server = Postgres::start_with(&[("fsync", "off")]);
     server.sql(&TABLES.join(";"));
     // Three copies of the job, each with its own coordinator and directory.
@@ -81,38 +81,41 @@ async fn the_command_that_each_stop_names_leads_to_the_right_rows() {
         run(dir.path(), &server.url(), &coordinator.base_url(), args)
     };
     let succeeds = |copy, rows, args: &[&str]| {
-        let (is_well, told) = job(copy, rows, args);
-        assert!(is_well, "{args:?}: {told}");
+        let (is_ok, printed) = job(copy, rows, args);
+        assert!(is_ok, "{args:?}: {printed}");
     };
     let ids = || server.sql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM orders");
-    let stops_and_follows = |copy, rows, fact: &str, command: &str| {
-        let (before, (is_well, told)) = (ids(), job(copy, rows, &[]));
-        assert!(!is_well && told.contains(fact) && told.contains(&format!("`{command}`")), "{told}");
+    // Checks that the job stops without writing, with an error that contains `fact` and suggests `command`. Then runs
+    // that command and the job, and returns the ids in the table.
+    let stop_and_recover = |copy, rows, fact: &str, command: &str| {
+        let (before, (is_ok, printed)) = (ids(), job(copy, rows, &[]));
+        assert!(!is_ok && printed.contains(fact) && printed.contains(&format!("`{command}`")), "{printed}");
         assert_eq!(ids(), before);
         succeeds(copy, rows, &[command.split(' ').collect(), vec!["--yes"]].concat());
         succeeds(copy, rows, &[]);
         ids()
     };
     succeeds(0, 2, &[]);
-    assert_eq!(stops_and_follows(1, 3, "unknown transactions", "seek --to destination"), "1 2 3");
+    assert_eq!(stop_and_recover(1, 3, "unknown transactions", "seek --to destination"), "1 2 3");
 
     let recreate = format!("DROP TABLE orders; {}", TABLES[0]);
     server.sql(&recreate);
-    assert_eq!(stops_and_follows(1, 4, "public.orders was dropped or recreated", "seek --to start"), "1 2 3 4");
+    assert_eq!(stop_and_recover(1, 4, "public.orders was dropped or recreated", "seek --to start"), "1 2 3 4");
     server.sql(&recreate);
-    assert_eq!(stops_and_follows(1, 5, "public.orders was dropped or recreated", "accept"), "5");
+    assert_eq!(stop_and_recover(1, 5, "public.orders was dropped or recreated", "accept"), "5");
     succeeds(1, 6, &[]);
     assert_eq!(ids(), "5 6");
 
     server.sql("TRUNCATE orders");
-    assert_eq!(stops_and_follows(2, 2, "unknown transactions", "seek --to start"), "1 2");
+    assert_eq!(stop_and_recover(2, 2, "unknown transactions", "seek --to start"), "1 2");
 }
 
-/// Holds every COPY while the table `hold` has a row.
+/// Blocks every COPY into `orders` while the table `hold` has a row.
 const HOLD: &str = "CREATE TABLE hold AS SELECT 1; CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS \
     $$ BEGIN WHILE EXISTS (SELECT FROM hold) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NULL; END $$; \
     CREATE TRIGGER hold AFTER INSERT ON orders EXECUTE FUNCTION hold()";
 
+/// Waits until the trigger of [`HOLD`] is blocking the job's COPY.
 fn wait_until_held(server: &Postgres) {
     let is_held = |_| {
         std::thread::sleep(Duration::from_millis(100));

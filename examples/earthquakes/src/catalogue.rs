@@ -1,4 +1,4 @@
-//! A catalogue as a replayable source: from a position on, always the same rows.
+//! Reads a catalogue of earthquakes line by line. It is replayable: the same position always yields the same rows.
 
 use std::path::{Path, PathBuf};
 
@@ -14,74 +14,75 @@ use super::{
     reject::{Fault, Reject},
 };
 
-/// Longest line that is taken as a row, in bytes; what is longer is refused, and only its start is kept.
+/// The maximum length of a line. A longer line is rejected, and only its start is kept.
 const MAX_LINE_BYTES: usize = 16 * 1024;
-/// Most characters of a wrong header that are told.
+/// The maximum number of characters of an invalid header that an error quotes.
 const MAX_TOLD_CHARS: usize = 200;
+/// The maximum number of lines above the header, such as a report's title.
 const MAX_TITLE_LINES: u64 = 20;
-/// Most lines of one catalogue: the ids of all of them are remembered.
+/// The maximum number of lines in a catalogue. It bounds the memory for detecting duplicate ids.
 const MAX_LINES: u64 = 5_000_000;
 
-/// What became of the lines so far. Nothing is dropped: `lines` is the sum of the other three.
+/// Counts of the lines read so far. Every line is accounted for: `lines` is the sum of the other three.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Tally {
-    /// Lines read, without the header.
+    /// The lines read, excluding the header.
     pub lines: u64,
-    /// Enriched rows.
+    /// The lines that became enriched events.
     pub kept: u64,
-    /// Sound rows that are too weak for the result.
+    /// The valid lines whose magnitude is too low for the output.
     pub filtered: u64,
-    /// Refused lines.
+    /// The rejected lines.
     pub rejected: u64,
 }
 
-/// Where a catalogue was read to, and what had come of it. Committed together with the rows.
+/// A position in a catalogue. The job commits it together with the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// Counts of what lies before.
+    /// The counts of the lines before this position.
     pub tally: Tally,
-    /// The place itself, with the checksum of all bytes before: a catalogue that has changed there is another one.
+    /// The file offset, with a checksum of all earlier bytes. The checksum detects a catalogue that has changed.
     pub file: FilePosition,
 }
 
-/// What one line became.
+/// The result of processing one line.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Row {
-    /// A row of the result.
+    /// A valid event for the output.
     Kept(Box<EnrichedEvent>),
-    /// Sound, and left out on purpose.
+    /// A valid event whose magnitude is too low for the output.
     Filtered,
-    /// Refused, with the reason.
+    /// An invalid line, with the reason.
     Rejected(Reject),
 }
 
-/// Why a catalogue cannot be read. The caller must mend the input; nothing was skipped.
+/// Why a catalogue cannot be read. No line is skipped, so the input must be fixed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum CatalogueError {
     /// The file cannot be read.
     #[error(transparent)]
     File(#[from] FileSourceError),
-    /// The first line is not [`HEADER`]: this is no catalogue, or one of another layout.
+    /// The file has no header with the columns of [`HEADER`].
     #[error("{}: the first line is {found:?}, but a catalogue needs the columns {HEADER:?}", path.display())]
     Header {
-        /// Which file.
+        /// The catalogue's path.
         path: PathBuf,
-        /// How it begins, with what cannot be seen escaped.
+        /// The start of the first line. The message escapes its invisible characters.
         found: String,
     },
-    /// The file is not the one whose first lines were committed.
+    /// The committed part of the file has changed.
     #[error("{}: the first {lines} lines changed after they were committed; restore the file, or start over with a fresh --output and --data-dir", path.display())]
     Changed {
-        /// Which file.
+        /// The catalogue's path.
         path: PathBuf,
-        /// How many lines were committed.
+        /// The number of committed lines.
         lines: u64,
     },
-    /// The file is too long to remember all its ids.
+    /// The file has too many lines to keep all its ids in memory.
     #[error("{}: more than {MAX_LINES} lines; split the catalogue", path.display())]
     TooManyLines {
-        /// Which file.
+        /// The catalogue's path.
         path: PathBuf,
     },
 }
@@ -123,8 +124,10 @@ impl Catalogue {
         Err(CatalogueError::Header { path: path.to_owned(), found: first.unwrap_or_default() })
     }
 
-    /// Opens a catalogue behind what was read before. The lines before are read and judged again: whether an id is new
-    /// depends on all of them.
+    /// Opens a catalogue at `position`.
+    ///
+    /// The earlier lines are read and validated again, because the checks for duplicate ids and ascending times depend
+    /// on them.
     ///
     /// # Errors
     /// See [`CatalogueError`].
@@ -139,12 +142,12 @@ impl Catalogue {
         Ok(Self { lines, tally: position.tally, ..catalogue })
     }
 
-    /// Where it stands.
+    /// Returns the position after the last line that was read.
     pub fn position(&self) -> Position {
         Position { tally: self.tally, file: self.lines.position() }
     }
 
-    /// What the next line becomes; `None` at the end.
+    /// Processes the next line. Returns `None` at the end of the file.
     ///
     /// # Errors
     /// See [`CatalogueError`].
@@ -173,14 +176,15 @@ impl Catalogue {
     }
 }
 
+/// Validates and enriches one line. Returns `None` for a valid event whose magnitude is too low.
 fn judge(layout: &Layout, order: &mut Order, line: RawLine) -> Result<Option<EnrichedEvent>, Reject> {
     let RawLine { number, bytes, is_whole, .. } = line;
-    let refused = |fault, line: &[u8]| Reject { line: number, fault, text: String::from_utf8_lossy(line).into_owned() };
+    let reject = |fault, line: &[u8]| Reject { line: number, fault, text: String::from_utf8_lossy(line).into_owned() };
     if !is_whole {
-        return Err(refused(Fault::TooLong { limit: MAX_LINE_BYTES }, bytes.get(..80).unwrap_or(&bytes)));
+        return Err(reject(Fault::TooLong { limit: MAX_LINE_BYTES }, bytes.get(..80).unwrap_or(&bytes)));
     }
-    let event = Event::parse_with(layout, &bytes).map_err(|fault| refused(fault, &bytes))?;
-    order.admit(number, &event).map_err(|fault| refused(fault, &bytes))?;
+    let event = Event::parse_with(layout, &bytes).map_err(|fault| reject(fault, &bytes))?;
+    order.admit(number, &event).map_err(|fault| reject(fault, &bytes))?;
     Ok(EnrichedEvent::from_event(event))
 }
 

@@ -1,3 +1,5 @@
+//! Tests of `Catalogue`: classifying lines, resuming from a position, and detecting the header.
+
 use std::io::Write;
 
 use super::*;
@@ -16,6 +18,7 @@ fn all(catalogue: &mut Catalogue) -> Vec<Row> {
     std::iter::from_fn(|| catalogue.next_row().unwrap()).collect()
 }
 
+/// Describes each row by its event id, as `filtered`, or as `<line>:<fault>`.
 fn summary(rows: &[Row]) -> Vec<String> {
     let name = |row: &Row| match row {
         Row::Kept(event) => event.event.id.clone(),
@@ -46,7 +49,7 @@ fn every_line_becomes_one_row_and_is_counted_once() {
 }
 
 #[test]
-fn from_any_position_the_rest_is_the_same() {
+fn resuming_from_any_position_returns_the_remaining_rows() {
     let file = catalogue(&ROWS);
     let mut whole = Catalogue::open(file.path()).unwrap();
     let mut positions = vec![whole.position()];
@@ -63,7 +66,7 @@ fn from_any_position_the_rest_is_the_same() {
 }
 
 #[test]
-fn a_catalogue_that_changed_before_the_position_is_refused() {
+fn resume_fails_if_the_file_changed_before_the_position() {
     let before = catalogue(&ROWS);
     let mut read = Catalogue::open(before.path()).unwrap();
     read.next_row().unwrap();
@@ -71,8 +74,8 @@ fn a_catalogue_that_changed_before_the_position_is_refused() {
     let changed = catalogue(&["100,a,1.6,ml,0,0,0,x,reviewed,us,1\r\n", ROWS[1], ROWS[2]]);
     let error = Catalogue::resume(changed.path(), &read.position()).unwrap_err();
     assert!(matches!(error, CatalogueError::Changed { lines: 2, .. }), "{error}");
-    let cut = catalogue(&ROWS[..1]);
-    assert!(matches!(Catalogue::resume(cut.path(), &read.position()), Err(CatalogueError::Changed { .. })));
+    let truncated = catalogue(&ROWS[..1]);
+    assert!(matches!(Catalogue::resume(truncated.path(), &read.position()), Err(CatalogueError::Changed { .. })));
     let grown = catalogue(&[&ROWS[..], &["\n600,g,2,ml,0,0,0,x,reviewed,us,1\n"]].concat());
     assert_eq!(all(&mut Catalogue::resume(grown.path(), &read.position()).unwrap()).len(), 7);
     all(&mut read);
@@ -80,7 +83,7 @@ fn a_catalogue_that_changed_before_the_position_is_refused() {
 }
 
 #[test]
-fn an_endless_line_spoils_itself_only() {
+fn overlong_line_is_rejected_without_affecting_the_others() {
     let long = format!("{}\n", "9".repeat(3 * MAX_LINE_BYTES));
     let longest = format!("{}\r\n", "9".repeat(MAX_LINE_BYTES));
     let file = catalogue(&[&long, &longest, ROWS[0], &long]);
@@ -91,9 +94,9 @@ fn an_endless_line_spoils_itself_only() {
 }
 
 #[test]
-fn something_else_than_a_catalogue_is_refused_at_its_header() {
+fn file_without_the_expected_header_is_rejected() {
     let invisible = format!("{HEADER}\u{200b}\n");
-    for (text, told) in [
+    for (text, message) in [
         (&b""[..], "the first line is \"\", but a catalogue needs the columns \"".to_owned()),
         (b"time,id\n", "the first line is \"time,id\", but a catalogue needs the columns \"".to_owned()),
         (b"\xff\xfd\n", "the first line is \"\u{fffd}\u{fffd}\", but a catalogue needs the columns \"".to_owned()),
@@ -103,7 +106,7 @@ fn something_else_than_a_catalogue_is_refused_at_its_header() {
         ),
     ] {
         let error = Catalogue::open(file(text).path()).unwrap_err();
-        assert!(matches!(error, CatalogueError::Header { .. }) && error.to_string().contains(&told), "{error}");
+        assert!(matches!(error, CatalogueError::Header { .. }) && error.to_string().contains(&message), "{error}");
     }
     for header in [
         HEADER.to_uppercase().replace(',', " , "),
@@ -117,7 +120,7 @@ fn something_else_than_a_catalogue_is_refused_at_its_header() {
 }
 
 #[test]
-fn the_catalogue_that_comes_with_the_example_is_sound() {
+fn sample_catalogue_has_no_invalid_lines() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/earthquakes.csv");
     let mut read = Catalogue::open(&path).unwrap();
     assert_eq!(all(&mut read).len(), 1707);

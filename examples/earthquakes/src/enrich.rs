@@ -1,17 +1,17 @@
-//! What is added to an event: classes, a region, the energy, a readable time.
+//! Derives more fields from an event: its magnitude and depth classes, its region, its energy and a readable time.
 
 use std::fmt;
 
 use super::{csv_row, event::Event};
 
-/// The columns of an enriched row. The files have no header, so that they can be put together by `cat`.
+/// The columns of an enriched row. The files have no header, so that they can be concatenated.
 pub const COLUMNS: &str = "id,time_utc,magnitude,magnitude_type,magnitude_class,energy_joules,longitude,latitude,\
                            depth_km,depth_class,region,place,status,network";
 
-/// Weaker events are left out: most networks record only a part of them.
+/// The lowest magnitude in the output. Most networks record only some of the weaker events.
 pub const MIN_MAGNITUDE: f64 = 1.0;
 
-/// How strong an earthquake is, in words.
+/// The descriptive class of a magnitude.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MagnitudeClass {
     /// Below 3: rarely felt.
@@ -31,7 +31,7 @@ pub enum MagnitudeClass {
 }
 
 impl MagnitudeClass {
-    /// The class of a magnitude.
+    /// Returns the class of a magnitude.
     pub fn of(magnitude: f64) -> Self {
         match magnitude {
             m if m < 3.0 => Self::Micro,
@@ -59,7 +59,7 @@ impl fmt::Display for MagnitudeClass {
     }
 }
 
-/// How deep an earthquake is, by the usual three zones.
+/// The depth zone of an earthquake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DepthClass {
     /// Less than 70 km.
@@ -71,7 +71,7 @@ pub enum DepthClass {
 }
 
 impl DepthClass {
-    /// The class of a depth in km.
+    /// Returns the class of a depth in km.
     pub fn of(depth_km: f64) -> Self {
         match depth_km {
             d if d < 70.0 => Self::Shallow,
@@ -91,16 +91,16 @@ impl fmt::Display for DepthClass {
     }
 }
 
-/// An event with what was derived from it.
+/// An event and its derived fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EnrichedEvent {
-    /// What was read.
+    /// The event as it was parsed.
     pub event: Event,
     /// The time, as RFC 3339 in UTC.
     pub time_utc: String,
-    /// By magnitude.
+    /// The class of its magnitude.
     pub magnitude_class: MagnitudeClass,
-    /// By depth.
+    /// The class of its depth.
     pub depth_class: DepthClass,
     /// The country, state or sea.
     pub region: String,
@@ -109,7 +109,7 @@ pub struct EnrichedEvent {
 }
 
 impl EnrichedEvent {
-    /// The event, enriched; `None` if it is too weak for the result ([`MIN_MAGNITUDE`]).
+    /// Enriches an event. Returns `None` if its magnitude is below [`MIN_MAGNITUDE`].
     pub fn from_event(event: Event) -> Option<Self> {
         if event.magnitude < MIN_MAGNITUDE {
             return None;
@@ -124,7 +124,7 @@ impl EnrichedEvent {
         })
     }
 
-    /// As a row of the result, see [`COLUMNS`].
+    /// Formats the event as a CSV row with the [`COLUMNS`].
     pub fn to_csv(&self) -> String {
         let event = &self.event;
         csv_row([
@@ -146,7 +146,7 @@ impl EnrichedEvent {
     }
 }
 
-/// What follows the last comma of a place, written out; the whole of it where there is none.
+/// Returns the text after the last comma of a place, or all of it if it has no comma. Known abbreviations are expanded.
 fn region(place: &str) -> &str {
     let last = place.rsplit(',').next().map_or(place, str::trim);
     match last {
@@ -164,8 +164,10 @@ fn rfc3339(time_ms: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{rest:03}Z")
 }
 
-/// Year, month and day of a number of days since 1970-01-01. Years are counted from March, so that the leap day is the
-/// last one, and in eras of 400 years, which are all of the same length.
+/// Converts days since 1970-01-01 to a year, month and day.
+///
+/// The calculation starts each year in March, so that the leap day comes last. It counts in eras of 400 years, which
+/// all have the same length.
 fn civil(days: i64) -> (i64, i64, i64) {
     let from_year_0 = days + 719_468;
     let (era, day) = (from_year_0.div_euclid(146_097), from_year_0.rem_euclid(146_097));
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_becomes_this_row() {
+    fn enriched_event_is_formatted_as_a_csv_row() {
         let enriched = EnrichedEvent::from_event(event("2", "33km W of Raton, New Mexico")).unwrap();
         let row = "us1,2018-01-31T02:07:46.860Z,2,ml,micro,6.310e7,-104.8072,36.8543,4.1,shallow,New Mexico,\
                    \"33km W of Raton, New Mexico\",reviewed,us\n";
@@ -198,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn weak_events_are_left_out() {
+    fn events_below_the_minimum_magnitude_are_filtered() {
         assert_eq!(EnrichedEvent::from_event(event("0.99", "x")), None);
         assert!(EnrichedEvent::from_event(event("1", "x")).is_some());
     }
 
     #[test]
-    fn a_region_is_what_follows_the_last_comma() {
+    fn region_is_the_text_after_the_last_comma() {
         for (place, expected) in [
             ("4km E of Mammoth Lakes, CA", "California"),
             ("8km SE of Ocotillo, B.C., MX", "Mexico"),

@@ -1,4 +1,4 @@
-//! One line of the catalogue: parsed, or the reason why it cannot be.
+//! Parses and validates one line of the catalogue.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,8 @@ use super::{layout::Layout, reject::Fault};
 /// The first line of a catalogue.
 pub const HEADER: &str = "time_ms,id,mag,magType,lon,lat,depth_km,place,status,net,updated_ms";
 
-/// 1900-01-01 to 2100-01-01: one mistyped year must not make every later row go back in time.
+/// The accepted times, from 1900-01-01 to 2100-01-01. Times must ascend, so one mistyped year far in the future would
+/// otherwise get every later line rejected.
 const TIMES_MS: RangeInclusive<i64> = -2_208_988_800_000..=4_102_444_800_000;
 const MAGNITUDES: RangeInclusive<f64> = -5.0..=10.0;
 const LONGITUDES: RangeInclusive<f64> = -180.0..=180.0;
@@ -15,7 +16,7 @@ const LATITUDES: RangeInclusive<f64> = -90.0..=90.0;
 /// From above the highest mountain to below the deepest earthquake known.
 const DEPTHS_KM: RangeInclusive<f64> = -10.0..=800.0;
 
-/// An earthquake whose every value was checked.
+/// An earthquake whose fields have all been validated.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
     /// When it happened, in ms since 1970-01-01 UTC.
@@ -41,7 +42,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// An event from one line without its line end.
+    /// Parses one line, which must not include its line ending.
     ///
     /// # Errors
     /// The first [`Fault`], in the order of the columns.
@@ -80,7 +81,7 @@ fn time(column: &'static str, text: &str) -> Result<i64, Fault> {
 
 fn number(column: &'static str, text: &str, range: RangeInclusive<f64>) -> Result<f64, Fault> {
     let number = text.parse::<f64>().map_err(|_| Fault::not_a_number(column, text))?;
-    // NaN and the infinities parse, and are in no range.
+    // NaN and the infinities parse successfully, but no range contains them.
     if range.contains(&number) { Ok(number) } else { Err(Fault::out_of_range(column, text)) }
 }
 
@@ -91,7 +92,7 @@ mod tests {
     const GOOD: &str = r#"1517363399650,uw61345682,0.31,ml,-122.197,46.2035,3.28,"37km NNE of Amboy, Washington",reviewed,uw,1517942380200"#;
 
     #[test]
-    fn a_line_is_read_column_by_column() {
+    fn each_column_is_parsed_into_its_field() {
         let expected = Event {
             time_ms: 1_517_363_399_650,
             id: "uw61345682".into(),

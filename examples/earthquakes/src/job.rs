@@ -1,4 +1,4 @@
-//! The job: source, transformation, sink, and how it is run.
+//! The whole job: a custom source, the transform, the file sink, and the code that runs them.
 
 use std::{
     error::Error,
@@ -15,19 +15,19 @@ use ratified::{
 
 use crate::{Catalogue, Position, Row};
 
-/// The rows of the result go to files of this name.
+/// The name prefix of the files with the enriched events.
 pub const EVENTS: &str = "events";
-/// The refused lines go to files of this name.
+/// The name prefix of the files with the rejected lines.
 pub const REJECTS: &str = "rejects";
 
-/// The source: reads a catalogue from the position of the last commit on.
+/// A source that reads a catalogue. The job seeks it to the position of the last commit.
 pub struct CatalogueSource {
     path: PathBuf,
     catalogue: Option<Catalogue>,
 }
 
 impl CatalogueSource {
-    /// A source of this file.
+    /// Creates a source for this file. The file is not opened until the job seeks.
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned(), catalogue: None }
     }
@@ -66,9 +66,9 @@ impl Source for CatalogueSource {
 /// One row for the sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutputRow {
-    /// A row of the result.
+    /// An enriched event, as CSV.
     Event(String),
-    /// A refused line.
+    /// A rejected line, as CSV.
     Reject(String),
 }
 
@@ -80,7 +80,7 @@ impl AsRef<[u8]> for OutputRow {
     }
 }
 
-/// The transform. Rejected lines are written too; filtered lines are only counted, by the source.
+/// Formats a row for the sink. Rejected lines are written too. Filtered lines are only counted, by the source.
 pub fn transform(row: Row) -> Option<OutputRow> {
     match row {
         Row::Kept(event) => Some(OutputRow::Event(event.to_csv())),
@@ -89,10 +89,10 @@ pub fn transform(row: Row) -> Option<OutputRow> {
     }
 }
 
-/// The sink: two kinds of files in one directory, both in the same transaction.
+/// Returns a builder for a sink that writes both kinds of files to one directory, in the same transaction.
 ///
 /// # Errors
-/// Never for the names of this job.
+/// A file name prefix is invalid, which cannot happen with these names.
 pub fn sink(output: &Path) -> Result<FileSinkBuilder<OutputRow>, FileSinkError> {
     let (events, rejects): (TargetName, TargetName) = (EVENTS.parse()?, REJECTS.parse()?);
     let default = events.clone();
@@ -103,30 +103,31 @@ pub fn sink(output: &Path) -> Result<FileSinkBuilder<OutputRow>, FileSinkError> 
     Ok(FileSink::raw(output, default).route(route).extension("csv"))
 }
 
-/// How the job is run.
+/// The settings of one run.
 #[derive(Debug, Clone)]
 pub struct Run {
     /// The catalogue.
     pub input: PathBuf,
-    /// Where the visible files are.
+    /// The directory for the committed files.
     pub output: PathBuf,
-    /// Where the pending store is kept, and the store of an embedded coordinator.
+    /// The directory for the ids of pending transactions, and for the store of an embedded coordinator.
     pub data_dir: PathBuf,
     /// The coordinator's URL; `None` runs one in this process.
     pub coordinator: Option<String>,
-    /// The job's own name at the coordinator: it must stay the same for ever, and be nobody else's.
+    /// The job's name at the coordinator. It must be unique to this job, and the same in every run.
     pub client: ClientName,
-    /// Creates the client without proof of a first start.
+    /// Whether to register the job even if it cannot prove that this is its first run.
     pub first_start: bool,
-    /// A checkpoint is taken after so many lines.
+    /// The number of lines per checkpoint.
     pub checkpoint_records: u64,
 }
 
 impl Run {
-    /// Runs to the end of the catalogue. Run again it goes on behind the last commit, and does nothing at the end.
+    /// Runs the job to the end of the catalogue. A later run resumes after the last commit, so it writes only new
+    /// lines.
     ///
     /// # Errors
-    /// The caller must mend what it names; running it again is always safe.
+    /// The job failed. It is always safe to run it again.
     pub async fn run(&self) -> Result<JobReport<Position>, Box<dyn Error>> {
         let mut job = Job::named(&self.client)
             .source(CustomSource::new(CatalogueSource::new(&self.input)))

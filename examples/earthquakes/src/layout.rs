@@ -8,8 +8,9 @@ const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
 #[derive(Debug)]
 pub(super) struct Layout {
     delimiter: u8,
+    /// The number of columns in the file, including any that are ignored.
     width: usize,
-    /// Where each column of [`HEADER`] is in the file.
+    /// The index in the file of each column of [`HEADER`].
     indexes: [usize; COLUMNS],
 }
 
@@ -20,7 +21,8 @@ impl Default for Layout {
 }
 
 impl Layout {
-    /// `None` unless the line has each column of [`HEADER`] once, ignoring case and spaces.
+    /// Parses a header. Returns `None` unless it has each column of [`HEADER`] once, ignoring case, spaces and
+    /// underscores.
     pub(super) fn of(header: &str) -> Option<Self> {
         let normalize = |name: &str| name.replace([' ', '_', '"'], "").to_lowercase();
         DELIMITERS.into_iter().find_map(|delimiter| {
@@ -34,7 +36,7 @@ impl Layout {
         })
     }
 
-    /// The fields of a line in the order of [`HEADER`].
+    /// Returns the fields of a line in the order of [`HEADER`].
     pub(super) fn fields(&self, line: &str) -> Result<[String; COLUMNS], Fault> {
         let mut fields = split(line, self.delimiter)?;
         if fields.len() != self.width {
@@ -44,13 +46,12 @@ impl Layout {
     }
 }
 
-/// Whether a line above the header has too few values to be an event.
+/// Returns whether a line above the header has too few values to be an event.
 pub(super) fn is_title(line: &[u8]) -> bool {
     line.split(|byte| DELIMITERS.contains(byte)).filter(|cell| !cell.is_empty()).count() <= COLUMNS / 2
 }
 
-/// The fields of a line. A catalogue has one event per line: a quote that is not closed spoils its own line only, and
-/// cannot swallow the ones that follow.
+/// Splits a line into fields. Each line is parsed separately, so an unclosed quote cannot swallow the following lines.
 fn split(line: &str, delimiter: u8) -> Result<Vec<String>, Fault> {
     if !line.matches('"').count().is_multiple_of(2) {
         return Err(Fault::OpenQuote);
@@ -62,7 +63,7 @@ fn split(line: &str, delimiter: u8) -> Result<Vec<String>, Fault> {
         .buffer_capacity(line.len().max(64))
         .from_reader(line.as_bytes());
     let mut record = csv::StringRecord::new();
-    // Text in memory cannot fail to be read; whatever else the parser refuses is a line that is no row.
+    // Reading from memory cannot cause an I/O error, so any error means that the line is not a CSV row.
     match reader.read_record(&mut record) {
         Ok(_) => Ok(record.iter().map(|field| field.trim().to_owned()).collect()),
         Err(_) => Err(Fault::ColumnCount { found: 0 }),

@@ -1,7 +1,8 @@
-//! A catalogue of earthquakes: lines in, enriched rows and refused lines out, exactly once.
+//! Validates and enriches a CSV catalogue of earthquakes. The enriched events and the rejected lines are written to
+//! files, exactly once.
 //!
-//! [`job`](mod@job) is the whole job in one file. What a line of a catalogue means is in the other modules, which know
-//! nothing of transactions: a catalogue is read from a [`Position`], and the same position always gives the same rows.
+//! [`job`](mod@job) has the whole job. The other modules parse the catalogue, and know nothing about transactions. The
+//! job needs only one guarantee from them: reading from the same [`Position`] always returns the same rows.
 
 mod catalogue;
 mod enrich;
@@ -19,7 +20,7 @@ pub use order::Order;
 pub use output::{OutputError, Written};
 pub use reject::{Fault, REJECT_COLUMNS, Reject};
 
-/// One CSV row, with the line end. Fields are quoted where they have to be.
+/// Formats one CSV row, including the newline. Fields are quoted only if necessary.
 fn csv_row<'a>(fields: impl IntoIterator<Item = &'a str>) -> String {
     let mut row = String::new();
     for (index, field) in fields.into_iter().enumerate() {

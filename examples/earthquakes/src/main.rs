@@ -1,4 +1,4 @@
-//! A catalogue of earthquakes, checked and enriched, into files, exactly once.
+//! The command line of the example, which validates and enriches a catalogue of earthquakes exactly once.
 
 use std::{
     error::Error,
@@ -12,9 +12,9 @@ use earthquakes::{COLUMNS, MIN_MAGNITUDE, REJECT_COLUMNS, Tally, Written, job::R
 use ratified::ClientName;
 use tracing_subscriber::filter::LevelFilter;
 
-/// How many refused lines are shown.
+/// The maximum number of rejected lines that the summary prints.
 const SHOWN_REJECTS: usize = 10;
-/// The exit code if anything could not be done.
+/// The exit code after any error.
 const EXIT_FAILED: u8 = 3;
 
 /// Enriches a catalogue of earthquakes and writes it to files exactly once. A second run resumes from the last commit.
@@ -73,7 +73,7 @@ async fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
 }
 
 fn show(output: &Path, tally: &Tally, rejects: &[u8]) {
-    // The shell sorts the files of a target into the order of the catalogue.
+    // File names sort in commit order, so the shell expands this pattern in the order of the catalogue.
     let files = |target: &str| format!("{}/{target}-*.csv", output.display());
     say("");
     say(&format!("records in {:>8}", tally.lines));
@@ -91,7 +91,7 @@ fn show(output: &Path, tally: &Tally, rejects: &[u8]) {
     }
 }
 
-/// Prints a line. A reader that has seen enough, as `head` has, is no reason to fail.
+/// Prints a line. It ignores a closed pipe, as in `earthquakes | head`.
 fn say(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }

@@ -1,19 +1,20 @@
-//! What can only be judged by looking at the lines before: unique ids, ascending times.
+//! The checks that depend on earlier lines: ids must be unique, and times must ascend.
 
 use std::collections::HashMap;
 
 use super::{event::Event, reject::Fault};
 
-/// What was accepted so far. Refused lines leave no trace: one bad time must not make all later ones go back.
+/// The ids and the latest time of the accepted events. Rejected lines are not recorded, so their times cannot get later
+/// lines rejected.
 #[derive(Debug, Default)]
 pub struct Order {
     last_ms: Option<i64>,
-    /// Id and line; grows with the catalogue, which is bounded by [`super::CatalogueError::TooManyLines`].
+    /// The line number of each id. The limit behind [`super::CatalogueError::TooManyLines`] bounds its size.
     seen: HashMap<String, u64>,
 }
 
 impl Order {
-    /// Takes an event that fits behind all earlier ones.
+    /// Accepts an event if its id is new and its time is later than that of every accepted event.
     ///
     /// # Errors
     /// [`Fault::DuplicateId`], [`Fault::TimeGoesBack`].
@@ -40,14 +41,14 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_taken_once_and_time_only_goes_on() {
+    fn ids_must_be_unique_and_times_must_ascend() {
         let mut order = Order::default();
         assert_eq!(order.admit(2, &event(100, "a")), Ok(()));
-        let twice = Fault::DuplicateId { id: "a".into(), first_line: 2 };
-        assert_eq!(order.admit(3, &event(200, "a")), Err(twice));
-        let back = |time_ms| Fault::TimeGoesBack { time_ms, previous_ms: 100 };
-        assert_eq!(order.admit(4, &event(99, "b")), Err(back(99)));
-        assert_eq!(order.admit(5, &event(100, "b")), Err(back(100)));
+        let duplicate = Fault::DuplicateId { id: "a".into(), first_line: 2 };
+        assert_eq!(order.admit(3, &event(200, "a")), Err(duplicate));
+        let too_early = |time_ms| Fault::TimeGoesBack { time_ms, previous_ms: 100 };
+        assert_eq!(order.admit(4, &event(99, "b")), Err(too_early(99)));
+        assert_eq!(order.admit(5, &event(100, "b")), Err(too_early(100)));
         assert_eq!(order.admit(6, &event(101, "b")), Ok(()), "a refused line leaves no trace");
     }
 }

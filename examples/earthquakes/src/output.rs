@@ -1,4 +1,4 @@
-//! What the job has made visible.
+//! Reads the job's committed files back, and checks them against the committed counts.
 
 use std::{
     io,
@@ -13,22 +13,22 @@ use crate::{
     job::{EVENTS, OutputRow, REJECTS, transform},
 };
 
-/// Why the output cannot be judged, or is not what was committed.
+/// Why the output cannot be read, or does not match the committed counts.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum OutputError {
-    /// The output cannot be looked at.
+    /// The output cannot be read.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which directory.
+        /// The output directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Never for the names of this job.
+    /// A file name prefix is invalid, which cannot happen with this job's names.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The visible files are not what was committed: somebody removed or added some.
+    /// A row count differs from the committed one, so files were added or removed outside the job.
     #[error(
         "{}: {committed} {what} rows were committed, {visible} are there; to start over, remove both --output and --data-dir",
         path.display()
@@ -36,26 +36,26 @@ pub enum OutputError {
     Tampered {
         /// The output directory.
         path: PathBuf,
-        /// Which rows.
+        /// The kind of rows: `events` or `rejects`.
         what: &'static str,
-        /// How many were committed.
+        /// The number of committed rows.
         committed: u64,
-        /// How many are visible.
+        /// The number of rows in the files.
         visible: u64,
     },
 }
 
-/// All that is visible, in the order of the catalogue.
+/// The content of all committed files, in the order of the catalogue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Written {
-    /// Rows of the result.
+    /// The enriched events, as CSV.
     pub events: Vec<u8>,
-    /// Refused lines.
+    /// The rejected lines, as CSV.
     pub rejects: Vec<u8>,
 }
 
 impl Written {
-    /// All that is visible in this directory. Holds it in memory.
+    /// Reads all committed files of this directory into memory.
     ///
     /// # Errors
     /// [`OutputError::Io`].
@@ -66,7 +66,7 @@ impl Written {
         Ok(Self { events: read(EVENTS)?, rejects: read(REJECTS)? })
     }
 
-    /// What the job must write, worked out without coordinator and sink.
+    /// Computes the expected output and counts directly from the input, without a coordinator or a sink.
     ///
     /// # Errors
     /// See [`CatalogueError`].
@@ -85,7 +85,7 @@ impl Written {
         Ok((written, catalogue.position().tally))
     }
 
-    /// Checks that it is what was committed.
+    /// Checks that the row counts equal the committed `tally`.
     ///
     /// # Errors
     /// [`OutputError::Tampered`].

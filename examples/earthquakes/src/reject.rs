@@ -1,4 +1,4 @@
-//! Lines that are no events: why, and how that is written down.
+//! Rejected lines: the possible reasons, and the format of the rejects files.
 
 use thiserror::Error;
 
@@ -7,45 +7,45 @@ use super::csv_row;
 /// The columns of a reject row.
 pub const REJECT_COLUMNS: &str = "line,fault,detail,text";
 
-/// Why a line is refused.
+/// Why a line is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Fault {
     /// The line is not UTF-8.
     #[error("the line is not UTF-8")]
     NotUtf8,
-    /// The line is longer than a row can be.
+    /// The line exceeds the length limit.
     #[error("the line is longer than {limit} bytes")]
     TooLong {
-        /// How many bytes are taken.
+        /// The limit in bytes.
         limit: usize,
     },
     /// A quote is opened and never closed.
     #[error("a quote is not closed")]
     OpenQuote,
-    /// Too few or too many columns.
+    /// The line has too few or too many columns.
     #[error("the column count {found} differs from the header")]
     ColumnCount {
-        /// How many there are.
+        /// The number of columns in the line.
         found: usize,
     },
     /// The id is empty.
     #[error("the id is empty")]
     NoId,
-    /// A number cannot be read.
+    /// A numeric column does not hold a number.
     #[error("{column} is not a number: {text:?}")]
     NotANumber {
-        /// In which column.
+        /// The column's name.
         column: &'static str,
-        /// What stands there.
+        /// The column's value.
         text: String,
     },
-    /// A number is outside of what its column can mean.
+    /// A number is outside its column's valid range.
     #[error("{column} is out of range: {text}")]
     OutOfRange {
-        /// In which column.
+        /// The column's name.
         column: &'static str,
-        /// What stands there.
+        /// The column's value.
         text: String,
     },
     /// An earlier line has the same id.
@@ -53,15 +53,15 @@ pub enum Fault {
     DuplicateId {
         /// The id.
         id: String,
-        /// Where it was first.
+        /// The number of that earlier line.
         first_line: u64,
     },
-    /// The line is not later than the one before.
+    /// The event is not later than the previous accepted event.
     #[error("{time_ms} is not after {previous_ms}")]
     TimeGoesBack {
-        /// Its time.
+        /// The event's time.
         time_ms: i64,
-        /// The time before.
+        /// The previous event's time.
         previous_ms: i64,
     },
 }
@@ -75,7 +75,7 @@ impl Fault {
         Self::OutOfRange { column, text: text.to_owned() }
     }
 
-    /// A word for the kind of fault, for programs and tables.
+    /// Returns a short, machine-readable name for the kind of fault.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::NotUtf8 => "not-utf8",
@@ -91,19 +91,19 @@ impl Fault {
     }
 }
 
-/// A refused line.
+/// A rejected line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reject {
-    /// Its number in the catalogue; the header is line 1.
+    /// The line number in the catalogue. The header is line 1.
     pub line: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub fault: Fault,
-    /// The line itself; what is not UTF-8 in it is replaced.
+    /// The line's text, with invalid UTF-8 replaced.
     pub text: String,
 }
 
 impl Reject {
-    /// As a row of the rejects file, see [`REJECT_COLUMNS`].
+    /// Formats the rejected line as a CSV row with the [`REJECT_COLUMNS`].
     pub fn to_csv(&self) -> String {
         csv_row([self.line.to_string().as_str(), self.fault.kind(), &self.fault.to_string(), &self.text])
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reject_names_its_line_its_fault_and_the_text_as_it_came() {
+    fn reject_row_has_the_line_number_the_fault_and_the_original_text() {
         let reject =
             Reject { line: 17, fault: Fault::not_a_number("mag", "strong"), text: r#"1,x,strong,"a, b""#.to_owned() };
         let row = "17,not-a-number,\"mag is not a number: \"\"strong\"\"\",\"1,x,strong,\"\"a, b\"\"\"\n";

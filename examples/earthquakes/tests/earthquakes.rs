@@ -1,4 +1,4 @@
-//! The job: run, run again, resumed, and refused.
+//! Runs the program as a user would: a second run, a growing input, and lost output or state.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::{fs, path::Path, process::Output};
@@ -7,21 +7,21 @@ use ratified_servers::program::{numbers, run, text};
 
 const EARTHQUAKES: &str = env!("CARGO_BIN_EXE_earthquakes");
 
-/// The run that says that there was none before.
+/// Runs the program with `--first-start`.
 fn first_run(dir: &Path, args: &[&str]) -> Output {
     run(EARTHQUAKES, dir, &[args, &["--first-start"]].concat())
 }
 
 #[test]
-fn run_again_it_changes_nothing() {
+fn second_run_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
     let first = run(EARTHQUAKES, dir.path(), &args);
-    let told = text(&first);
-    assert_eq!(first.status.code(), Some(0), "{told}");
-    assert!(told.contains("started at the beginning"), "{told}");
-    let counts = |told: &str| ["records in", "out", "filtered", "rejected"].map(|name| numbers(told, name)[0]);
-    assert_eq!(counts(&told), [1707, 996, 711, 0]);
+    let log = text(&first);
+    assert_eq!(first.status.code(), Some(0), "{log}");
+    assert!(log.contains("started at the beginning"), "{log}");
+    let counts = |log: &str| ["records in", "out", "filtered", "rejected"].map(|name| numbers(log, name)[0]);
+    assert_eq!(counts(&log), [1707, 996, 711, 0]);
 
     let files = || {
         let mut files: Vec<_> = fs::read_dir(dir.path().join("out")).unwrap().map(|f| f.unwrap().path()).collect();
@@ -31,15 +31,15 @@ fn run_again_it_changes_nothing() {
     let before = files();
     assert!(before.len() > 3, "{before:?}");
     let second = run(EARTHQUAKES, dir.path(), &args);
-    let told = text(&second);
-    assert_eq!(second.status.code(), Some(0), "{told}");
-    assert!(told.contains("resumed after line 1708"), "{told}");
-    assert_eq!(counts(&told), [1707, 996, 711, 0]);
+    let log = text(&second);
+    assert_eq!(second.status.code(), Some(0), "{log}");
+    assert!(log.contains("resumed after line 1708"), "{log}");
+    assert_eq!(counts(&log), [1707, 996, 711, 0]);
     assert_eq!(files(), before);
 }
 
 #[test]
-fn a_catalogue_that_grows_is_read_on_from_where_it_was() {
+fn job_resumes_a_grown_catalogue_and_rejects_a_changed_one() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--input", "in.csv", "--output", "out", "--data-dir", "data"];
     let header = "time_ms,id,mag,magType,lon,lat,depth_km,place,status,net,updated_ms\n";
@@ -50,12 +50,12 @@ fn a_catalogue_that_grows_is_read_on_from_where_it_was() {
     let grown = format!("{header}{}{}{}nonsense\n{}", line(1), line(2), line(3), line(2));
     fs::write(dir.path().join("in.csv"), grown).unwrap();
     let output = run(EARTHQUAKES, dir.path(), &args);
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(0), "{told}");
-    assert!(told.contains("resumed after line 3"), "{told}");
-    assert_eq!(["records in", "out", "filtered", "rejected"].map(|n| numbers(&told, n)[0]), [5, 3, 0, 2]);
-    assert!(told.contains("rejected: 5,column-count,the column count 1 differs from the header,nonsense"), "{told}");
-    assert!(told.contains("rejected: 6,duplicate-id,id2 was on line 3 already,"), "{told}");
+    let log = text(&output);
+    assert_eq!(output.status.code(), Some(0), "{log}");
+    assert!(log.contains("resumed after line 3"), "{log}");
+    assert_eq!(["records in", "out", "filtered", "rejected"].map(|n| numbers(&log, n)[0]), [5, 3, 0, 2]);
+    assert!(log.contains("rejected: 5,column-count,the column count 1 differs from the header,nonsense"), "{log}");
+    assert!(log.contains("rejected: 6,duplicate-id,id2 was on line 3 already,"), "{log}");
 
     fs::write(dir.path().join("in.csv"), format!("{header}{}", line(7))).unwrap();
     let output = run(EARTHQUAKES, dir.path(), &args);
@@ -64,7 +64,7 @@ fn a_catalogue_that_grows_is_read_on_from_where_it_was() {
 }
 
 #[test]
-fn an_output_that_somebody_removed_is_an_error() {
+fn removed_output_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
     assert_eq!(first_run(dir.path(), &args).status.code(), Some(0));
@@ -76,7 +76,7 @@ fn an_output_that_somebody_removed_is_an_error() {
 }
 
 #[test]
-fn a_coordinator_that_has_forgotten_the_job_is_an_error() {
+fn lost_coordinator_state_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let args = ["--output", "out", "--data-dir", "data"];
     assert_eq!(first_run(dir.path(), &args).status.code(), Some(0));

@@ -1,4 +1,5 @@
-//! Purchases from one Kafka topic into another one and into PostgreSQL: each batch is in both places, or in none.
+//! Copies purchases from one Kafka topic to another topic and to PostgreSQL. Each batch is committed in both, or in
+//! neither.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl PgRecord for Output {
 /// Combines the topic and the tables into one sink. Sales of one basket keep their order.
 ///
 /// # Errors
-/// Never for these names.
+/// A member's name is invalid, which cannot happen with these names.
 pub fn sink(tables: PostgresSink<Output>, kafka: KafkaSink, topic: &str) -> Result<Composite<Output>, CompositeError> {
     let topic: Arc<str> = topic.into();
     let to_topic = move |output: &Output, records: &mut Vec<KafkaRecord>| {

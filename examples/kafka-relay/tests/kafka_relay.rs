@@ -1,4 +1,4 @@
-//! The relay as a user runs it: again and again, with more purchases in between.
+//! Runs the relay as a user would: several times, with more purchases in between.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 mod kafka {

@@ -1,6 +1,7 @@
-//! As much of a stream-processing engine as a sink can tell from a real one: barriers, snapshots, notifications, restores.
+//! A minimal stream-processing engine. It has only the parts that a sink interacts with: barriers, snapshots,
+//! checkpoint notifications and restores.
 //!
-//! The source counts: 1, 2, 3 ... So it is plain to see what must be visible, and what is missing or there twice.
+//! Its source counts 1, 2, 3 and so on, which makes lost and duplicated records easy to detect.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -11,10 +12,10 @@ use ratified::{
 };
 use thiserror::Error;
 
-/// Why a scene failed.
+/// Why a scenario failed.
 #[derive(Debug, Error)]
 pub(crate) enum EngineError {
-    /// The sink's runtime refused or stopped.
+    /// The sink's runtime rejected a call, or has stopped.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
     /// The sink cannot be set up.
@@ -23,49 +24,52 @@ pub(crate) enum EngineError {
     /// The output cannot be read.
     #[error("cannot read the output: {0}")]
     Output(#[from] std::io::Error),
-    /// A number in the output is none.
+    /// A line of the output is not a number.
     #[error("the output has a line that is not a number: {0:?}")]
     NotANumber(String),
-    /// The scene did not go as it had to.
+    /// The scenario had an unexpected result.
     #[error("{0}")]
     Unexpected(String),
 }
 
-/// A completed checkpoint, as an engine stores it: bytes, and where the source stood.
+/// A checkpoint as an engine stores it: the sinks' serialized snapshots, and the source's position.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoint {
-    /// Its number.
+    /// The checkpoint's id.
     pub(crate) id: CheckpointId,
     /// The last number that was read before the barrier.
     pub(crate) position: u64,
-    /// What the workers gave, each part on its own, so that it can be dealt to any number of workers.
+    /// The elements of all workers' snapshots. They are separate, so that a restore can distribute them to any number
+    /// of workers.
     pub(crate) elements: Vec<Vec<u8>>,
 }
 
-/// The engine: workers in this process, and what it keeps of them.
+/// An engine whose workers all run in this process.
 pub(crate) struct Engine {
     coordinator: CoordinatorApi,
     output: PathBuf,
     target: TargetName,
     name: SinkName,
     workers: Vec<EngineSink<FileSink<u64>>>,
+    /// The last number that the source has produced.
     position: u64,
+    /// The id of the newest checkpoint.
     newest: u64,
 }
 
 /// How an engine is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// For the first time ever.
+    /// The job's first start.
     First,
-    /// Again, from a checkpoint.
+    /// A restart from a checkpoint.
     Again,
-    /// Again, from an older checkpoint than the sink has committed, and duplicates are wanted.
+    /// A restart from a checkpoint older than the sink's last commit. The resulting duplicates are accepted.
     Rewound,
 }
 
 impl Engine {
-    /// A stopped engine.
+    /// Creates an engine without running workers.
     pub(crate) fn new(
         coordinator: CoordinatorApi,
         output: impl Into<PathBuf>,
@@ -76,16 +80,16 @@ impl Engine {
         Self { coordinator, output, target, name, workers: Vec::new(), position: 0, newest: 0 }
     }
 
-    /// Starts so many workers, in order. `deal` names the worker that gets a part of the restored checkpoint.
+    /// Starts `parallelism` workers in order. `assign` maps the index of each restored element to its worker.
     ///
     /// # Errors
-    /// The first worker that does not open.
+    /// A worker failed to open its sink.
     pub(crate) async fn start(
         &mut self,
         how: Start,
         parallelism: u32,
         restored: Option<&Checkpoint>,
-        deal: impl Fn(usize) -> u32,
+        assign: impl Fn(usize) -> u32,
     ) -> Result<(), EngineError> {
         self.crash();
         self.position = restored.map_or(0, |checkpoint| checkpoint.position);
@@ -94,7 +98,7 @@ impl Engine {
                 .ok_or_else(|| unexpected("the worker index exceeds the parallelism"))?;
             let mut elements = Vec::new();
             for (number, bytes) in restored.iter().flat_map(|checkpoint| checkpoint.elements.iter().enumerate()) {
-                if deal(number) == index {
+                if assign(number) == index {
                     elements.push(SnapshotElement::from_bytes(bytes)?);
                 }
             }
@@ -110,15 +114,15 @@ impl Engine {
         Ok(())
     }
 
-    /// All workers die at once. Nothing is closed.
+    /// Simulates a crash: drops all workers without closing them.
     pub(crate) fn crash(&mut self) {
         self.workers.clear();
     }
 
-    /// Reads the next numbers, and deals them to the workers in turn.
+    /// Reads the next `count` numbers, and distributes them to the workers round-robin.
     ///
     /// # Errors
-    /// A worker's sticky error.
+    /// A worker has failed.
     pub(crate) async fn read(&mut self, count: u64) -> Result<(), EngineError> {
         for _ in 0..count {
             self.position += 1;
@@ -130,10 +134,11 @@ impl Engine {
         Ok(())
     }
 
-    /// Sends a barrier through all workers. The checkpoint is complete once the engine says so.
+    /// Sends a barrier through all workers, which prepare their transactions. They commit only after
+    /// [`Self::completed`].
     ///
     /// # Errors
-    /// A worker's sticky error: the checkpoint must be declined.
+    /// A worker has failed, so the checkpoint must be declined.
     pub(crate) async fn barrier(&mut self, kind: BarrierKind) -> Result<Checkpoint, EngineError> {
         self.newest += 1;
         let id = CheckpointId::new(self.newest);
@@ -145,10 +150,10 @@ impl Engine {
         Ok(Checkpoint { id, position: self.position, elements })
     }
 
-    /// Tells all workers that a checkpoint is complete, and waits until they have committed.
+    /// Notifies all workers that a checkpoint is complete, and waits until they have committed.
     ///
     /// # Errors
-    /// A worker's sticky error.
+    /// A worker has failed.
     pub(crate) async fn completed(&mut self, checkpoint: &Checkpoint) -> Result<(), EngineError> {
         for worker in &mut self.workers {
             worker.checkpoint_completed(checkpoint.id)?;
@@ -159,10 +164,10 @@ impl Engine {
         Ok(())
     }
 
-    /// Tells all workers that a checkpoint was given up.
+    /// Notifies all workers that a checkpoint was aborted.
     ///
     /// # Errors
-    /// A worker's sticky error.
+    /// A worker has failed.
     pub(crate) async fn declined(&mut self, checkpoint: &Checkpoint) -> Result<(), EngineError> {
         for worker in &mut self.workers {
             worker.checkpoint_aborted(checkpoint.id)?;
@@ -170,7 +175,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Ends all workers in good order.
+    /// Closes all workers gracefully.
     ///
     /// # Errors
     /// A worker had records that no barrier covers.
@@ -181,12 +186,12 @@ impl Engine {
         Ok(())
     }
 
-    /// The running workers.
+    /// Returns the running workers.
     pub(crate) fn workers(&self) -> &[EngineSink<FileSink<u64>>] {
         &self.workers
     }
 
-    /// How often each number is visible.
+    /// Returns how many times each number appears in the committed output.
     ///
     /// # Errors
     /// The output cannot be read.
@@ -202,7 +207,7 @@ impl Engine {
     }
 }
 
-/// What a scene says that did not go as it had to.
+/// Returns the error for a scenario with an unexpected result.
 pub(crate) fn unexpected(what: impl Into<String>) -> EngineError {
     EngineError::Unexpected(what.into())
 }

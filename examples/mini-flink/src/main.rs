@@ -1,4 +1,7 @@
-//! Engine mode without an engine: what a real one does to its sinks, scene by scene, and what becomes of the records.
+//! Shows how a stream-processing engine such as Flink drives an `EngineSink`.
+//!
+//! Each scenario plays one situation, such as a lost notification, a savepoint or a rescale, and then checks which
+//! records are committed. `engine.rs` stands in for the engine.
 
 mod engine;
 
@@ -114,7 +117,7 @@ async fn rescale_up(engine: &mut Engine) -> Result<Checkpoint, EngineError> {
     say("8 is complete, 9 prepared but not complete, 3 more numbers are written; all workers die");
     engine.crash();
     visible_up_to(engine, 70)?;
-    // The worker that opens first gets nothing: what it does not know of must not be hurt by it.
+    // Worker 0 opens first and restores no elements. It must not abort the transactions that worker 2 will restore.
     engine.start(Start::Again, 3, Some(&eighth), |_| 2).await?;
     let left_alone = engine.workers().first().map_or(0, |worker| worker.report().left_alone.len());
     say(&format!("worker 0 opened first, with an empty list; prepared transactions that it left alone: {left_alone}"));
@@ -172,6 +175,7 @@ async fn rewind(engine: &mut Engine, older: &Checkpoint) -> Result<(), EngineErr
     Ok(())
 }
 
+/// Checks that the committed output is exactly `1..=last`, with each number once.
 fn visible_up_to(engine: &Engine, last: u64) -> Result<(), EngineError> {
     let visible = engine.visible()?;
     let lost: Vec<_> = (1..=last).filter(|number| !visible.contains_key(number)).collect();
@@ -189,7 +193,7 @@ fn scene(title: &str) {
     let _ = writeln!(io::stdout(), "\n{title}");
 }
 
-/// A reader that has seen enough, as `head` has, is no reason to fail.
-fn say(what: &str) {
-    let _ = writeln!(io::stdout(), "  {what}");
+/// Prints a line. It ignores a closed pipe, as in `mini-flink | head`.
+fn say(line: &str) {
+    let _ = writeln!(io::stdout(), "  {line}");
 }

@@ -1,4 +1,5 @@
-//! What was bought together.
+//! The input's data model: a CSV row ([`Line`]), the rows of one purchase ([`Basket`]), and a rejected row
+//! ([`Reject`]).
 
 use chrono::NaiveDateTime;
 use ratified::job::{BadRow, RowFault};
@@ -20,7 +21,7 @@ pub const COLUMNS: [&str; 11] = [
     "week",
     "transaction_timestamp",
 ];
-/// Most bytes that are kept of a refused row's text.
+/// The maximum number of bytes that are kept of a rejected row's text, and of the reason.
 pub const MAX_REJECT_BYTES: usize = 1000;
 
 /// A row of the file: one product of a basket.
@@ -40,7 +41,7 @@ pub struct Line {
     transaction_timestamp: NaiveDateTime,
 }
 
-/// Reads a time, and says what one looks like.
+/// Parses a timestamp. The error shows the expected format.
 fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NaiveDateTime, D::Error> {
     let text = <&str>::deserialize(deserializer)?;
     text.trim()
@@ -50,7 +51,7 @@ fn time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NaiveDateTime, D::
 }
 
 impl Line {
-    /// Which basket it belongs to.
+    /// Returns the id of the row's basket.
     pub fn basket_id(&self) -> i64 {
         self.basket_id
     }
@@ -65,6 +66,7 @@ impl Line {
         Item { line, product_id: self.product_id, quantity: self.quantity, amounts }
     }
 
+    /// Formats the row as CSV again, for the table of rejected rows.
     fn to_text(&self) -> String {
         let Self { household_id, store_id, basket_id, product_id, quantity, week, transaction_timestamp, .. } = self;
         let amounts = [self.sales_value, self.retail_disc, self.coupon_disc, self.coupon_match_disc];
@@ -77,39 +79,39 @@ impl Line {
 /// A product in a basket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item {
-    /// The number of its line in the file; the header is line 1.
+    /// The line number in the input. The header is line 1.
     pub line: u64,
-    /// Which product.
+    /// The product's id.
     pub product_id: u32,
-    /// How many pieces, or how much as the product is measured.
+    /// The number of pieces, or the quantity in the product's own unit.
     pub quantity: u32,
-    /// What was paid for it.
+    /// The price and the discounts.
     pub amounts: Amounts,
 }
 
-/// What one household bought at one time.
+/// One purchase: the products that a household bought in one visit to a store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Basket {
-    /// Which basket.
+    /// The basket's id.
     pub id: i64,
-    /// Who.
+    /// The buyer.
     pub household_id: u32,
-    /// Where.
+    /// The store.
     pub store_id: u32,
-    /// In which week of the year.
+    /// The week of the year.
     pub week: u8,
-    /// When, local time.
+    /// The local time of the purchase.
     pub at: NaiveDateTime,
-    /// What, in the order of the file; at least one.
+    /// The items, in input order. There is at least one.
     pub items: Vec<Item>,
     /// The sum of all quantities.
     pub quantity: u64,
-    /// The sums of all items.
+    /// The sums of the items' amounts.
     pub amounts: Amounts,
 }
 
 impl Basket {
-    /// A basket with its first row.
+    /// Creates a basket from its first row, which has this line number.
     pub fn new(number: u64, line: &Line) -> Self {
         let item = line.item(number);
         Self {
@@ -124,34 +126,34 @@ impl Basket {
         }
     }
 
-    /// The number of its first line.
+    /// Returns the line number of the basket's first row.
     pub fn first_line(&self) -> u64 {
         self.items.first().map_or(0, |item| item.line)
     }
 
-    /// Takes one more row of this basket.
+    /// Adds another row of this basket, which has this line number.
     ///
     /// # Errors
-    /// The row is refused if it contradicts the basket, or if a sum would be out of range.
+    /// The row contradicts the basket, or a sum would overflow. The basket is then unchanged.
     pub fn take(&mut self, number: u64, line: &Line) -> Result<(), Reject> {
         let first = self.first_line();
-        let refuse = |why: String| Err(Reject::new(number, why, line.to_text()));
-        for (what, is_same) in [
+        let reject = |why: String| Err(Reject::new(number, why, line.to_text()));
+        for (column, is_same) in [
             ("household_id", line.household_id == self.household_id),
             ("store_id", line.store_id == self.store_id),
             ("week", line.week == self.week),
             ("transaction_timestamp", line.transaction_timestamp == self.at),
         ] {
             if !is_same {
-                return refuse(format!(
-                    "{what} differs from the rest of basket {}, which begins in line {first}",
+                return reject(format!(
+                    "{column} differs from the rest of basket {}, which begins in line {first}",
                     self.id
                 ));
             }
         }
         let item = line.item(number);
         let Some(amounts) = self.amounts.plus(&item.amounts) else {
-            return refuse(format!("an amount of basket {}, which begins in line {first}, is out of range", self.id));
+            return reject(format!("an amount of basket {}, which begins in line {first}, is out of range", self.id));
         };
         self.amounts = amounts;
         self.quantity = self.quantity.saturating_add(u64::from(item.quantity));
@@ -160,14 +162,15 @@ impl Basket {
     }
 }
 
-/// A row that is refused. It is written down where all others are, in the same transaction.
+/// A rejected row. It goes to the table `reject`, in the same transaction as the valid rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reject {
-    /// The number of its line in the file; the header is line 1.
+    /// The line number in the input. The header is line 1.
     pub line: u64,
-    /// What is wrong with it.
+    /// The reason for the rejection.
     pub why: String,
-    /// Its text, or the beginning of it; what is not UTF-8, and NUL, which PostgreSQL cannot hold, are replaced.
+    /// The row's text, truncated to [`MAX_REJECT_BYTES`]. Invalid UTF-8 and NUL, which PostgreSQL cannot store, are
+    /// replaced.
     pub text: String,
 }
 
@@ -195,18 +198,18 @@ impl From<BadRow> for Reject {
     }
 }
 
-/// What lies before a position of the file.
+/// Running totals of the input up to a position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Tally {
-    /// Rows, refused ones too.
+    /// The number of rows, including rejected ones.
     pub rows: u64,
-    /// Baskets.
+    /// The number of baskets.
     pub baskets: u64,
-    /// Rows that are items of a basket.
+    /// The number of rows that became items of a basket.
     pub items: u64,
-    /// Rows that were refused.
+    /// The number of rejected rows.
     pub rejects: u64,
-    /// The sums of all baskets.
+    /// The sums of all baskets' amounts.
     pub amounts: Amounts,
 }
 
@@ -231,14 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn a_basket_sums_its_rows() {
+    fn basket_sums_its_rows() {
         let mut basket = Basket::new(2, &line(5, 1, 50));
         basket.take(3, &line(5, 1, 99)).unwrap();
         assert_eq!((basket.items.len(), basket.quantity, basket.amounts.to_cents()), (2, 4, [149, 2, 0, 0]));
     }
 
     #[test]
-    fn a_row_that_contradicts_its_basket_is_refused_and_changes_nothing() {
+    fn contradicting_row_is_rejected_and_leaves_the_basket_unchanged() {
         let mut basket = Basket::new(2, &line(5, 1, 50));
         let before = basket.clone();
         let reject = basket.take(3, &line(5, 9, 99)).unwrap_err();
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_reject_is_bounded_and_has_no_nul() {
+    fn reject_text_is_truncated_and_has_no_nul() {
         let reject = Reject::new(2, "why".to_owned(), format!("a\0{}", "ä".repeat(1000)));
         assert_eq!(reject.text, format!("a\u{fffd}{}", "ä".repeat(498)));
         assert_eq!(Reject::new(2, String::new(), "x".repeat(1000)).text.len(), 1000);

@@ -1,4 +1,4 @@
-//! Money: whole cents, never a floating point number.
+//! Amounts of money. They are whole cents, because floating point sums would not be exact.
 
 use std::{fmt, str::FromStr};
 
@@ -8,30 +8,30 @@ use serde::{
 };
 use thiserror::Error;
 
-/// The most digits in front of the point.
+/// The maximum number of digits before the decimal point.
 const MAX_DIGITS: usize = 15;
 
 /// An amount of US dollars, in cents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Cents(i64);
 
-/// A text that is no amount.
+/// The text is not a valid amount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("expected an amount such as 12.50, with at most {MAX_DIGITS} digits and 2 decimals")]
 pub struct NoAmount;
 
 impl Cents {
-    /// So many cents.
+    /// Creates an amount from a number of cents.
     pub const fn new(cents: i64) -> Self {
         Self(cents)
     }
 
-    /// The number of cents.
+    /// Returns the number of cents.
     pub const fn get(self) -> i64 {
         self.0
     }
 
-    /// Both together; none if that is out of range.
+    /// Returns the sum, or `None` on overflow.
     pub fn plus(self, other: Self) -> Option<Self> {
         self.0.checked_add(other.0).map(Self)
     }
@@ -81,18 +81,18 @@ impl<'de> Deserialize<'de> for Cents {
                 text.trim().parse().map_err(E::custom)
             }
         }
-        // Never as whatever it looks like: that would be a floating point number.
+        // Request a string. With `deserialize_any`, the CSV reader would parse the amount as a floating point number.
         deserializer.deserialize_str(Amount)
     }
 }
 
-/// What the four [`Amounts`] are, in their order.
+/// The display names of the four [`Amounts`], in field order.
 pub const AMOUNT_NAMES: [&str; 4] = ["sales", "discounts of the shop", "discounts of coupons", "matched coupons"];
 
 /// The four amounts of an item, or their sums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Amounts {
-    /// What the shop received.
+    /// The amount that the shop received.
     pub sales: Cents,
     /// The shop's discount.
     pub retail_disc: Cents,
@@ -103,7 +103,7 @@ pub struct Amounts {
 }
 
 impl Amounts {
-    /// Both together; none if one is out of range.
+    /// Returns the four sums, or `None` if any of them overflows.
     pub fn plus(&self, other: &Self) -> Option<Self> {
         Some(Self {
             sales: self.sales.plus(other.sales)?,
@@ -113,7 +113,7 @@ impl Amounts {
         })
     }
 
-    /// The four of them, in cents.
+    /// Returns the four amounts in cents, in field order.
     pub fn to_cents(self) -> [i64; 4] {
         [self.sales, self.retail_disc, self.coupon_disc, self.coupon_match_disc].map(Cents::get)
     }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_amount_is_read_to_the_cent_and_told_as_it_was_read() {
+    fn amount_round_trips_through_text_and_json() {
         for (text, cents) in
             [("0.50", 50), ("-3.07", -307), ("123456789012345.99", 12_345_678_901_234_599), ("0.00", 0)]
         {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_amount_is_refused() {
+    fn invalid_amounts_are_rejected() {
         for text in
             ["", "1.", "1.505", "1,500", ".50", "--1.00", "+1.00", "1e2", "1.-5", " 1.00", "1234567890123456.00"]
         {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_out_of_range_is_none() {
+    fn overflowing_sum_is_none() {
         let most = Amounts { coupon_disc: Cents::new(i64::MAX), ..Amounts::default() };
         let cent = Amounts { coupon_disc: Cents::new(1), ..Amounts::default() };
         assert_eq!(most.plus(&cent), None);

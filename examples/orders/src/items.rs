@@ -1,4 +1,4 @@
-//! Items as the columns of Parquet files, and back.
+//! Converts basket items to Arrow record batches for the Parquet files, and reads them back.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::{
 
 const AMOUNTS: [&str; 4] = ["sales_cents", "retail_disc_cents", "coupon_disc_cents", "coupon_match_disc_cents"];
 
-/// A row of a file: an item, and whose it is.
+/// A row of a Parquet file: an item, with the fields of its basket.
 #[derive(Debug, Clone, Copy)]
 pub struct ItemRow {
     basket_id: i64,
@@ -29,18 +29,18 @@ pub struct ItemRow {
     item: Item,
 }
 
-/// What is read back of a row.
+/// The columns that are read back from a Parquet row to verify the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredItem {
-    /// The number of its line in the input.
+    /// The line number in the input.
     pub line: u64,
-    /// Its basket.
+    /// The id of the item's basket.
     pub basket_id: i64,
-    /// Its amounts.
+    /// The price and the discounts.
     pub amounts: Amounts,
 }
 
-/// The rows of a basket.
+/// Returns one row for each item of a basket.
 pub fn rows_of(basket: &Basket) -> impl Iterator<Item = ItemRow> + '_ {
     basket.items.iter().map(|item| ItemRow {
         basket_id: basket.id,
@@ -52,7 +52,7 @@ pub fn rows_of(basket: &Basket) -> impl Iterator<Item = ItemRow> + '_ {
     })
 }
 
-/// The columns of the files.
+/// Returns the schema of the Parquet files.
 pub(super) fn schema() -> Arc<Schema> {
     let field = |name: &str, kind| Field::new(name, kind, false);
     let mut fields = vec![
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn items_round_trip_through_a_record_batch() {
         let amounts = |sales| Amounts { sales: Cents::new(sales), coupon_disc: Cents::new(-3), ..Amounts::default() };
         let item = |line, sales| Item { line, product_id: 8, quantity: 2, amounts: amounts(sales) };
         let basket = Basket {

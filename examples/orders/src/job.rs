@@ -1,4 +1,4 @@
-//! The job: rows of a file into baskets, these into PostgreSQL and their items into an object store, under one decision.
+//! The job's transform and sink. Baskets go to PostgreSQL and their items to an object store, in one transaction.
 
 use ratified::sinks::composite::{Composite, CompositeError};
 use ratified_object_store::ObjectStoreSink;
@@ -11,24 +11,24 @@ use crate::{
     tables::TableRow,
 };
 
-/// What the job writes: to PostgreSQL a basket's sums or a refused row, to the store a basket's items.
+/// A record for the sink.
 #[derive(Debug, Clone)]
 pub enum Entry {
-    /// A basket.
+    /// A basket. Its sums go to PostgreSQL, and its items to the object store.
     Basket(Basket),
-    /// A refused row.
+    /// A rejected row, which goes only to PostgreSQL.
     Reject(Reject),
 }
 
-/// The transform: a basket, then the rows rejected between its rows.
+/// Splits a unit of the source into its basket, followed by the rows that were rejected while it was read.
 pub fn transform(unit: Unit) -> impl Iterator<Item = Entry> {
     unit.basket.map(Entry::Basket).into_iter().chain(unit.rejects.into_iter().map(Entry::Reject))
 }
 
-/// The sink: both places as one. A batch is visible in both of them, or in none.
+/// Combines the two sinks into one. Each checkpoint is committed in both, or in neither.
 ///
 /// # Errors
-/// Never for the names of this job.
+/// A member's name is invalid, which cannot happen with these names.
 pub fn sink(
     tables: PostgresSink<TableRow>,
     lake: ObjectStoreSink<ItemRow>,

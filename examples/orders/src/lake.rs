@@ -1,4 +1,4 @@
-//! Where the items of all baskets go: Parquet files in an object store.
+//! The object store that receives the baskets' items as Parquet files. It is a local directory or an S3 bucket.
 
 use std::{fmt, fs, io, path::PathBuf, str::FromStr, sync::Arc};
 
@@ -20,23 +20,23 @@ use super::items::{ItemRow, StoredItem, batch_of, items_of, schema};
 
 const TARGET: &str = "items";
 
-/// Where objects are: a directory, or a bucket and what their keys begin with.
+/// The location of the object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// A directory of this host; it is made if it is missing.
+    /// A local directory. It is created if it is missing.
     Dir(PathBuf),
-    /// A bucket of a store that speaks S3; it must exist.
+    /// An existing bucket in an S3-compatible store.
     S3 {
-        /// The bucket.
+        /// The bucket's name.
         bucket: String,
-        /// What keys begin with; may be empty.
+        /// The prefix of all keys. It may be empty.
         prefix: String,
-        /// The store's URL if it is not Amazon's.
+        /// The store's URL, or `None` for Amazon S3.
         endpoint: Option<String>,
     },
 }
 
-/// A text that is no place.
+/// The text is neither a directory nor a valid `s3://` URL.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{text:?} is not a valid store: give a directory, or s3://BUCKET/PREFIX, or s3://BUCKET/PREFIX?endpoint=URL")]
 pub struct NoPlace {
@@ -82,31 +82,31 @@ impl fmt::Display for Place {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum LakeError {
-    /// The directory cannot be made.
+    /// The directory cannot be created.
     #[error("{}: {source}", path.display())]
     Dir {
-        /// Which directory.
+        /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The store says no.
+    /// A request to the object store failed.
     #[error("the store: {0}")]
     Store(#[from] store::Error),
-    /// A setting of the sink.
+    /// A setting of the sink is invalid.
     #[error(transparent)]
     Sink(#[from] ObjectStoreSinkError),
-    /// A file is none of ours.
+    /// A file is not a Parquet file with this job's columns.
     #[error("{object}: {why}")]
     File {
-        /// Which.
+        /// The file's key.
         object: String,
-        /// What is wrong with it.
+        /// The error from reading it.
         why: Cause,
     },
 }
 
-/// The items in a store.
+/// The job's Parquet files in an object store.
 #[derive(Debug, Clone)]
 pub struct Lake {
     place: Place,
@@ -114,7 +114,7 @@ pub struct Lake {
 }
 
 impl Lake {
-    /// The items at this place.
+    /// Uses the store at `place`, and creates it if it is a missing directory.
     ///
     /// # Errors
     /// [`LakeError::Dir`].
@@ -126,13 +126,13 @@ impl Lake {
         Ok(Self { place, target })
     }
 
-    /// The sink that writes them.
+    /// Returns a builder for the sink that writes the files.
     ///
     /// # Errors
-    /// The caller must mend the place.
+    /// The S3 settings are invalid.
     pub fn sink(&self) -> Result<ObjectStoreSinkBuilder<ItemRow>, LakeError> {
-        let of_schema = schema();
-        let format = Parquet::new(of_schema.clone(), move |rows| batch_of(&of_schema, rows));
+        let file_schema = schema();
+        let format = Parquet::new(file_schema.clone(), move |rows| batch_of(&file_schema, rows));
         let builder: ObjectStoreSinkBuilder<ItemRow> = match &self.place {
             Place::Dir(dir) => ObjectStoreSink::local(dir, self.target.clone(), format),
             Place::S3 { .. } => ObjectStoreSink::multipart(self.bucket()?, self.target.clone(), format),
@@ -140,7 +140,7 @@ impl Lake {
         Ok(builder.prefix(self.prefix()))
     }
 
-    /// Each item, as often as it is there; file by file, so that one of them is in memory at a time.
+    /// Calls `each` for every committed item, including any duplicates. Only one file is in memory at a time.
     ///
     /// # Errors
     /// See [`LakeError`].
@@ -176,7 +176,7 @@ impl Lake {
         })
     }
 
-    /// Credentials and all else are taken from the environment, as `AWS_...`.
+    /// Creates the S3 client. Credentials and other settings come from the `AWS_*` environment variables.
     fn bucket(&self) -> Result<AmazonS3, LakeError> {
         let Place::S3 { bucket, endpoint, .. } = &self.place else {
             return Err(ObjectStoreSinkError::Prefix.into());
@@ -185,7 +185,7 @@ impl Lake {
         if let Some(url) = endpoint {
             builder = builder.with_endpoint(url).with_allow_http(url.starts_with("http://"));
             if std::env::var_os("AWS_ACCESS_KEY_ID").is_none() {
-                // A store of one's own that asks nobody who he is.
+                // A custom endpoint without credentials is assumed to allow anonymous access.
                 builder = builder.with_skip_signature(true);
             }
         }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_a_directory_or_a_bucket() {
+    fn place_parses_as_a_directory_or_a_bucket() {
         let s3 = |bucket: &str, prefix: &str, endpoint: Option<&str>| Place::S3 {
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),

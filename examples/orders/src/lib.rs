@@ -1,7 +1,8 @@
-//! Grocery purchases: rows in, baskets into PostgreSQL and their items into an object store, exactly once in both.
+//! Loads a CSV file of grocery purchases into two destinations, exactly once. Baskets go to PostgreSQL, and their items
+//! go to Parquet files in an object store. One transaction covers both.
 //!
-//! [`job`](mod@job) has the transform and the sink, [`Run`] runs them; the other modules say what a row
-//! means, and where it goes.
+//! Start with [`job`](mod@job), which has the transform and the sink. [`OrderSource`] groups rows into baskets, and
+//! [`Run`] assembles and runs the job.
 
 mod basket;
 mod cents;

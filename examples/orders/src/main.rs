@@ -1,4 +1,4 @@
-//! Grocery purchases into PostgreSQL and an object store, exactly once in both.
+//! The command line of the example, which loads grocery purchases into PostgreSQL and an object store exactly once.
 
 use std::{
     error::Error,
@@ -12,7 +12,7 @@ use orders::{Place, Run, SchemaName};
 use ratified::ClientName;
 use tracing_subscriber::filter::LevelFilter;
 
-/// The exit code if anything could not be done.
+/// The exit code after any error.
 const EXIT_FAILED: u8 = 3;
 const NO_DATABASE: &str = "--postgres is required. The role needs permission to create a schema, and the server needs \
     max_prepared_transactions > 0:\n\n    orders --postgres postgresql://USER:PASSWORD@HOST/DATABASE [--store DIR | \
@@ -81,7 +81,7 @@ async fn run(cli: Cli) -> Result<(), Box<dyn Error>> {
         first_start: cli.first_start,
         checkpoint_baskets: cli.checkpoint_baskets,
     };
-    // A reader that has seen enough, as `head` has, is no reason to fail.
+    // Ignore a closed pipe, as in `orders | head`.
     let _ = writeln!(io::stdout(), "{}", run.run().await?);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A run that nobody kills: how far it is, how fast, and in how much memory; then what is in both places.
+//! Assembles and runs the job. It shows progress, throughput and memory use, and finally verifies both destinations.
 
 use std::{
     error::Error,
@@ -14,33 +14,33 @@ use ratified::{ClientName, job::JobReport, prelude::*};
 
 use super::{AMOUNT_NAMES, Cents, Lake, OrderPosition, OrderSource, Place, SchemaName, Tables, Visible, job};
 
-/// Baskets that are read and written at a time.
+/// The maximum number of baskets that are read and written at a time.
 const BATCH_BASKETS: u64 = 256;
 
-/// What to run.
+/// The settings of one run.
 #[derive(Debug, Clone)]
 pub struct Run {
-    /// The file of transactions.
+    /// The CSV file of purchases.
     pub input: PathBuf,
     /// The database's URL.
     pub postgres: String,
-    /// The schema of its tables.
+    /// The database schema of the job's tables.
     pub schema: SchemaName,
-    /// Where items go.
+    /// The object store for the items.
     pub store: Place,
-    /// Where the pending store is kept, and the store of an embedded coordinator.
+    /// The directory for the ids of pending transactions, and for the store of an embedded coordinator.
     pub data_dir: PathBuf,
-    /// The coordinator's URL; without one, one is embedded.
+    /// The coordinator's URL, or `None` to run one in this process.
     pub coordinator: Option<String>,
     /// The job's name at the coordinator.
     pub client: ClientName,
-    /// Creates the client without proof of a first start.
+    /// Whether to register the job even if it cannot prove that this is its first run.
     pub first_start: bool,
-    /// A checkpoint is taken after so many baskets.
+    /// The number of baskets per checkpoint.
     pub checkpoint_baskets: u64,
 }
 
-/// What a run did, as a table.
+/// The result of a run. It displays as a table.
 #[derive(Debug, Clone)]
 pub struct Done {
     report: JobReport<OrderPosition>,
@@ -52,10 +52,10 @@ pub struct Done {
 }
 
 impl Run {
-    /// Runs to the end of the input, and looks whether all that was committed is in both places.
+    /// Runs the job to the end of the input, then checks that both destinations hold everything that was committed.
     ///
     /// # Errors
-    /// The caller must mend what it names; running it again is always safe.
+    /// The job failed, or the check did. It is always safe to run the job again.
     pub async fn run(&self) -> Result<Done, Box<dyn Error>> {
         let length = fs::metadata(&self.input).map_err(|error| format!("{}: {error}", self.input.display()))?.len();
         let progress = Arc::new(Progress::new(length));
@@ -85,7 +85,8 @@ impl Run {
     }
 }
 
-/// How far the job is: a bar on a terminal, a line at each tenth elsewhere; and how much memory it takes there.
+/// Shows the job's progress: a bar on a terminal, and otherwise a line after each tenth of the input. It also samples
+/// the memory use after each tenth.
 struct Progress {
     length: u64,
     begun: Instant,
@@ -95,7 +96,9 @@ struct Progress {
 
 #[derive(Default)]
 struct Seen {
+    /// The row count when this run started, so that the rate excludes earlier runs.
     first_row: Option<u64>,
+    /// The progress at the last sample, in tenths of the input.
     tenths: u64,
     resident: Vec<(u64, u64)>,
 }
@@ -112,6 +115,7 @@ impl Progress {
         Self { length: length.max(1), begun: Instant::now(), bar, seen: Mutex::default() }
     }
 
+    /// Updates the display for a new position of the source.
     fn at(&self, position: &OrderPosition) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let rows = position.tally.rows;
@@ -134,6 +138,7 @@ impl Progress {
         }
     }
 
+    /// Clears the bar, and returns the memory samples: the progress in percent, and the resident memory in KiB.
     fn finish(&self) -> Vec<(u64, u64)> {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -142,7 +147,7 @@ impl Progress {
     }
 }
 
-/// Memory of this process in KiB, where the system tells it.
+/// Returns the resident memory of this process in KiB, or `None` on a system without `/proc`.
 fn resident_kib() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -171,9 +176,9 @@ impl fmt::Display for Done {
         }
         writeln!(f)?;
         if !self.resident.is_empty() {
-            let told: Vec<_> =
+            let samples: Vec<_> =
                 self.resident.iter().map(|(percent, kib)| format!("{} at {percent} %", kib / 1024)).collect();
-            writeln!(f, "resident, MiB: {}", told.join(", "))?;
+            writeln!(f, "resident, MiB: {}", samples.join(", "))?;
         }
         let rows = tally.rows - self.report.resumed_from.map_or(0, |from| from.tally.rows);
         let (seconds, schema) = (self.took.as_secs_f64(), &self.schema);

@@ -1,9 +1,10 @@
-//! Rows into baskets, so that no checkpoint ever parts a basket.
+//! A custom source that groups CSV rows into baskets, so that a checkpoint never splits a basket.
 //!
-//! The rows of a basket follow each other, so a basket ends where the next one begins. Until then it is open: its rows are
-//! read, and none of them is given to the job. The position is what lies before the open basket, and that is what a
-//! checkpoint keeps; a job that is killed reads the open basket again, from its first row. What is refused within an open
-//! basket waits with it: told at once, it would be told twice.
+//! The rows of a basket are adjacent, so a basket ends where the next one begins. Until then it is *open*: the source
+//! has read its rows, but has not returned them to the job. The source's position, which checkpoints store, stays
+//! before the open basket. After a crash, the job therefore reads that basket again from its first row.
+//!
+//! Rows that are rejected while a basket is open are held back with it. Otherwise a restart would write them twice.
 
 use std::{collections::VecDeque, path::PathBuf, sync::Arc};
 
@@ -16,35 +17,35 @@ use serde::{Deserialize, Serialize};
 
 use super::basket::{Basket, COLUMNS, Line, Reject, Tally};
 
-/// Rows that are read at a time.
+/// The number of rows that are read from the file at a time.
 const CHUNK_ROWS: usize = 512;
-/// Most rows of a basket, refused ones between them counted: all of them are held in memory.
+/// The maximum number of rows in a basket, including rejected rows between them. All of them are held in memory.
 pub const MAX_BASKET_ROWS: usize = 10_000;
 
-/// A place between two baskets.
+/// The source's position, which is always between two baskets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OrderPosition {
-    /// Behind the last row of the last basket.
+    /// The file position after the last row that was returned to the job.
     pub file: FilePosition,
-    /// What lies before.
+    /// The totals of the input up to that position.
     pub tally: Tally,
 }
 
-/// What is written together or not at all: a basket, and what was refused between its rows; or a refused row that belongs
-/// to no basket.
+/// One record of the source, which is committed as a whole. It is either a basket with the rows that were rejected
+/// while it was open, or one rejected row outside any basket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Unit {
-    /// The basket, if it is one.
+    /// The basket, or `None` for a rejected row outside any basket.
     pub basket: Option<Basket>,
-    /// What was refused.
+    /// The rejected rows.
     pub rejects: Vec<Reject>,
     end: FilePosition,
 }
 
-/// Is told the position at the start and after each read.
+/// A callback that receives the position after each seek and each read.
 pub type Observer = Arc<dyn Fn(&OrderPosition) + Send + Sync>;
 
-/// The baskets of a file.
+/// A source that reads the baskets of a CSV file.
 pub struct OrderSource {
     csv: CsvSource<Line>,
     rows: VecDeque<Result<Row<Line>, BadRow>>,
@@ -54,17 +55,17 @@ pub struct OrderSource {
 }
 
 impl OrderSource {
-    /// The baskets of this file. Touches nothing yet.
+    /// Creates a source for this file. The file is not opened until the job seeks.
     pub fn new(path: impl Into<PathBuf>, observer: Observer) -> Self {
         let csv = CsvSource::new(path).require_columns(&COLUMNS);
         Self { csv, rows: VecDeque::new(), open: None, position: OrderPosition::default(), observer }
     }
 
-    /// The next unit that is whole; none at the end of the file, which ends the last basket.
+    /// Returns the next complete unit, or `None` if there are no more. The end of the file completes the last basket.
     async fn next_unit(&mut self) -> Result<Option<Unit>, Cause> {
         loop {
             let Some(row) = self.next_row().await? else { return Ok(self.open.take()) };
-            let ended = match (row, &mut self.open) {
+            let completed = match (row, &mut self.open) {
                 (Ok(row), Some(open)) if open.is_of(row.value.basket_id()) => {
                     open.take(&row);
                     None
@@ -77,8 +78,8 @@ impl OrderSource {
                 }
                 (Err(bad), None) => Some(Unit { end: bad.end, basket: None, rejects: vec![bad.into()] }),
             };
-            if ended.is_some() {
-                return Ok(ended);
+            if completed.is_some() {
+                return Ok(completed);
             }
             self.open.as_ref().map_or(Ok(()), |open| open.check_length(&self.csv))?;
         }
@@ -93,20 +94,21 @@ impl OrderSource {
         Ok(self.rows.pop_front())
     }
 
+    /// Advances the position past a unit that is about to be returned to the job.
     fn give(&mut self, unit: &Unit) -> Result<(), Cause> {
         let Tally { rows, baskets, items, rejects, amounts } = self.position.tally;
-        let refused = unit.rejects.len() as u64;
-        let taken = unit.basket.as_ref().map_or(0, |basket| basket.items.len() as u64);
+        let rejected = unit.rejects.len() as u64;
+        let accepted = unit.basket.as_ref().map_or(0, |basket| basket.items.len() as u64);
         let added = unit.basket.as_ref().map_or_else(Default::default, |basket| basket.amounts);
         let path = self.csv.path().display();
         let amounts = amounts
             .plus(&added)
             .ok_or_else(|| Cause::new(format!("{path}: the sum of all amounts is out of range")))?;
         self.position.tally = Tally {
-            rows: rows + taken + refused,
+            rows: rows + accepted + rejected,
             baskets: baskets + u64::from(unit.basket.is_some()),
-            items: items + taken,
-            rejects: rejects + refused,
+            items: items + accepted,
+            rejects: rejects + rejected,
             amounts,
         };
         self.position.file = unit.end;
@@ -125,7 +127,8 @@ impl Source for OrderSource {
             if !matches!(error.as_error().downcast_ref(), Some(FileSourceError::Header { .. })) {
                 return Err(error);
             }
-            // Semicolons are safe here: amounts have at most two decimals, so `1.250` is never accepted.
+            // The header does not match, so try semicolons as the delimiter. Such files use decimal commas. A thousands
+            // separator cannot be misread: amounts have at most two decimals, so `1.250` is rejected.
             let mut csv = CsvSource::new(self.csv.path()).require_columns(&COLUMNS).delimiter(b';');
             csv.seek(None).await.map_err(|_| error)?;
             csv.seek(from).await?;
@@ -174,6 +177,7 @@ impl Unit {
         }
     }
 
+    /// Fails if the basket has more than [`MAX_BASKET_ROWS`] rows.
     fn check_length(&self, csv: &CsvSource<Line>) -> Result<(), Cause> {
         let Some(basket) = &self.basket else { return Ok(()) };
         if basket.items.len().saturating_add(self.rejects.len()) <= MAX_BASKET_ROWS {

@@ -1,3 +1,5 @@
+//! Tests of `OrderSource`: grouping rows into baskets, resuming from a position, and rejecting rows.
+
 use std::{fs, sync::Arc};
 
 use ratified::job::{Read, Source};
@@ -20,7 +22,7 @@ fn source(file: &tempfile::NamedTempFile) -> OrderSource {
     OrderSource::new(file.path(), Arc::new(|_| {}))
 }
 
-/// Everything from a position on, `batch` units at a time, and the position behind each batch.
+/// Reads all units after `from`, `batch` at a time. Returns them, and the position after each read.
 async fn read_all(
     source: &mut OrderSource,
     from: Option<&OrderPosition>,
@@ -36,7 +38,7 @@ async fn read_all(
     Ok((units, positions))
 }
 
-/// Basket, lines of its items, lines of what was refused.
+/// Summarizes each unit as its basket id, the lines of its items, and the lines of its rejected rows.
 fn told(units: &[Unit]) -> Vec<(Option<i64>, Vec<u64>, Vec<u64>)> {
     let lines = |unit: &Unit| {
         let items = unit.basket.iter().flat_map(|basket| &basket.items).map(|item| item.line).collect();
@@ -46,6 +48,7 @@ fn told(units: &[Unit]) -> Vec<(Option<i64>, Vec<u64>, Vec<u64>)> {
     units.iter().map(lines).collect()
 }
 
+/// Returns a file with three baskets and four invalid rows.
 fn mixed() -> tempfile::NamedTempFile {
     let rows = [
         "nonsense\n".to_owned(),
@@ -62,7 +65,7 @@ fn mixed() -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn rows_become_baskets_and_what_is_refused_between_them_goes_with_them() {
+async fn rows_are_grouped_into_baskets_with_their_rejected_rows() {
     let (units, positions) = read_all(&mut source(&mixed()), None, 100).await.unwrap();
     assert_eq!(
         told(&units),
@@ -81,7 +84,7 @@ async fn rows_become_baskets_and_what_is_refused_between_them_goes_with_them() {
 }
 
 #[tokio::test]
-async fn from_every_position_the_same_baskets_come_and_none_is_ever_parted() {
+async fn resuming_from_any_position_returns_the_same_whole_baskets() {
     let file = mixed();
     let (all, positions) = read_all(&mut source(&file), None, 1).await.unwrap();
     assert_eq!(positions.len(), 4);
@@ -95,7 +98,7 @@ async fn from_every_position_the_same_baskets_come_and_none_is_ever_parted() {
 }
 
 #[tokio::test]
-async fn a_basket_may_be_longer_than_what_is_read_at_a_time() {
+async fn basket_may_span_several_reads_of_the_file() {
     let rows: String = (0..3000).map(|n| row(n / 1500, n, "0.01")).collect();
     let file = file(&rows);
     let (units, positions) = read_all(&mut source(&file), None, 1).await.unwrap();
@@ -107,7 +110,7 @@ async fn a_basket_may_be_longer_than_what_is_read_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_basket_has_at_most_ten_thousand_rows_refused_ones_counted() {
+async fn basket_is_limited_to_ten_thousand_rows_including_rejected_ones() {
     let longest: String = (0..MAX_BASKET_ROWS as u32 - 1).map(|n| row(7, n, "0.01")).collect();
     let (units, _) = read_all(&mut source(&file(&format!("{longest}nonsense\n"))), None, 1).await.unwrap();
     assert_eq!((units[0].basket.as_ref().unwrap().items.len(), units[0].rejects.len()), (9999, 1));
@@ -116,7 +119,7 @@ async fn a_basket_has_at_most_ten_thousand_rows_refused_ones_counted() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_row_is_told() {
+async fn rejected_row_keeps_its_reason_and_its_text() {
     let good = row(1, 1, "0.50");
     for (bad, why) in [
         (good.replace("0.50", "1.005"), r#"column "sales_value", value "1.005": expected an amount"#),
@@ -135,7 +138,7 @@ async fn what_is_wrong_with_a_row_is_told() {
 }
 
 #[tokio::test]
-async fn a_file_of_other_columns_is_refused_as_a_whole() {
+async fn file_without_a_required_column_is_rejected() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), HEADER.replace("basket_id", "cart_id")).unwrap();
     let error = read_all(&mut source(&file), None, 1).await.unwrap_err();

@@ -1,4 +1,4 @@
-//! Where baskets and refused rows go: two tables of PostgreSQL.
+//! The job's two PostgreSQL tables: `basket` for the sums of each basket, and `reject` for rejected rows.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -35,14 +35,14 @@ const BASKET_COLUMNS: [&str; 12] = [
     "coupon_match_disc_cents",
 ];
 const REJECT_COLUMNS: [&str; 3] = ["line", "why", "row"];
-/// How many rows are read at a time when the tables are looked at.
+/// The number of rows that are fetched at a time when the tables are read back.
 const READ_ROWS: usize = 10_000;
 
-/// The name of a schema: 1..=32 of `a-z 0-9 _`, the first one a letter.
+/// A schema name: 1 to 32 characters of `a-z 0-9 _`, starting with a letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaName(String);
 
-/// A text that names no schema.
+/// The text is not a valid [`SchemaName`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("invalid schema name; use 1 to 32 characters of a-z 0-9 _, starting with a letter")]
 pub struct NoSchemaName;
@@ -70,17 +70,19 @@ impl fmt::Display for SchemaName {
 /// A row of one of the two tables.
 #[derive(Debug, Clone)]
 pub enum TableRow {
-    /// A basket.
+    /// A row of the table `basket`.
     Basket(BasketRow),
-    /// A refused row.
+    /// A row of the table `reject`.
     Reject(Reject),
 }
 
-/// What is written of a basket: its sums.
+/// A basket without its items, as the table `basket` stores it.
 #[derive(Debug, Clone)]
 pub struct BasketRow {
+    /// The columns `basket_id`, `household_id`, `store_id` and `week`.
     head: [i64; 4],
     bought_at: String,
+    /// The columns `first_line`, `items` and `quantity`.
     sums: [u64; 3],
     amounts: Amounts,
 }
@@ -127,14 +129,14 @@ impl PgRecord for TableRow {
     }
 }
 
-/// What the tables hold of one basket, or of all.
+/// The stored sums of one basket, or of all baskets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sums {
-    /// Which basket; of all of them, how many.
+    /// The basket's id. In the sums of all baskets, it is the number of baskets.
     pub basket: i64,
-    /// Its items.
+    /// The number of items.
     pub items: i64,
-    /// Its amounts.
+    /// The sums of the items' amounts.
     pub amounts: Amounts,
 }
 
@@ -146,16 +148,17 @@ pub struct Tables {
 }
 
 impl Tables {
-    /// The tables of this schema.
+    /// Refers to the tables in `schema`, without connecting.
     pub fn new(database: Database, schema: SchemaName) -> Self {
         Self { database, schema }
     }
 
-    /// Makes schema and tables unless they are there. No key keeps a basket from being there twice: nothing but the
-    /// transactions does.
+    /// Creates the schema and the tables if they are missing.
+    ///
+    /// The tables deliberately have no unique key on the basket id. Only the exactly-once commits prevent duplicates.
     ///
     /// # Errors
-    /// What the database says.
+    /// A database error.
     pub async fn make(&self) -> Result<(), Cause> {
         let schema = &self.schema;
         let sums: Vec<_> = BASKET_COLUMNS.iter().skip(5).map(|column| format!("{column} bigint NOT NULL")).collect();
@@ -172,23 +175,23 @@ impl Tables {
             .await
     }
 
-    /// The sink that writes to them.
+    /// Returns a builder for the sink that writes to both tables.
     ///
     /// # Errors
-    /// Never for the names of this example.
+    /// A table or column name is invalid, which cannot happen with these names.
     pub fn sink(&self) -> Result<PostgresSinkBuilder<TableRow>, PostgresError> {
         let schema = self.schema.to_string();
         let baskets = Table::new(BASKET, BASKET_COLUMNS)?.in_schema(&schema)?;
         let rejects = Table::new(REJECT, REJECT_COLUMNS)?.in_schema(&schema)?;
-        // The schema's name is the sink's, too, so that two jobs of one database do not meet.
+        // Name the sink after the schema, so that two jobs in one database do not conflict.
         let name: String = schema.chars().take(24).collect();
         Ok(PostgresSink::builder(self.database.clone(), [baskets, rejects]).name(&name))
     }
 
-    /// All baskets together.
+    /// Returns the sums of all baskets.
     ///
     /// # Errors
-    /// What the database says.
+    /// A database error.
     pub async fn sums(&self) -> Result<Sums, Cause> {
         let sum = |column: &str| format!("coalesce(sum({column}), 0)::bigint AS {column}");
         let sums: Vec<_> = BASKET_COLUMNS.iter().skip(6).map(|column| sum(column)).collect();
@@ -199,18 +202,18 @@ impl Tables {
         Ok(all)
     }
 
-    /// Each basket, as often as it is there.
+    /// Calls `each` for every stored basket, including any duplicates.
     ///
     /// # Errors
-    /// What the database says.
+    /// A database error.
     pub async fn each_basket(&self, each: impl FnMut(Sums)) -> Result<(), Cause> {
         self.read(&format!("SELECT * FROM {}.{BASKET}", self.schema), read_sums, each).await
     }
 
-    /// The line of each refused row and what was wrong, as often as it is there.
+    /// Calls `each` with the line number and the reason of every rejected row, including any duplicates.
     ///
     /// # Errors
-    /// What the database says.
+    /// A database error.
     pub async fn each_reject(&self, each: impl FnMut((i64, String))) -> Result<(), Cause> {
         let read = |row: &Row| Ok((column(row, "line")?, column(row, "why")?));
         self.read(&format!("SELECT * FROM {}.{REJECT}", self.schema), read, each).await
@@ -253,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_is_named_by_small_letters() {
+    fn schema_name_allows_only_lowercase_letters_digits_and_underscores() {
         let longest = "s".repeat(32);
         for good in ["o", "orders", "pass_1", longest.as_str()] {
             assert_eq!(good.parse::<SchemaName>().unwrap().to_string(), good);

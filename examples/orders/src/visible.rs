@@ -1,4 +1,4 @@
-//! What is in both places, and whether it is what was committed.
+//! Reads both destinations back, and checks that they hold exactly the data that the job has committed.
 
 use ratified::Cause;
 use thiserror::Error;
@@ -10,50 +10,50 @@ use crate::{
     tables::Tables,
 };
 
-/// Why what is visible cannot be judged, or is not what was committed.
+/// Why the destinations cannot be read, or do not match the committed totals.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum VisibleError {
-    /// PostgreSQL says no. The caller must mend what it says.
+    /// Reading the tables failed.
     #[error("PostgreSQL: {0}")]
     Tables(Cause),
-    /// The store cannot be used.
+    /// Reading the object store failed.
     #[error(transparent)]
     Lake(#[from] LakeError),
-    /// What is visible is not what was committed: somebody removed or added something.
+    /// A total differs from the committed one, so data was added or removed outside the job.
     #[error(
         "{committed} {what} were committed, and {visible} are there; to start over, drop the schema and remove --store and \
          --data-dir"
     )]
     Tampered {
-        /// Of what.
+        /// The name of the total.
         what: &'static str,
-        /// How many, or how much, were committed.
+        /// The committed total.
         committed: i64,
-        /// How many are there.
+        /// The total in the destination.
         visible: i64,
     },
 }
 
-/// What is in both places.
+/// The totals that a reader sees in the two destinations.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Visible {
-    /// Baskets in PostgreSQL.
+    /// The number of baskets in PostgreSQL.
     pub baskets: u64,
-    /// Items, as the baskets in PostgreSQL have counted them.
+    /// The sum of the baskets' item counts in PostgreSQL.
     pub items: u64,
-    /// Items in the store.
+    /// The number of items in the object store.
     pub stored_items: u64,
-    /// Sums of the baskets in PostgreSQL.
+    /// The sums of the baskets in PostgreSQL.
     pub amounts: Amounts,
-    /// Sums of the items in the store.
+    /// The sums of the items in the object store.
     pub stored_amounts: Amounts,
-    /// Refused rows in PostgreSQL.
+    /// The number of rejected rows in PostgreSQL.
     pub rejects: u64,
 }
 
 impl Visible {
-    /// Counts and sums up what is visible in both places.
+    /// Reads both destinations, and computes their totals.
     ///
     /// # Errors
     /// See [`VisibleError`].
@@ -73,7 +73,7 @@ impl Visible {
         Ok(visible)
     }
 
-    /// Checks that it is what was committed, in both places, to the cent.
+    /// Checks that the totals of both destinations equal the committed `tally`, to the cent.
     ///
     /// # Errors
     /// [`VisibleError::Tampered`].

@@ -1,4 +1,4 @@
-//! The comparison of what was ordered with what the consumer got.
+//! Verifies the example: compares the stored orders with the messages that the consumer has received.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use ratified_postgres::tokio_postgres::Client;
 
 use crate::Error;
 
-/// Orders against deliveries.
+/// The result of comparing the orders with the delivered messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Found {
     /// Orders in the database.
@@ -17,17 +17,17 @@ pub struct Found {
     pub lost: i64,
     /// Duplicate deliveries.
     pub doubled: i64,
-    /// Messages without an order, or of another sum.
+    /// Messages without an order, or with a different amount than their order.
     pub phantom: i64,
 }
 
 impl Found {
-    /// Whether each order has its message, and each message its order.
+    /// Returns whether the orders and the messages match one to one.
     pub const fn is_exact(&self) -> bool {
         self.lost == 0 && self.doubled == 0 && self.phantom == 0 && self.orders == self.deliveries
     }
 
-    /// Both together.
+    /// Adds the counts of two comparisons.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl fmt::Display for Found {
     }
 }
 
-/// Compares all orders with all that was delivered.
+/// Compares all orders with all delivered messages.
 ///
 /// # Errors
 /// A database error.

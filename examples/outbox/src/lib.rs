@@ -1,4 +1,11 @@
-//! A shop without an outbox table: an order is a row in PostgreSQL and a message in a topic, both or neither.
+//! A shop that stores each order in PostgreSQL and publishes a message about it atomically, without an outbox table.
+//!
+//! It uses a *half message*, which is prepared in the topic but stays invisible until it is committed:
+//!
+//! 1. Send the half message.
+//! 2. In one database transaction, store the order and the decision to commit the message.
+//! 3. Commit the message. If the process dies first, the coordinator sends a *check-back* to any instance of the shop,
+//!    which reads the decision from the database.
 //!
 //! [`Shop`] takes orders, [`deliver`] consumes the messages, and [`compare`] checks the result.
 
@@ -24,21 +31,21 @@ pub use self::found::{Found, compare};
 /// Any error of the shop.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// The group of all instances of the shop.
+/// The group that all instances of the shop belong to. Any of them can resolve the messages of another.
 const GROUP: &str = "shop";
-/// How many orders are taken at a time.
+/// The number of orders that are processed concurrently.
 const WORKERS: i64 = 4;
-/// Before something that failed is tried again.
+/// The delay between retries, and between polls.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Most messages that are written down at once.
+/// The maximum number of messages that the consumer stores in one transaction.
 const BATCH: usize = 1000;
 
 /// An order, and the message about it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Order {
-    /// Its number, as the customer knows it.
+    /// The order number, which is unique.
     pub number: i64,
-    /// What it costs.
+    /// The price in cents.
     pub cents: i64,
 }
 
@@ -50,7 +57,7 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// The schema of this name in the database at this URL.
+    /// Refers to the schema `name` in the database at `url`, without connecting.
     ///
     /// # Errors
     /// The URL is invalid, or the name has characters other than `a-z 0-9 _`.
@@ -63,7 +70,7 @@ impl Schema {
         Ok(Self { database, name: name.to_owned() })
     }
 
-    /// A connection that finds the shop's tables.
+    /// Opens a connection whose search path is the shop's schema.
     ///
     /// # Errors
     /// A database error.
@@ -73,7 +80,7 @@ impl Schema {
         Ok(client)
     }
 
-    /// The table in which local transactions record their outcome.
+    /// Returns the table in which database transactions record their decision about a message.
     ///
     /// # Errors
     /// The name is too long.
@@ -121,7 +128,7 @@ pub struct Shop<S: TwoPhaseSink<Record = Message>> {
 }
 
 impl<S: TwoPhaseSink<Record = Message>> Shop<S> {
-    /// An instance over this schema, with these messages.
+    /// Creates an instance that stores orders in `schema` and publishes through `messages`.
     ///
     /// # Errors
     /// See [`Schema::decisions`].
@@ -129,24 +136,26 @@ impl<S: TwoPhaseSink<Record = Message>> Shop<S> {
         Ok(Self { decisions: schema.decisions()?, schema, messages })
     }
 
-    /// Takes an order: a row and a message, both or neither. To be called again after an error, which may mean either.
+    /// Stores an order and publishes its message atomically.
+    ///
+    /// After an error, the order may or may not be stored. The caller must retry, which skips a stored order.
     async fn take(&self, client: &mut Client, order: Order) -> Result<(), Error> {
         if client.query_opt("SELECT FROM purchase WHERE number = $1", &[&order.number]).await?.is_some() {
             return Ok(());
         }
         let text = serde_json::to_vec(&order)?;
         let message = self.messages.send(vec![Message::new(text).with_key(order.number.to_string())]).await?;
-        let local = client.transaction().await?;
-        // First, so that whoever is asked for the message waits for this transaction.
-        self.decisions.commit_in(&local, message.id()).await?;
+        let txn = client.transaction().await?;
+        // Record the decision first, so that a concurrent check-back waits for this transaction.
+        self.decisions.commit_in(&txn, message.id()).await?;
         let insert = "INSERT INTO purchase (number, cents) VALUES ($1, $2)";
-        local.execute(insert, &[&order.number, &order.cents]).await?;
-        local.commit().await?;
-        // Whatever ends it before this line leaves the message to the group.
+        txn.execute(insert, &[&order.number, &order.cents]).await?;
+        txn.commit().await?;
+        // If the process dies before this commit, a check-back resolves the message.
         Ok(message.commit().await?)
     }
 
-    /// Takes orders 1..=count, several at a time, each until it is taken.
+    /// Processes the orders `1..=count` concurrently, and retries each until it succeeds.
     async fn take_orders(self: &Arc<Self>, count: i64) -> Result<(), Error> {
         let mut workers = JoinSet::new();
         for first in 1..=WORKERS.min(count) {
@@ -169,10 +178,10 @@ impl<S: TwoPhaseSink<Record = Message>> Shop<S> {
         }
     }
 
-    /// Takes orders 1..=count and runs a consumer until all their messages are delivered.
+    /// Processes the orders `1..=count`, and runs a consumer until all their messages are delivered.
     ///
     /// # Errors
-    /// The messages have stopped, or cannot be read.
+    /// Publishing has failed permanently, or the topic cannot be read.
     pub async fn run(
         self: &Arc<Self>,
         count: i64,
@@ -190,6 +199,7 @@ impl<S: TwoPhaseSink<Record = Message>> Shop<S> {
         deliver(messages.reader().until_end(), &mut self.schema.connect().await?).await
     }
 
+    /// Processes an order on the connection in `client`. After an error, the next call opens a new connection.
     async fn take_with(&self, client: &mut Option<Client>, order: Order) -> Result<(), Error> {
         let mut connected = match client.take() {
             Some(client) => client,
@@ -201,13 +211,15 @@ impl<S: TwoPhaseSink<Record = Message>> Shop<S> {
     }
 }
 
-/// Waits until no message that any instance has sent is undecided, or not applied yet. One that is only begun is none to wait for:
-/// its local transaction has not begun, and all orders are taken.
+/// Waits until every prepared message of the group is decided, and each decision is applied.
+///
+/// Messages that were begun but never prepared are ignored. Their database transaction never started, and all orders
+/// are already stored.
 async fn until_settled(coordinator: &CoordinatorApi) -> Result<(), Error> {
     for state in [TxnState::Prepared, TxnState::Committing, TxnState::Aborting] {
         let client_prefix = Some(format!("{GROUP}~"));
-        let of_group = TxnQuery { state: Some(state), client_prefix, ..TxnQuery::default() };
-        while !coordinator.txns(&of_group).await?.items.is_empty() {
+        let query = TxnQuery { state: Some(state), client_prefix, ..TxnQuery::default() };
+        while !coordinator.txns(&query).await?.items.is_empty() {
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -221,10 +233,10 @@ async fn until_settled(coordinator: &CoordinatorApi) -> Result<(), Error> {
 /// An error from the topic or the database.
 pub async fn deliver(mut messages: TopicReader, client: &mut Client) -> Result<(), Error> {
     'from_known_place: loop {
-        let known = client.query_one("SELECT place FROM consumer", &[]).await?;
-        let mut known: Option<String> = known.try_get(0)?;
-        let place = known.as_deref().map(serde_json::from_str::<TopicPosition>).transpose()?;
-        let seek = messages.seek(place.as_ref()).await;
+        let stored = client.query_one("SELECT place FROM consumer", &[]).await?;
+        let mut stored: Option<String> = stored.try_get(0)?;
+        let position = stored.as_deref().map(serde_json::from_str::<TopicPosition>).transpose()?;
+        let seek = messages.seek(position.as_ref()).await;
         seek.map_err(|why| format!("cannot resume the topic at the position stored in this schema: {why}"))?;
         loop {
             let read = match messages.read(BATCH).await.map_err(|why| format!("the topic cannot be read: {why}"))? {
@@ -235,23 +247,24 @@ pub async fn deliver(mut messages: TopicReader, client: &mut Client) -> Result<(
             let orders = read.iter().map(|read| serde_json::from_slice(&read.message.payload));
             let orders = orders.collect::<Result<Vec<Order>, _>>()?;
             let (numbers, cents): (Vec<i64>, Vec<i64>) = orders.iter().map(|order| (order.number, order.cents)).unzip();
-            let place = Some(serde_json::to_string(&messages.position())?);
-            let both = client.transaction().await?;
-            let go_on = "UPDATE consumer SET place = $1 WHERE place IS NOT DISTINCT FROM $2";
-            if both.execute(go_on, &[&place, &known]).await? == 0 {
+            let position = Some(serde_json::to_string(&messages.position())?);
+            let txn = client.transaction().await?;
+            let advance = "UPDATE consumer SET place = $1 WHERE place IS NOT DISTINCT FROM $2";
+            // Advance the stored position only if it is still the one that this consumer started from.
+            if txn.execute(advance, &[&position, &stored]).await? == 0 {
                 // Another consumer was faster, or one that was killed had just committed.
-                both.rollback().await?;
+                txn.rollback().await?;
                 continue 'from_known_place;
             }
             let insert = "INSERT INTO delivery (number, cents) SELECT * FROM unnest($1::bigint[], $2::bigint[])";
-            both.execute(insert, &[&numbers, &cents]).await?;
-            both.commit().await?;
-            known = place;
+            txn.execute(insert, &[&numbers, &cents]).await?;
+            txn.commit().await?;
+            stored = position;
         }
     }
 }
 
-/// Delivers whatever comes, also after the database was away; ends with any other error.
+/// Runs the consumer, and restarts it after database errors. Returns the first error of any other kind.
 async fn keep_delivering(messages: &Topic, schema: &Schema) -> Error {
     loop {
         let delivered = async { deliver(messages.reader(), &mut schema.connect().await?).await };

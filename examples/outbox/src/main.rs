@@ -1,4 +1,4 @@
-//! A shop without an outbox table.
+//! The command line of the example: a shop that publishes a message for each order, without an outbox table.
 
 #[cfg(test)]
 mod tests;
@@ -22,9 +22,9 @@ use ratified::{
 use ratified_coordinator::{Config, Coordinator};
 use tracing_subscriber::filter::LevelFilter;
 
-/// Each order has its message, or not.
+/// The exit code if the orders and the messages do not match.
 const EXIT_NOT_EXACT: u8 = 1;
-/// Something could not be done.
+/// The exit code after any error.
 const EXIT_FAILED: u8 = 3;
 const NO_DATABASE: &str = "--postgres is required; its role needs the CREATE privilege:\n\n    outbox --postgres \
     postgresql://USER:PASSWORD@HOST/DATABASE\n\nIf PostgreSQL is installed but not running (Debian: apt-get install \
@@ -77,7 +77,7 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// The topic of the messages.
+    /// Opens the topic, in NATS or in a local directory.
     async fn topic(&self) -> Result<Topic, Box<dyn Error + Send + Sync>> {
         #[cfg(feature = "nats")]
         if let Some(urls) = &self.nats {
@@ -93,7 +93,7 @@ impl Cli {
     }
 }
 
-/// Whether each order has its message, and each message its order.
+/// Runs the shop, and returns whether the orders and the messages match one to one.
 async fn run(cli: Cli) -> Result<bool, Box<dyn Error + Send + Sync>> {
     let schema = Schema::new(cli.postgres.as_deref().ok_or(NO_DATABASE)?, &cli.schema)?;
     let messages = cli.topic().await?;
@@ -110,7 +110,7 @@ async fn run(cli: Cli) -> Result<bool, Box<dyn Error + Send + Sync>> {
     shop.run(cli.orders, &coordinator, &messages).await?;
     drop(shop);
     let found = compare(&schema.connect().await?).await?;
-    // A reader that has seen enough, as `head` has, is no reason to fail.
+    // Ignore a closed pipe, as in `outbox | head`.
     let _ = write!(io::stdout(), "{found}");
     if let Some(embedded) = embedded {
         embedded.shutdown().await?;

@@ -1,4 +1,4 @@
-//! The shop beside what a dead instance has left, and with its topic in a real NATS server.
+//! Runs the shop after another instance has crashed, and with its topic in a real NATS server.
 
 #[cfg(feature = "nats")]
 use ratified::job::{Read, Source as _};
@@ -11,42 +11,42 @@ use serde_json::json;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_a_dead_instance_had_only_begun_is_not_waited_for() {
+async fn shop_does_not_wait_for_a_message_that_a_dead_instance_never_prepared() {
     let (dir, postgres) = (tempfile::tempdir().unwrap(), Postgres::start());
     let coordinator = Coordinator::start(Config::local(dir.path().join("coordinator"))).await.unwrap();
     let url = coordinator.base_url();
-    let calls = CoordinatorApi::new(&url).unwrap();
+    let api = CoordinatorApi::new(&url).unwrap();
     let dead: ClientName = "shop~dead".parse().unwrap();
     let id: TxnId = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f".parse().unwrap();
     let opening = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
-    let opened = calls.open(&dead, &serde_json::from_value(opening).unwrap()).await.unwrap();
+    let opened = api.open(&dead, &serde_json::from_value(opening).unwrap()).await.unwrap();
     let begin = BeginRequest { epoch: Some(opened.epoch), ..BeginRequest::default() };
-    calls.begin(&dead, id, &begin).await.unwrap();
+    api.begin(&dead, id, &begin).await.unwrap();
 
-    let (database, place) = (postgres.url(), dir.path().to_str().unwrap());
-    let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", place, "--coordinator", &url];
+    let (database, path) = (postgres.url(), dir.path().to_str().unwrap());
+    let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", path, "--coordinator", &url];
     assert!(run(Cli::parse_from(args)).await.unwrap());
-    assert_eq!(calls.get(&dead, id, None).await.unwrap().state, TxnState::Open);
+    assert_eq!(api.get(&dead, id, None).await.unwrap().state, TxnState::Open);
 }
 
 #[cfg(feature = "nats")]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_messages_may_be_in_a_nats_server_that_runs_already() {
+async fn shop_publishes_to_an_external_nats_server() {
     let (dir, postgres, mut nats) = (tempfile::tempdir().unwrap(), Postgres::start(), Nats::start(1));
-    let (database, urls, place) = (postgres.url(), nats.urls(), dir.path().to_str().unwrap());
+    let (database, urls, path) = (postgres.url(), nats.urls(), dir.path().to_str().unwrap());
     let cli = |durability: &[&str]| {
-        let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", place, "--nats", &urls];
+        let args = ["outbox", "--orders", "40", "--postgres", &database, "--dir", path, "--nats", &urls];
         Cli::parse_from([&args[..], durability].concat())
     };
-    let said = ["--durability", "sync-always"];
+    let durable = ["--durability", "sync-always"];
 
-    let why = run(cli(&[])).await.unwrap_err().to_string();
-    assert!(why.starts_with("--durability: NATS does not "), "{why}");
-    assert!(run(cli(&said)).await.unwrap());
-    // Again, it goes on where it was.
-    assert!(run(cli(&said)).await.unwrap());
+    let error = run(cli(&[])).await.unwrap_err().to_string();
+    assert!(error.starts_with("--durability: NATS does not "), "{error}");
+    assert!(run(cli(&durable)).await.unwrap());
+    // A second run resumes, and publishes no duplicates.
+    assert!(run(cli(&durable)).await.unwrap());
 
-    let mut reader = cli(&said).topic().await.unwrap().reader().until_end();
+    let mut reader = cli(&durable).topic().await.unwrap().reader().until_end();
     reader.seek(None).await.unwrap();
     let mut messages = 0;
     loop {
@@ -60,6 +60,6 @@ async fn the_messages_may_be_in_a_nats_server_that_runs_already() {
     assert!(!dir.path().join("topic").exists());
 
     nats.kill(0);
-    let why = run(cli(&said)).await.unwrap_err().to_string();
-    assert!(why.contains("cannot connect to NATS: "), "{why}");
+    let error = run(cli(&durable)).await.unwrap_err().to_string();
+    assert!(error.contains("cannot connect to NATS: "), "{error}");
 }

@@ -1,4 +1,4 @@
-//! The example, run as a user runs it: it checks itself.
+//! Runs the example as a user would. The program checks its own results.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
@@ -10,11 +10,11 @@ use ratified_servers::program::{note_kills, run, text};
 fn a_second_process_learns_the_outcome_of_the_persisted_id() {
     let dir = tempfile::tempdir().unwrap();
     let output = run(env!("CARGO_BIN_EXE_quickstart"), dir.path(), &[]);
-    let told = text(&output);
-    assert_eq!(output.status.code(), Some(0), "{told}");
-    let id = told.lines().find_map(|line| line.strip_prefix("  persisted pending id ")).unwrap();
+    let printed = text(&output);
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    let id = printed.lines().find_map(|line| line.strip_prefix("  persisted pending id ")).unwrap();
     let recovered = format!("  recovered {id}: committed with \"batch 1\"\n  the preserver reports Committed");
-    assert!(told.contains(&recovered), "{told}");
+    assert!(printed.contains(&recovered), "{printed}");
 }
 
 /// Each file's extension and content.

@@ -1,4 +1,4 @@
-//! Purchases from one topic into another one and into PostgreSQL: each batch is in both places, or in none.
+//! Copies purchases from one topic to another topic and to PostgreSQL. Each batch is committed in both, or in neither.
 
 use ratified::{
     Cause, ClientName, SinkError,
@@ -7,37 +7,37 @@ use ratified::{
 };
 use ratified_postgres::{CopyRow, PgRecord, PostgresSink};
 
-/// What a purchase has become.
+/// The result of transforming one purchase.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// A sale, for the topic and the table `sale`.
     Sale {
-        /// What was bought together.
+        /// The basket id.
         basket: i64,
-        /// What was bought.
+        /// The product id.
         product: i64,
-        /// For how much.
+        /// The price in cents.
         cents: i64,
     },
-    /// A row that is no purchase, for the table `refused`.
+    /// An invalid row, for the table `refused`.
     Refused {
-        /// What it says.
+        /// The row's text.
         row: String,
     },
 }
 
-/// What a row of purchases says: `household_id,store_id,basket_id,product_id,quantity,sales_value,...`.
+/// Parses a CSV row with the columns `household_id,store_id,basket_id,product_id,quantity,sales_value,...`.
 pub fn read(row: &str) -> Output {
-    let refused = || Output::Refused { row: row.to_owned() };
+    let invalid = || Output::Refused { row: row.to_owned() };
     let mut fields = row.split(',').skip(2);
     let mut number = || fields.next()?.parse().ok();
-    let (Some(basket), Some(product), Some(_)) = (number(), number(), number()) else { return refused() };
-    let Some((units, hundredths)) = fields.next().and_then(|value| value.split_once('.')) else { return refused() };
+    let (Some(basket), Some(product), Some(_)) = (number(), number(), number()) else { return invalid() };
+    let Some((units, hundredths)) = fields.next().and_then(|value| value.split_once('.')) else { return invalid() };
     let cents = (hundredths.len() == 2).then(|| [units, hundredths].concat().parse().ok()).flatten();
-    cents.map_or_else(refused, |cents| Output::Sale { basket, product, cents })
+    cents.map_or_else(invalid, |cents| Output::Sale { basket, product, cents })
 }
 
-/// The transform.
+/// Parses one message of the input topic.
 pub fn transform(purchase: Delivered) -> Output {
     read(&String::from_utf8_lossy(&purchase.message.payload))
 }
@@ -59,10 +59,10 @@ impl PgRecord for Output {
     }
 }
 
-/// The sink: both places as one.
+/// Combines the tables and the topic into one sink, which commits them in one transaction.
 ///
 /// # Errors
-/// Never for these names.
+/// A member's name is invalid, which cannot happen with these names.
 pub fn sink(tables: PostgresSink<Output>, sales: &Topic) -> Result<Composite<Output>, CompositeError> {
     let to_topic = |output: &Output, messages: &mut Vec<Message>| {
         if let Output::Sale { basket, product, cents } = output {
@@ -75,10 +75,10 @@ pub fn sink(tables: PostgresSink<Output>, sales: &Topic) -> Result<Composite<Out
         .build()
 }
 
-/// Puts the rows of a file into the topic of purchases, as a till would.
+/// Publishes the rows of a CSV text to the input topic, without the header. `till` is the publisher's client name.
 ///
 /// # Errors
-/// What the topic says.
+/// Publishing to the topic failed.
 pub async fn fill(purchases: &Topic, till: &ClientName, file: &str) -> Result<(), SinkError> {
     purchases.publish(till, file.lines().skip(1).map(|row| Message::new(row.to_owned()))).await
 }

@@ -1,4 +1,4 @@
-//! Runs the relay. `relay --fill FILE` puts purchases into the first topic, `relay` takes them on.
+//! Runs the relay. `relay --fill FILE` publishes purchases to the input topic, and `relay` processes them.
 
 use std::{env, error::Error, fs, path::PathBuf, process::ExitCode};
 
@@ -79,7 +79,7 @@ fn variable(name: &str) -> Result<String, String> {
 }
 
 impl Cli {
-    /// The topic of this name.
+    /// Opens a topic, in NATS or in a local directory.
     async fn topic(&self, name: &str) -> Result<Topic, Box<dyn Error>> {
         #[cfg(feature = "nats")]
         if let Some(urls) = &self.nats {

@@ -1,4 +1,4 @@
-//! The relay as a user runs it: twice, with more purchases in between.
+//! Runs the relay as a user would: several times, with more purchases in between.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::{fs, path::Path, process::Command};
@@ -44,12 +44,12 @@ async fn every_purchase_is_in_the_topic_and_in_the_database_once() {
 
 #[cfg(feature = "nats")]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_topics_may_be_in_a_nats_server_that_runs_already() {
+async fn relay_uses_topics_in_an_external_nats_server() {
     use ratified::topic::nats::{Durability, NatsLog};
 
     let (dir, nats) = (tempfile::tempdir().unwrap(), ratified_servers::Nats::start(1));
-    let told = run(dir.path(), "", "", &["--nats", &nats.urls(), "--fill", "rows"]);
-    assert!(told.starts_with("error: --durability: NATS does not report whether "), "{told}");
+    let printed = run(dir.path(), "", "", &["--nats", &nats.urls(), "--fill", "rows"]);
+    assert!(printed.starts_with("error: --durability: NATS does not report whether "), "{printed}");
 
     relay_twice(dir.path(), &["--nats", &nats.urls(), "--durability", "sync-always"]).await;
     let sales = NatsLog::builder(nats.urls(), "sales".parse().unwrap(), Durability::SyncAlways);
@@ -59,7 +59,8 @@ async fn the_topics_may_be_in_a_nats_server_that_runs_already() {
 
 const SALES: [&str; 3] = ["95 50", "97 1005", "98 99"];
 
-/// With more purchases in between.
+/// Fills the input topic and runs the relay, twice, then checks the tables. `log` has the flags that select the topics'
+/// storage.
 async fn relay_twice(dir: &Path, log: &[&str]) {
     let server = Postgres::start();
     let coordinator = Coordinator::start(Config::local(dir.join("coordinator"))).await.unwrap();
@@ -80,7 +81,7 @@ async fn relay_twice(dir: &Path, log: &[&str]) {
 }
 
 #[test]
-fn a_row_is_a_sale_only_if_all_of_it_is_right() {
+fn row_is_a_sale_only_if_all_its_fields_are_valid() {
     assert_eq!(read("9,3,1,95,1,0.50,0"), Output::Sale { basket: 1, product: 95, cents: 50 });
     for wrong in ["", "9,3,1", "9,3,x,95,1,0.50", "9,3,1,95,1,0.5", "9,3,1,95,1,50", "9,3,1,95,x,0.50"] {
         assert_eq!(read(wrong), Output::Refused { row: wrong.to_owned() });

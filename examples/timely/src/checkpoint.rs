@@ -1,4 +1,5 @@
-//! Checkpoints on disk: each worker's part, and which checkpoint is complete.
+//! Stores checkpoints in a directory. Each worker writes its own *part* of a checkpoint. The file `completed` names the
+//! newest checkpoint whose parts are all durable.
 
 use std::{
     fs::{self, File},
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{FlowError, failed, totals::Totals};
 
-/// What one worker stores for an epoch.
+/// One worker's state at the end of an epoch.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Part {
     /// The sink's snapshot.
@@ -19,19 +20,19 @@ pub(super) struct Part {
     pub(super) totals: Totals,
 }
 
-/// Which checkpoint is complete, and of how many parts it is.
+/// The newest completed checkpoint, and the number of its parts.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Completed {
     epoch: u64,
     parts: usize,
 }
 
-/// What a start goes on from.
+/// The state that a run resumes from.
 #[derive(Debug, Default)]
 pub(super) struct Restored {
-    /// The last completed epoch; 0 if there is none.
+    /// The last completed epoch, or 0 if there is none.
     pub(super) epoch: u64,
-    /// What all workers knew.
+    /// The combined totals of all workers.
     pub(super) totals: Totals,
     /// Every worker's snapshot.
     snapshots: Vec<Snapshot>,
@@ -42,7 +43,7 @@ impl Restored {
         CheckpointId::new(self.epoch)
     }
 
-    /// The snapshots that a worker takes over: each one's by exactly one, however many there were.
+    /// Returns the snapshots that worker `index` takes over. Each goes to exactly one worker, even after rescaling.
     pub(super) fn snapshots_of(&self, index: u32, workers: u32) -> Vec<Snapshot> {
         let is_own = |(old, _): &(usize, &Snapshot)| *old as u64 % u64::from(workers.max(1)) == u64::from(index);
         self.snapshots.iter().enumerate().filter(is_own).map(|(_, snapshot)| snapshot.clone()).collect()
@@ -56,7 +57,7 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Opens the directory, and makes it if it is not there.
+    /// Opens the directory, and creates it if it is missing.
     ///
     /// # Errors
     /// [`FlowError::Io`].
@@ -65,7 +66,7 @@ impl Checkpoints {
         Ok(Self { dir: dir.to_owned() })
     }
 
-    /// The last completed epoch; 0 if there is none.
+    /// Returns the last completed epoch, or 0 if there is none.
     ///
     /// # Errors
     /// [`FlowError::Io`].
@@ -73,6 +74,7 @@ impl Checkpoints {
         Ok(self.load::<Completed>("completed")?.unwrap_or_default().epoch)
     }
 
+    /// Reads all parts of the newest completed checkpoint.
     pub(super) fn restore(&self) -> Result<Restored, FlowError> {
         let Completed { epoch, parts } = self.load("completed")?.unwrap_or_default();
         let mut restored = Restored { epoch, ..Restored::default() };
@@ -86,18 +88,18 @@ impl Checkpoints {
         Ok(restored)
     }
 
-    /// Durable when it returns.
+    /// Stores one worker's part durably.
     pub(super) fn store_part(&self, epoch: u64, index: usize, part: &Part) -> Result<(), FlowError> {
         self.store(&part_name(epoch, index), part)
     }
 
-    /// Declares that all parts of an epoch are there. Durable when it returns.
+    /// Durably marks an epoch's checkpoint as complete, then removes the previous one. All parts must be stored.
     pub(super) fn complete(&self, epoch: u64, parts: usize) -> Result<(), FlowError> {
-        let before: Completed = self.load("completed")?.unwrap_or_default();
+        let previous: Completed = self.load("completed")?.unwrap_or_default();
         self.store("completed", &Completed { epoch, parts })?;
-        for index in 0..before.parts {
-            // Best effort: what is left is replaced or ignored.
-            let _ = fs::remove_file(self.dir.join(part_name(before.epoch, index)));
+        for index in 0..previous.parts {
+            // Ignore errors: a leftover part is never read.
+            let _ = fs::remove_file(self.dir.join(part_name(previous.epoch, index)));
         }
         Ok(())
     }
@@ -113,6 +115,7 @@ impl Checkpoints {
         }
     }
 
+    /// Replaces a file atomically and durably.
     fn store<T: Serialize>(&self, name: &str, value: &T) -> Result<(), FlowError> {
         let (path, unfinished) = (self.dir.join(name), self.dir.join(format!("{name}.unfinished")));
         let write = || -> io::Result<()> {

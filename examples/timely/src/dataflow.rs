@@ -1,4 +1,8 @@
-//! The dataflow of one worker.
+//! The dataflow that each worker runs. It has three operators:
+//!
+//! 1. `Sink` writes an epoch's rows, prepares its transaction, and stores the worker's part of the checkpoint.
+//! 2. `Complete`, on worker 0, marks the checkpoint as complete once all workers have stored their parts.
+//! 3. `Commit` notifies each worker's sink of that, which commits the transaction.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -18,12 +22,12 @@ use super::{
     totals::{Event, Row, Totals, count, owner_of},
 };
 
-/// How many epochs may be on their way.
+/// The maximum number of epochs in the dataflow at once.
 const EPOCHS_IN_FLIGHT: u64 = 3;
-/// How long a worker that has nothing to do sleeps.
+/// How long an idle worker sleeps.
 const PARK: Duration = Duration::from_millis(1);
 
-/// The part of a worker that writes.
+/// One worker's sink and totals, which its operators share.
 struct Writer<S: TwoPhaseSink> {
     tokio: tokio::runtime::Handle,
     runtime: EngineSink<S>,
@@ -34,7 +38,7 @@ struct Writer<S: TwoPhaseSink> {
 }
 
 impl<S: TwoPhaseSink<Record = Row>> Writer<S> {
-    /// Commits what these epochs have prepared.
+    /// Notifies the sink that these epochs' checkpoints are complete, so that it commits their transactions.
     fn completed(&mut self, epochs: &[u64]) -> Result<(), FlowError> {
         for epoch in epochs {
             self.runtime.checkpoint_completed(CheckpointId::new(*epoch))?;
@@ -42,7 +46,7 @@ impl<S: TwoPhaseSink<Record = Row>> Writer<S> {
         Ok(())
     }
 
-    /// Writes the rows of an epoch, prepares its transaction, and stores what a restart needs.
+    /// Writes the rows of an epoch, prepares its transaction, and stores this worker's part of the checkpoint.
     fn barrier(&mut self, epoch: u64, events: Vec<Event>) -> Result<(), FlowError> {
         for row in count(&mut self.totals, epoch, events) {
             self.tokio.block_on(self.runtime.write(row))?;
@@ -92,7 +96,7 @@ pub(super) fn run<S: TwoPhaseSink<Record = Row>>(
     while !probe.done() && !failure.is_noted() {
         worker.step_or_park(Some(PARK));
     }
-    // The operators let go of the writer.
+    // Drop the operators, so that they release their references to the writer.
     for dataflow in worker.installed_dataflows() {
         worker.drop_dataflow(dataflow);
     }
@@ -116,7 +120,7 @@ fn build<S: TwoPhaseSink<Record = Row>>(
     let (is_completer, peers) = (worker.index() == 0, worker.peers());
     worker.dataflow::<u64, _, _>(|scope| {
         let by_network = Exchange::new(|event: &Event| owner_of(&event.network));
-        let (sink, noted) = (writer.clone(), failure.clone());
+        let (sink, failed) = (writer.clone(), failure.clone());
         let prepared = input.to_stream(scope).unary_frontier(by_network, "Sink", move |capability, _| {
             let mut epochs = Epochs::new(capability, first_epoch, sink.borrow().last_epoch);
             let mut waiting: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
@@ -130,14 +134,14 @@ fn build<S: TwoPhaseSink<Record = Row>>(
                         let events = waiting.remove(&epoch).unwrap_or_default();
                         match sink.borrow_mut().barrier(epoch, events) {
                             Ok(()) => output.session(capability).give(epoch),
-                            Err(error) => noted.note(error),
+                            Err(error) => failed.note(error),
                         }
-                        !noted.is_noted()
+                        !failed.is_noted()
                     },
                 );
             }
         });
-        let (sink, noted) = (writer.clone(), failure.clone());
+        let (sink, failed) = (writer.clone(), failure.clone());
         let to_one = Exchange::new(|_: &u64| 0);
         let prepared = prepared.container::<Vec<u64>>();
         let completed = prepared.unary_frontier(to_one, "Complete", move |capability, _| {
@@ -151,20 +155,20 @@ fn build<S: TwoPhaseSink<Record = Row>>(
                     |epoch, capability| {
                         match sink.borrow().checkpoints.complete(epoch, peers) {
                             Ok(()) => output.session(capability).give(epoch),
-                            Err(error) => noted.note(error),
+                            Err(error) => failed.note(error),
                         }
-                        !noted.is_noted()
+                        !failed.is_noted()
                     },
                 );
             }
         });
-        let (sink, noted) = (writer.clone(), failure.clone());
+        let (sink, failed) = (writer.clone(), failure.clone());
         let completed = completed.container::<Vec<u64>>().broadcast();
         let committed = completed.unary(Pipeline, "Commit", move |_, _| {
             move |input, output| {
                 input.for_each(|capability, epochs| {
                     if let Err(error) = sink.borrow_mut().completed(epochs) {
-                        noted.note(error);
+                        failed.note(error);
                     }
                     output.session(&capability).give_container(epochs);
                 });
@@ -174,7 +178,7 @@ fn build<S: TwoPhaseSink<Record = Row>>(
     });
 }
 
-/// The epochs that an operator ends, one after the other, also those without a record.
+/// Steps an operator through every epoch in order, including epochs without records.
 struct Epochs {
     capability: Option<Capability<u64>>,
     next: u64,
@@ -187,7 +191,7 @@ impl Epochs {
         Self { capability: Some(capability).filter(|_| first <= last), next: first, last }
     }
 
-    /// Ends each epoch that has passed, as long as that works.
+    /// Calls `end` for each epoch that the frontier has passed. Stops early if `end` returns `false`.
     fn passed(&mut self, has_passed: impl Fn(u64) -> bool, mut end: impl FnMut(u64, &Capability<u64>) -> bool) {
         while let Some(capability) = self.capability.as_mut().filter(|_| has_passed(self.next)) {
             if !end(self.next, capability) {

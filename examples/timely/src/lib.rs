@@ -1,14 +1,17 @@
-//! A dataflow of several workers into one sink: epoch = checkpoint = transaction.
+//! A Timely dataflow whose workers write to one exactly-once sink. Each epoch is one checkpoint, and each worker has
+//! one transaction for it.
 //!
 //! ```text
 //! worker 0   events --\       /-- totals -- sink: write, prepare, part --\                      /-- commit
 //! worker 1   events ---> by network -- ...                                --> worker 0: complete --> commit
 //! ```
 //!
-//! Each worker counts the networks that are its own and writes a row per network and epoch. When the frontier has passed
-//! an epoch its sink prepares the epoch's transaction and stores a part: the snapshot and the totals. When the frontier
-//! says that all workers have, worker 0 completes the checkpoint, and tells all of them, which commit. A killed process
-//! goes on behind the last completed checkpoint, with the same number of workers or another one.
+//! 1. Events are partitioned by seismic network. Each worker writes one row for each of its networks and each epoch.
+//! 2. When the frontier passes an epoch, the worker prepares that epoch's transaction. It then stores its *part* of the
+//!    checkpoint: the sink's snapshot and its totals.
+//! 3. When all workers have done so, worker 0 marks the checkpoint as complete and notifies them. They commit.
+//!
+//! After a crash, the dataflow resumes from the last completed checkpoint, with any number of workers.
 
 mod checkpoint;
 mod dataflow;
@@ -38,7 +41,7 @@ pub use self::{
 const SINK: &str = "totals.sink";
 const TARGET: &str = "totals";
 
-/// Why the dataflow did not come to its end. Nothing is lost by it: run it again.
+/// Why the dataflow stopped early. No data is lost, and it is safe to run it again.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum FlowError {
@@ -48,9 +51,9 @@ pub enum FlowError {
     /// A checkpoint or the output cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The sink stopped.
@@ -59,13 +62,13 @@ pub enum FlowError {
     /// The sink cannot be set up.
     #[error(transparent)]
     Sink(#[from] FileSinkError),
-    /// The URL of the coordinator is none.
+    /// The coordinator's URL is invalid.
     #[error(transparent)]
     Client(#[from] ApiError),
-    /// A name is none.
+    /// A name is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
-    /// The number of workers is none. The caller must give 1 or more.
+    /// The number of workers is 0.
     #[error("there must be at least one worker")]
     Workers,
     /// The dataflow itself failed.
@@ -73,27 +76,28 @@ pub enum FlowError {
     Dataflow(String),
 }
 
-/// A dataflow.
+/// The settings of the dataflow.
 #[derive(Clone)]
 pub struct Flow {
     /// The catalogue of events.
     pub input: PathBuf,
-    /// How often it is read, one time after the other.
+    /// The number of passes over the input.
     pub passes: u64,
-    /// How many events make an epoch, at least 1.
+    /// The number of events per epoch, at least 1.
     pub epoch_events: usize,
-    /// How many workers there are, each a thread; may be another number at each start.
+    /// The number of worker threads. It may change between runs.
     pub workers: u32,
-    /// Where output and checkpoints are.
+    /// The directory for the output and the checkpoints.
     pub dir: PathBuf,
 }
 
 impl Flow {
-    /// Runs to the end of the input; run again it goes on behind the last completed checkpoint. `sinks` sets up the sink
-    /// of each worker. Blocks, and must not be called from async code.
+    /// Runs the dataflow to the end of the input. A later run resumes from the last completed checkpoint.
+    ///
+    /// `sinks` configures the sink of each worker. This function blocks, so it must not be called from async code.
     ///
     /// # Errors
-    /// See [`FlowError`]; running it again is always safe.
+    /// See [`FlowError`].
     pub fn run<S: TwoPhaseSink<Record = Row>>(
         &self,
         tokio: &tokio::runtime::Handle,
@@ -110,15 +114,15 @@ impl Flow {
             communication: CommunicationConfig::Process(usize::try_from(self.workers).unwrap_or(1)),
             worker: WorkerConfig::default(),
         };
-        let (workers, tokio, told) = (self.workers, tokio.clone(), failure.clone());
+        let (workers, tokio, errors) = (self.workers, tokio.clone(), failure.clone());
         let guards = timely::execute(config, move |worker| {
             let opened = open(worker.index(), workers, &tokio, &sinks, &restored);
-            let ran =
-                opened.and_then(|sink| dataflow::run(sink, worker, &tokio, &events, &checkpoints, &restored, &told));
-            if let Err(error) = ran {
-                told.note(error);
+            let result =
+                opened.and_then(|sink| dataflow::run(sink, worker, &tokio, &events, &checkpoints, &restored, &errors));
+            if let Err(error) = result {
+                errors.note(error);
             }
-            // One that has failed holds up the others for ever: all of them end, and the next start goes on.
+            // A failed worker would block the others forever, so every worker drops its dataflow and stops.
             for dataflow in worker.installed_dataflows() {
                 worker.drop_dataflow(dataflow);
             }
@@ -144,10 +148,10 @@ fn open<S: TwoPhaseSink<Record = Row>>(
     Ok(tokio.block_on(sinks(worker)?.open(SINK.parse()?, Some(restored.checkpoint()), snapshots))?)
 }
 
-/// The sink that all workers write to.
+/// Returns the file sink for one worker. All workers write to the same directory.
 ///
 /// # Errors
-/// Never for the names of this example.
+/// The file name prefix is invalid, which cannot happen with this example's name.
 pub fn sink(dir: &Path) -> Result<FileSink<Row>, FileSinkError> {
     FileSink::json_lines(dir.join("out"), target()?).build()
 }
@@ -156,7 +160,7 @@ fn target() -> Result<TargetName, FileSinkError> {
     Ok(TARGET.parse()?)
 }
 
-/// All rows that are visible, sorted: workers write at the same time.
+/// Returns all committed rows. They are sorted, because the order between workers varies.
 ///
 /// # Errors
 /// [`FlowError::Io`].

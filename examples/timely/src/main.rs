@@ -1,4 +1,4 @@
-//! A timely dataflow of several workers into one exactly-once sink.
+//! The command line of the example: a Timely dataflow whose workers write to one exactly-once sink.
 
 use std::{error::Error, io, path::PathBuf, process::ExitCode};
 
@@ -8,7 +8,7 @@ use ratified_coordinator::{Config, Coordinator};
 use timely_sink::{Flow, sink, visible_rows};
 use tracing_subscriber::filter::LevelFilter;
 
-/// The exit code if anything could not be done.
+/// The exit code after any error.
 const EXIT_FAILED: u8 = 3;
 
 /// Counts earthquakes per network and epoch. A later run resumes from the last checkpoint, with any number of workers.

@@ -1,4 +1,4 @@
-//! What is computed: for each network of seismometers the number of its events so far, and the strongest of them.
+//! The computation: a running count of events, and the highest magnitude, for each network of seismometers.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
 use earthquakes::{Catalogue, CatalogueError, Row as CatalogueRow};
 use serde::{Deserialize, Serialize};
 
-/// An event, in the epoch it belongs to.
+/// An earthquake, and the epoch that it belongs to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
     /// The epoch; the first is 1.
@@ -20,16 +20,16 @@ pub struct Event {
     pub magnitude: f64,
 }
 
-/// What is known of a network.
+/// The running totals of one network.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct Total {
-    /// How many events it has reported.
+    /// The number of events that it has reported.
     pub events: u64,
     /// The greatest magnitude.
     pub strongest: f64,
 }
 
-/// A row of the output: a network's total behind an epoch in which it had events.
+/// A row of the output: a network's totals at the end of an epoch in which it had events.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     /// The epoch.
@@ -44,14 +44,14 @@ pub struct Row {
 /// Totals by network.
 pub(super) type Totals = BTreeMap<String, Total>;
 
-/// Which worker counts a network: this number modulo the number of workers.
+/// Returns a hash of the network. Modulo the number of workers, it selects the worker that counts the network.
 pub(super) fn owner_of(network: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     network.hash(&mut hasher);
     hasher.finish()
 }
 
-/// The rows of an epoch. Only epochs whose events are complete are counted, in any order.
+/// Adds all events of one epoch to `totals`, and returns that epoch's rows. The order of the events does not matter.
 pub(super) fn count(totals: &mut Totals, epoch: u64, events: Vec<Event>) -> Vec<Row> {
     let mut touched = BTreeMap::new();
     for event in events {
@@ -63,7 +63,7 @@ pub(super) fn count(totals: &mut Totals, epoch: u64, events: Vec<Event>) -> Vec<
     touched.into_iter().map(|(network, total)| Row { epoch, network, total }).collect()
 }
 
-/// The events of a catalogue, read so many times.
+/// Reads the events of a catalogue `passes` times, and divides them into epochs of `epoch_events`.
 ///
 /// # Errors
 /// See [`CatalogueError`].
@@ -82,7 +82,7 @@ pub fn events_of(input: &Path, passes: u64, epoch_events: usize) -> Result<Vec<E
     Ok(events)
 }
 
-/// The rows that must be visible in the end, sorted, worked out without workers, epochs in flight and a sink.
+/// Computes the expected output, sorted, without a dataflow or a sink.
 ///
 /// # Errors
 /// A row cannot be encoded.

@@ -4,12 +4,12 @@
 use ratified_servers::program::{run, text};
 
 #[test]
-fn a_dataflow_that_is_finished_does_nothing_when_it_is_run_again() {
+fn second_run_with_fewer_workers_writes_nothing_new() {
     let dir = tempfile::tempdir().unwrap();
     for args in [&["--dir", "flow", "--workers", "3", "--first-start"][..], &["--dir", "flow", "--workers", "1"]] {
         let output = run(env!("CARGO_BIN_EXE_timely_sink"), dir.path(), args);
-        let told = text(&output);
-        assert_eq!(output.status.code(), Some(0), "{told}");
-        assert!(told.starts_with("301 rows are in flow/out"), "{told}");
+        let printed = text(&output);
+        assert_eq!(output.status.code(), Some(0), "{printed}");
+        assert!(printed.starts_with("301 rows are in flow/out"), "{printed}");
     }
 }

@@ -120,8 +120,8 @@ fn a_failover_of_the_target_stops_the_mirror_and_its_errors_lead_to_a_new_snapsh
     assert_eq!((job.0.wait().unwrap().code(), ids(&standby).as_str()), (Some(1), "{1}"), "{log}");
 
     assert!(mirror.run("status", 0).contains("is missing from"));
-    let refusal = mirror.run("seek --to destination --yes", 1);
-    assert_eq!([first_command(&log), first_command(&refusal)], ["reset"; 2], "{log}{refusal}");
+    let error = mirror.run("seek --to destination --yes", 1);
+    assert_eq!([first_command(&log), first_command(&error)], ["reset"; 2], "{log}{error}");
     mirror.run("reset --yes", 0);
     standby.sql("SET lock_timeout = '60s'; TRUNCATE t");
     mirror.run("--until-caught-up", 0);
@@ -237,7 +237,7 @@ fn after_a_cutover_the_application_can_write_to_the_target() {
 }
 
 #[test]
-fn a_cutover_is_refused_while_the_source_is_written() {
+fn cutover_is_rejected_while_the_source_is_written() {
     let target = Postgres::start_with(&[("fsync", "off")]);
     target.sql(TABLE);
     let mirror = Mirror::new(target.url());
