@@ -7,6 +7,9 @@
 //! 2. Run each of its tests with `cargo test`. An environment variable carries the settings.
 //! 3. Read the summary file that the test wrote. Its last line must agree with Cargo's exit status.
 //! 4. Print the summaries, and exit like any other crash test.
+//!
+//! A run is *exact* if no row is lost, duplicated or wrong. A *pass* is one run of the job through its whole input.
+//! `of_subject` wraps any error or message in a `DrillError`, which ends the test.
 
 use std::{
     env, fmt, fs, io,

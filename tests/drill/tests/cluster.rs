@@ -1,4 +1,7 @@
 //! Runs `drill-cluster`: real coordinators on a real etcd must keep jobs exactly-once through more than 200 faults.
+//!
+//! `numbers` returns the numbers in the report's row with a given label. `src/bin/cluster/faults/mod.rs` describes the
+//! faults.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::thread;
@@ -50,5 +53,6 @@ fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
 
 #[test]
 fn slow_jobs_write_each_record_once_while_etcd_is_lost_full_or_cut_off_and_tokens_expire() {
+    // Seed 6, and ten faults: one of each kind.
     assert_survives(6, 10, LONG_FAULTS, &["--secure"]);
 }

@@ -1,4 +1,8 @@
 //! Runs `drill-earthquakes`. It must pass with the real sink, and fail with sinks that are broken on purpose.
+//!
+//! The program kills a job repeatedly, and prints a report. It exits with 0 if the output is exact, 1 if it is not, and
+//! 3 if it could not finish. `numbers` returns the numbers in the report's row with a given label. A *pass* is one run
+//! of the job through its whole input. `tally::seed` only records the seed for the test report.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::{fs, path::Path, process::Output};

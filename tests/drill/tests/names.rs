@@ -2,6 +2,9 @@
 //!
 //! A shell script stands in for Cargo: it writes a summary and exits with a given code. `scripts/campaign` runs the
 //! real scenarios.
+//!
+//! The *kill matrix* is the crash test suite of `ratified-crash`. A program exits with 0 if its scenario passed, 1 if
+//! it failed, and 3 if it did not finish. Cargo exits with 101 after a failed test or build.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};

@@ -1,6 +1,10 @@
 //! Runs `drill-orders` and `drill-outbox`. Each must pass with the real job, and fail with a deliberate bug.
 //!
 //! The expected sums were computed with `awk` from examples/data/transactions.csv.
+//!
+//! Each program kills a job repeatedly, and prints a report. The last argument of `run_crash_test` is the expected exit
+//! code: 0 for an exact output, and 1 for a wrong one. `numbers` returns the numbers in the report's row with a given
+//! label. A *pass* is one run of the job through its whole input. These tests have two passes.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod common;
@@ -46,6 +50,7 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
     ] {
         assert_eq!(numbers(&report, point).last(), Some(&1), "{point}: {report}");
     }
+    // The columns are: job, coordinator, both, embedded coordinator, PostgreSQL, SeaweedFS, and the total.
     let kills = numbers(&report, "all");
     assert_eq!(kills.last(), Some(&11), "{report}");
     assert!(kills[4] > 0 && kills[5] > 0, "this seed must kill both servers: {report}");

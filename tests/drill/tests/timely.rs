@@ -1,4 +1,8 @@
 //! Runs `drill-timely`. It must pass with the real sink, and fail with a sink that is broken on purpose.
+//!
+//! The program kills a dataflow repeatedly, and prints a report. The last argument of `run_crash_test` is the expected
+//! exit code: 0 for an exact output, and 1 for a wrong one. `numbers` returns the numbers in the report's row with a
+//! given label. A *pass* is one run through the whole input.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod common;

@@ -2,6 +2,8 @@
 //!
 //! `open` fences the previous process with the same instance name, resumes that process's messages, and starts the
 //! background tasks. A check is the coordinator's request for the outcome of an undecided message (`check_back.rs`).
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
 
 use std::{
     future::Future,
@@ -184,9 +186,10 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         let instance = self.instance_name;
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
 
-        // Opening the client raises its epoch, which fences the previous process at the coordinator. The same epoch
-        // then fences it in the sink.
+        // Opening the client raises its epoch, a counter by which the coordinator rejects (fences) the previous
+        // process. The same epoch then fences that process in the sink.
         let coordinator = self.coordinator.with_own_store_tracker();
+        // The incarnation is a random id of this `open`, by which the coordinator recognises a retry of it.
         let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
         request.owner = this_process().try_into().ok();
         request.create = true;
@@ -204,6 +207,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             committer,
             coordinator,
             settings,
+            // New transaction ids must exceed all that this client has used, including those whose outcomes the
+            // coordinator has already evicted.
             ids: Mutex::new(IdSource::above(opened.newest_txn_id.into_iter().chain(opened.evicted_through))),
             apply_queue: watch::Sender::new(ApplyQueue::new()),
             takeover_pool: WorkerPool::new(MAX_CONCURRENT_TASKS),

@@ -3,6 +3,9 @@
 //! 1. Each instance that has a check callback long-polls the coordinator for the due checks of its group (the service).
 //! 2. It runs the application's callback, which looks up the local transaction in the database.
 //! 3. It reports the result. Commit or abort decides the message, and after "unknown" the coordinator checks again.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the sending service. `Verdict` is the result of a check: commit, abort or unknown.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -78,6 +81,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                 Verdict::Unknown
             }
         };
+        // The coordinator logs `by`, the name of the reporting instance. `beginning` truncates it to the field's limit.
         let reporter = crate::beginning::beginning(self.client.as_str(), 256).to_owned();
         let request = CheckRequest {
             group: self.group.clone(),

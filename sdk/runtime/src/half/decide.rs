@@ -2,6 +2,9 @@
 //!
 //! Both record the decision at the coordinator, and then queue it for the task that applies it to the sink (`apply/`).
 //! If the sender calls neither, the coordinator requests the outcome from the service with a check (`check_back.rs`).
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
+//! `Half` is one such message, and its `instance` is the process that sent it.
 
 use std::{fmt, sync::Arc};
 
@@ -47,6 +50,7 @@ impl<S: TwoPhaseSink> Half<S> {
     /// # Errors
     /// [`HalfError::Discarded`] if the message was already discarded. Send it again or compensate.
     pub async fn commit(&self) -> Result<(), HalfError> {
+        // `observer.pass` marks a step at which a crash test can kill the process.
         self.instance.observer.pass(Point::LocallyCommitted);
         let HalfId { client, txn_id } = &self.id;
         // Only the commits that are queued by now must be published before this one (`apply/queue.rs`).

@@ -1,4 +1,8 @@
 //! The errors of sending, deciding and looking up a half message, and their mapping from the coordinator's error codes.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the sending service, and the *group* is all of its instances. The sink's *handle*
+//! identifies the staged records.
 
 use std::fmt;
 

@@ -3,6 +3,9 @@
 //! The prepare request stores the sink's handle, which identifies the staged records, so that any instance of the
 //! service can apply the decision. It also schedules the check-back: if the sender does not decide the message, the
 //! coordinator requests the outcome from the service (`check_back.rs`).
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the sending service.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -37,8 +40,10 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         let instance = &self.instance;
         instance.ensure_running()?;
         let id = HalfId::new(instance.client.clone(), instance.next_txn_id()?);
+        // This `Half` is used only to abort the transaction, which needs no payload.
         let abort_on_drop =
             AbortOnDrop(Some(Half { instance: instance.clone(), id: id.clone(), payload: Payload::default() }));
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         reported(instance.begin(&id, labels)).await?;
         let payload = reported(instance.stage(&id, records)).await?;
         reported(instance.prepare(&id, &payload)).await?;
@@ -64,6 +69,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         };
         let response = self.coordinator.begin(&id.client, id.txn_id, &request).await;
         response.map_err(|error| self.handle_request_error(id, error))?;
+        // `observer.pass` marks a step at which a crash test can kill the process.
         self.observer.pass(Point::Begun);
         Ok(())
     }
@@ -75,6 +81,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let handle = self.writers.stage(&self.sink, &txn, records, retry_delays, deadline).await?;
         self.observer.pass(Point::PreCommitted);
+        // The payload reuses the `Envelope` format of jobs. A half message needs only the handle in it, so the
+        // slot is always 0.
         let payload =
             encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
         payload.map_err(|error| HalfError::Handle { why: error.to_string() })

@@ -2,6 +2,9 @@
 //!
 //! Decided messages are queued for the sink. For undecided ones, the application's check callback looks up the outcome
 //! of the local transaction at once, without waiting for the coordinator to request it.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the sending service, and the *group* is all of its instances.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,6 +20,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;
             let own_decisions = page.decisions.iter().filter(|decision| decision.client_name == self.client);
+            // A transaction's rank is its place in the list of decisions. One that is not listed sorts last.
             let ranks: BTreeMap<_, _> =
                 own_decisions.enumerate().map(|(rank, decision)| (decision.txn_id, rank)).collect();
             unfinished.sort_by_key(|txn| (ranks.get(&txn.txn_id).copied().unwrap_or(usize::MAX), txn.txn_id));
@@ -49,6 +53,7 @@ impl<S: TwoPhaseSink> Instance<S> {
 
 /// Builds the check that the coordinator would send next for this transaction.
 fn next_check(txn: Txn) -> Check {
+    // The transaction is still undecided, so every earlier result of a check was "unknown".
     let earlier_checks = txn.check_back.as_ref().map_or(0, |check_back| check_back.unknown_answers);
     let mut check = Check::new(txn.client_name, txn.txn_id, earlier_checks + 1);
     check.labels = txn.labels.unwrap_or_default();

@@ -2,6 +2,9 @@
 //!
 //! Half messages use one pool for check-backs, keyed by message, and one for takeovers, keyed by the stalled instance.
 //! The limit protects the database and the sink that these tasks call.
+//!
+//! A *check-back* looks up in the application's database whether an undecided message's local transaction committed. A
+//! *takeover* applies the decided messages of another process of the service, which has stopped making progress.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,7 @@
 //! A pool of sink writers. A writer stages one transaction at a time, so each `send` of a half message borrows one.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. The
+//! sink's *handle* identifies the staged records, and is needed to commit them.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -42,7 +45,8 @@ impl<S: TwoPhaseSink> WriterPool<S> {
         let (mut writer, mut handle) = loop {
             match self.begin(sink, txn).await {
                 Ok(begun) => break begun,
-                // For example, the writer's connection has been closed since the last message.
+                // `Determinate` means that the call had no effect. For example, the writer's connection has been closed
+                // since the last message.
                 Err(SinkError::Retry { after, certainty: Certainty::Determinate, cause }) => {
                     let backed_off = retrier.back_off::<SinkError>(after, cause).await;
                     backed_off.map_err(|error| record_send_error("sink.begin", error.into_sink_error()))?;

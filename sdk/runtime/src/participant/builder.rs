@@ -2,6 +2,10 @@
 //!
 //! `open` recovers the transactions in the local pending store (`reconcile.rs`), and then starts the task that polls
 //! the coordinator for decisions (`apply/poll.rs`).
+//!
+//! The *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. A
+//! *branch* is the participant's part of one transaction, and the *owner* is the client that began it. To *flush* a
+//! branch is to make its staged records durable, together with the sink's *handle*, which identifies them.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -135,7 +139,8 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
         let log_name = self.name.as_str().parse().map_err(undecodable)?;
         let pending_log = self.pending.open(&log_name).await?;
         let coordinator = self.coordinator.with_own_store_tracker();
-        // Requests must fail if the coordinator's store was replaced or rolled back since the previous process ran.
+        // `store` identifies the coordinator's database as the previous process last saw it. Requests must fail if that
+        // database was replaced or rolled back since.
         if let Some(store) = pending_log.contents().store {
             coordinator.expect_store(&store)?;
         }

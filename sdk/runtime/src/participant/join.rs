@@ -3,6 +3,10 @@
 //! 1. Record the transaction in the local pending store, so that recovery finds it after a crash.
 //! 2. Register at the coordinator, which from then on waits for this participant's acknowledgement.
 //! 3. Fence the client's older epochs in the sink, and begin the transaction there.
+//!
+//! A *participant* is the joining sink, and the `Branch` that it gets is its part of the transaction. An *epoch*
+//! numbers the owner's successive processes, and to *fence* is to lock out the older ones. A call of `observer` marks a
+//! step at which a crash test can kill the process.
 
 use std::sync::Arc;
 
@@ -98,7 +102,10 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Records the transaction in the pending store, before the coordinator or the sink learns of this participant.
     async fn record_pending(&self, joined: &JoinedTxn<S>) -> Result<(), ParticipantError> {
+        // Save the identity of the coordinator's database, so that a restart notices if it was replaced or rolled back.
         self.record_store_identity().await?;
+        // `begin` stores the id. `attach` adds the client and the epoch, with `None` because the sink has no handle
+        // (its description of the staged records) yet.
         self.pending_log.begin(joined.txn.txn_id).await?;
         Ok(self.pending_log.attach(joined.txn.txn_id, joined.encode_entry(None)?).await?)
     }

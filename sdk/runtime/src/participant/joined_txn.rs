@@ -2,6 +2,10 @@
 //!
 //! The application stages records in it through a `Branch`, and the background task applies its decision.
 //! `pending_entry.rs` has the part that survives a crash.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. A
+//! `Branch` is the participant's part of that transaction, and *flushing* it makes the staged records durable. The
+//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

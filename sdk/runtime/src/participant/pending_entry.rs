@@ -1,6 +1,9 @@
 //! The entry that a participant keeps for each joined transaction in its local pending store, and its JSON format.
 //!
 //! After a crash, the next process recovers the transaction from this entry.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
+//! owner's *epoch* numbers its successive processes. To *flush* is to make the staged records durable.
 
 use std::borrow::Cow;
 

@@ -2,6 +2,10 @@
 //!
 //! `flush` is the participant's prepare in the two-phase commit. It saves the sink's handle, which identifies the
 //! staged records, in the local pending store, so that a later process can commit them.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
+//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. A call of
+//! `observer` marks a step at which a crash test can kill the process.
 
 use std::{fmt, sync::Arc};
 

@@ -3,6 +3,11 @@
 //! This runs at `open`, and whenever a poll returns no decision. It covers the transactions that no poll would report:
 //! those that the participant never registered for, those decided after an operator retired it, and those that the
 //! coordinator no longer knows.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. It
+//! *joins* by recording the transaction in its local *pending store* and then registering at the coordinator. It
+//! *flushes* by making its staged records durable. A background task *polls* the coordinator for decisions. An operator
+//! can *retire* a participant, after which transactions no longer wait for it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -98,7 +103,8 @@ impl<S: TwoPhaseSink> Shared<S> {
             if !joined.is_abandoned() {
                 return Ok(());
             }
-            // An abandoned join has no branch that could write, like a transaction that an earlier process joined.
+            // The call of `join` was cancelled or failed, so nothing can write to this transaction. Treat it like one
+            // that an earlier process joined: open, and without a writer. Only the local copy changes.
             local.phase = Phase::Open;
         }
         match self.coordinator.get(&joined.txn.client, joined.txn.txn_id, None).await {
@@ -125,7 +131,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         let txn_id = joined.txn.txn_id;
         let is_registered = txn.participants.iter().flatten().any(|participant| participant.name == self.name);
         if let Some(outcome) = txn.state.outcome() {
-            // Record the source of the decision before applying it, so that a restart detects a rolled-back store.
+            // Save the identity of the coordinator's database before applying its decision. A restart then notices if
+            // that database was rolled back to before the decision.
             self.record_store_identity().await?;
             if is_registered {
                 self.apply_and_acknowledge(client, txn_id, outcome, limit).await?;

@@ -6,6 +6,11 @@
 //! 2. Execute the buffer's next command on the log: refresh the lane's last frame, read frames, or append a frame.
 //! 3. Pass the log's response to the buffer, and send the responses of the completed requests to their callers.
 //! 4. Back off if the buffer made no progress. After a permanent error, fail this and every later request.
+//!
+//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* tracks the lane's ongoing
+//! transactions, and packs requests such as writes and commits into frames. It *loads* the lane by reading its frames,
+//! which other processes may also append. A *determinate* error is a temporary failure that changed nothing. An
+//! *indeterminate* one may have taken effect.
 
 use std::{
     collections::BTreeMap,
@@ -246,6 +251,7 @@ impl BufferTask {
     /// If the log rejects a frame temporarily, for example because it is full, the reason is stored in `append_error`.
     async fn execute(&self, command: Command, append_error: &mut Option<SinkError>) -> Result<LogResponse, SinkError> {
         let result = match command {
+            // `Look` fetches the lane's last frame, and its response is `Looked`.
             Command::Look => self.read_lane_head().await,
             Command::Read(from) => {
                 let frames = self.log.read(from, Some(&self.lane), READ_BYTES, Duration::ZERO).await;
@@ -269,6 +275,7 @@ impl BufferTask {
         match result {
             Err(error @ SinkError::Retry { .. }) => {
                 self.record_error(&error);
+                // `Unread` reports a read that failed temporarily.
                 Ok(LogResponse::Unread)
             }
             result => result,

@@ -6,6 +6,10 @@
 //!    the cut moves back. Otherwise the lane appends a snapshot, so that it can recover without the removed frames.
 //! 2. Read the commit markers that a consumer has not reached yet, and move the cut before their transactions.
 //! 3. Let the log remove the frames before the cut.
+//!
+//! A *frame* is a batch that is appended atomically. A trim removes the frames before a position, the *cut*. A *named
+//! consumer* is a reader that appends its progress to its own lane. A *snapshot* saves a lane's state, such as its
+//! ongoing transactions. A *determinate* error is a temporary failure that changed nothing.
 
 use std::time::Duration;
 
@@ -57,6 +61,7 @@ impl Topic {
 
     /// Records a consumer's progress, even in a full log: only that progress lets a trim free space.
     pub(super) async fn record_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<(), SinkError> {
+        // `Seen` records a position, and `Gone` unregisters the consumer.
         let request = match consumed {
             Consumed::UpTo(position) => LaneRequest::Seen(position),
             Consumed::Nothing | Consumed::Gone => LaneRequest::Gone,
@@ -85,6 +90,7 @@ impl Topic {
         let mut trim = Trim::new(lanes, keep_from.unwrap_or(bounds.next).min(bounds.next));
         loop {
             match trim.step() {
+                // Step 1. The lane agrees to the cut (`Trimmable`), or names the earlier position that it needs.
                 TrimStep::Ask(lane, request) => {
                     let response = self.buffer(lane).submit(request).await.wait_allowing_rejection().await?;
                     match response {

@@ -5,6 +5,10 @@
 //! * `targets.rs`: the kill points and processes from which the schedule is drawn.
 //! * `stats.rs`: counts the kills for the report.
 //! * `progress.rs`: the progress bar.
+//!
+//! The loop calls back through its trait `Subject`, the system under test. `Life` is one process of the job, from its
+//! start to its exit. A *kill point* is a named step of a commit, at which the test holds the process and then injects
+//! a kill. `of_subject` wraps any error or message in a `DrillError`, which ends the test.
 
 mod progress;
 mod stats;
@@ -55,6 +59,7 @@ impl Plan {
         let start = Instant::now();
         let targets = test.kill_targets();
         let faults = targets.possible_faults();
+        // Without an `origin`, a random delay counts from the job's start, so kills also hit its recovery.
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
         let schedule = plan(self.seed, self.kills, choices);
         let mut runner = PassRunner::new(self, test, self.kills)?;
@@ -133,6 +138,7 @@ impl Subject for PassRunner<'_> {
             command.args([format!("--{name}"), value]);
         }
         let mut job = Life::start(&mut command, &self.pass.dir.join("job.log"))?;
+        // Make the job block when it reaches this kill point for the `nth` time.
         if let Some((point, nth)) = hold {
             job.arm(point, nth);
         }
@@ -145,6 +151,7 @@ impl Subject for PassRunner<'_> {
 
     fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
         self.test.crash_server(server)?;
+        // Let the job continue from the kill point at which it is held.
         release();
         Ok(())
     }

@@ -1,4 +1,6 @@
 //! Shows the progress of a crash test on stderr: a bar on a terminal, and plain lines elsewhere.
+//!
+//! A *pass* is one run of the job through its whole input.
 
 use std::{
     cell::Cell,

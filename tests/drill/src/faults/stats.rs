@@ -1,6 +1,9 @@
 //! Counts the kills of a crash test, and prints them as a table.
 //!
 //! The table has a row for each kill point, which is a named step of a commit, and a column for each kind of victim.
+//!
+//! In some runs the coordinator is *embedded* in the job's process, so that one kill hits both. `Trial` is the state of
+//! the kill loop.
 
 use std::{fmt, time::Duration};
 
@@ -45,6 +48,7 @@ impl KillStats {
 
     pub(crate) fn record_kill(&mut self, planned: &PlannedFault, pass: &Pass) {
         let point = match &planned.moment {
+            // `word` is a kill point's short name.
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
             Moment::After { .. } => None,
         };

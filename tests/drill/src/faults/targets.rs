@@ -1,4 +1,7 @@
 //! The kill points and the processes from which a kill schedule is drawn.
+//!
+//! A *kill point* is a named step of a commit, at which the test holds the process and then injects a kill. A *pass* is
+//! one run of the job through its whole input.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! A kill point is a named step of a commit, at which the parent process can hold the job and kill it. The pending
 //! store is the directory in which the SDK records the ids of unfinished transactions, for recovery.
+//!
+//! `Control` is the channel to the parent process. *Sabotage* is a deliberate defect that `DrilledSink`, a wrapper of
+//! the real sink, adds to prove that the test detects it. `of_subject` wraps any error or message in a `DrillError`,
+//! which ends the test.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

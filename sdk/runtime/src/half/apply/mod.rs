@@ -7,6 +7,10 @@
 //!
 //! An instance is one process of a service, and the group is all of its instances. `takeover.rs` runs steps 2 and 3 for
 //! the messages of a stalled instance.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. The
+//! sink's *handle* identifies the staged records, and the coordinator stores it as the transaction's payload. A *check*
+//! is the coordinator's request for the outcome of a message that its sender has not decided.
 
 mod queue;
 mod takeover;
@@ -121,6 +125,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                 None => Some(Committed::Already),
             },
         };
+        // `observer.pass` marks a step at which a crash test can kill the process.
         self.observer.pass(Point::Applied);
         Ok(committed)
     }
@@ -135,6 +140,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
+                // `until_sink_settles` retries temporary errors. `call` names the sink method in logs and errors.
                 let call = "sink.commit";
                 let applied =
                     until_sink_settles(call, delays, RetryLimit::Unlimited, || committer.commit(&txn, handle)).await;
@@ -187,6 +193,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         }
     }
 
+    /// Queues a polled decision if this instance sent the message. A poll returns the whole group's decisions.
     fn enqueue_if_own(&self, decision: Decision) {
         let id = HalfId::new(decision.client_name, decision.txn_id);
         match decision.outcome.known() {

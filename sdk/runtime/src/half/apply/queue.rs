@@ -2,6 +2,10 @@
 //!
 //! A committed message waits for every commit that had returned when its own `commit` was called. Commits that
 //! overlapped have no order, so they are applied concurrently and the sink can batch them. Aborts do not wait.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the sending service. A decision passes four stages: queued, started, published (applied
+//! to the sink), and acknowledged to the coordinator, which removes it from the queue.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +53,7 @@ impl<T> ApplyQueue<T> {
     /// from a poll or from recovery, and such a commit waits for all commits that are queued before it.
     pub(super) fn push(&mut self, id: TxnId, outcome: Outcome, called_at: Option<QueuePosition>, work: T) {
         let is_commit = outcome == Outcome::Committed;
+        // No commit lies before position 0, so an abort never waits for one.
         let wait_until = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
         if let Some(entry) = self.entry(id) {
             // A poll can report a decision before `commit` returns. The entry keeps the weaker of the two constraints.
@@ -64,6 +69,7 @@ impl<T> ApplyQueue<T> {
     pub(super) fn start_next(&mut self) -> Option<T> {
         let (oldest, _) = self.entries.first_key_value()?;
         let window = ..QueuePosition(oldest.0 + WINDOW);
+        // Every commit before `published_until` is published, so an entry that waits for no later one may start.
         let first_unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
         let published_until = first_unpublished.map_or(self.end, |(position, _)| *position);
         for (_, entry) in self.entries.range_mut(window) {
@@ -119,6 +125,7 @@ mod tests {
     fn consecutive_commits_wait_for_each_other_and_aborts_do_not() {
         let mut queue = ApplyQueue::new();
         for (n, outcome) in [(7, Outcome::Committed), (8, Outcome::Aborted), (3, Outcome::Committed)] {
+            // Each call starts after the previous one was queued. The work item is the transaction's number.
             queue.push(id(n), outcome, Some(queue.end()), n);
         }
         assert_eq!(start_all(&mut queue), [7, 8]);

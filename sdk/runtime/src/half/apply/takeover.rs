@@ -3,6 +3,10 @@
 //! 1. Every instance periodically lists the unacknowledged decisions of the whole service, and groups them by sender.
 //! 2. A sender is stalled if its oldest decision has stayed the same for the takeover timeout.
 //! 3. The instance then applies and acknowledges that sender's decisions, oldest first.
+//!
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
+//! *instance* is one process of the service, and has its own client name at the coordinator. Normally the sender
+//! applies each decision (commit or abort) to the sink, and then acknowledges it to the coordinator.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -87,6 +91,7 @@ impl<S: TwoPhaseSink> Instance<S> {
                 // Another instance has acknowledged this decision since it was listed.
                 break;
             };
+            // `Committed::Now` is a new commit, and `Committed::Already` one that the sink had already applied.
             let committed = self.apply(&message).await?;
             self.acknowledge(&message).await?;
             // Repeated commits at the start of the backlog are those that the sender applied but did not acknowledge.

@@ -2,6 +2,10 @@
 //!
 //! `poll.rs` fetches the decisions. Those of one client are applied in order, and clients do not wait for each other.
 //! The sink commits from a handle: its description of the staged records, which `Branch::flush` has saved.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
+//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. `Shared`
+//! is the participant's state. A call of `observer` marks a step at which a crash test can kill the process.
 
 mod poll;
 

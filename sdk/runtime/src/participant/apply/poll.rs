@@ -3,6 +3,10 @@
 //! Each client (the owner of some transactions) has at most one batch of work in progress. Its decisions are therefore
 //! applied in order, and a client whose commit is slow delays no other. The batches are futures that this task drives
 //! while it waits for the next response.
+//!
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
+//! `Shared` is its state. To *reconcile* is to look up each joined transaction at the coordinator, which finds those
+//! that no poll would report.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -104,6 +108,8 @@ impl<S: TwoPhaseSink> Shared<S> {
             }
         };
         *cursor = Some(response.cursor);
+        // Save which coordinator store sent these decisions, so that a restart notices if it was replaced or rolled
+        // back.
         self.record_store_identity().await?;
         if response.decisions.is_empty() {
             // Use the idle time to check that the coordinator still waits for this participant in each transaction.

@@ -2,6 +2,10 @@
 //!
 //! An *anchor* is the position and checksum of a frame (one atomic batch of the log) that the reader has read. The
 //! reader stores one with its position, and checks that the log still has that frame before it trusts new frames.
+//!
+//! A *trim* removes the oldest part of the log. The log's `Bounds` run from `first`, after the trimmed part, to `next`,
+//! after the last frame. The reader's *cursor* is the position up to which it has delivered messages, and it reads
+//! ahead of that.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +18,8 @@ use crate::{
 };
 
 const MAX_ANCHORS: usize = 100_000;
-/// A replica can serve a frame just before its leader counts it.
+/// The delay before the bounds are checked again. A replica can serve a frame just before its leader includes it in the
+/// bounds, which would briefly look like a log that has shrunk.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// A frame that was read. Frames contain a random writer id, so a frame that replaces it has another checksum.

@@ -2,6 +2,9 @@
 //!
 //! The letter's content is the message's payload. The sender, transaction, key and headers are appended to the letter's
 //! reason as JSON, for example `too long; message {"client":"shop","key":"order-1"}`.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `redrive` feeds such
+//! letters to the job again.
 
 use bytes::Bytes;
 use ratified_protocol::{ClientName, TxnId};
@@ -31,6 +34,7 @@ struct Envelope {
 
 pub(super) fn to_dead_letter(record: &Delivered, reason: &str) -> DeadLetter {
     let Delivered { message: Message { key, headers, payload }, client, txn_id } = record;
+    // A throwaway letter is built only to reuse its encoding of bytes as text.
     let encode = |bytes: &Bytes| DeadLetter::new("", bytes, "").content;
     let headers = headers.iter().map(|(name, value)| (name.clone(), encode(value))).collect();
     let envelope = Envelope { client: client.clone(), txn_id: *txn_id, key: key.as_ref().map(encode), headers };
@@ -49,6 +53,7 @@ pub(super) fn from_dead_letter(letter: &DeadLetter) -> Result<Delivered, Cause> 
             json!({"client": "SENDER", "key": "KEY"})
         )));
     };
+    // A throwaway letter is built only to reuse its decoding of text to bytes.
     let decode = |content| DeadLetter { content, ..DeadLetter::new("", "", "") }.bytes().map(Bytes::from);
     let headers = headers.into_iter().map(|(name, value)| Ok((name, decode(value)?))).collect::<Result<_, Cause>>()?;
     let message = Message { key: key.map(decode).transpose()?, headers, payload: letter.bytes()?.into() };

@@ -1,6 +1,10 @@
 //! Measures the lag of a topic reader: the number of committed messages after its job's last commit.
 //!
 //! The log does not count messages, so the probe reads the frames (the log's atomic batches) after that position.
+//!
+//! `Backlog` does the counting, and extrapolates if the probe stops early. The *cursor* is where it starts. *Gaps* are
+//! missing ranges of the log that the reader skips. A transaction's *prepare record* follows its messages in the log,
+//! and has their number.
 
 use std::time::Duration;
 

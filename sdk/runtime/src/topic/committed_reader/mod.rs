@@ -8,6 +8,11 @@
 //! - `relocate.rs`: the positions for the commands `seek` and `accept`.
 //! - `lag.rs`: counts the unread messages.
 //! - `dead_letter.rs`: converts a message to a dead letter and back.
+//!
+//! A *trim* removes the oldest part of the log. A *gap* is a missing range of the log, which the reader skips only if
+//! it lies before its start or an operator has accepted the loss. An *anchor* is the position and checksum of a frame
+//! that was read: if that frame changes, the log was replaced. The *cursor* is the point up to which messages were
+//! delivered: a frame (`at`), an `item` in it, and the number of that item's messages to `skip`.
 
 mod anchor;
 mod dead_letter;
@@ -212,6 +217,8 @@ impl TopicReader {
         let frames = frames?;
         if let Some(anchor) = self.anchors.newest() {
             anchor.check_within_bounds(log, bounds).await?;
+            // The checksum costs a fetch, so it is checked only if there are new frames, and not during a run of large
+            // reads.
             let is_in_backlog = self.last_large_read.is_some_and(|at| at.elapsed() < SKIP_CHECKSUM_WITHIN);
             if !frames.is_empty() && !is_in_backlog {
                 anchor.check_checksum(log, bounds).await?;
@@ -260,6 +267,7 @@ impl TopicReader {
     async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
+            // `Tell` delivers messages, and needs no I/O. `Read` needs consecutive frames, and `Get` individual ones.
             Next::Tell(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
             Next::Get(positions) => {
@@ -370,6 +378,7 @@ impl Source for TopicReader {
                 Next::Tell(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
                     let is_between_frames = (item, skip) == (0, 0);
+                    // A partly delivered frame counts as delivered here, so the position after it is taken.
                     self.progress.delivered = if is_between_frames { at } else { at.next() };
                     self.progress.is_caught_up = false;
                     return Ok(Read::Records(messages));

@@ -2,6 +2,8 @@
 //!
 //! The log is a sequence of frames (atomic batches), a frame has items, and an item delivers messages. A position
 //! therefore has three numbers.
+//!
+//! They are `at`, `item` and `skip`, and together are called the *cursor*. A *trim* removes the oldest part of the log.
 
 use ratified_topic::{Cursor, Gaps, Order, Position};
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,11 @@
 //! - `seek` moves the reader to the start, the end or a given frame (one atomic batch of the log).
 //! - `accept` moves it past lost data: a recreated or restored log, or frames that were trimmed or purged unread. The
 //!   position stores the missing ranges as *gaps*, which the reader then skips without an error.
+//!
+//! A *trim* removes the oldest frames, whereas a *purge* has removed frames from the middle of the log. The log's
+//! `Bounds` run from `first` to just before `next`. The *cursor* is the part of a position that says which frame and
+//! which message come next. `Order::Commit` delivers a whole transaction when the reader reaches its commit marker, and
+//! the other order follows the log.
 
 use std::time::Duration;
 
@@ -35,6 +40,7 @@ pub(super) async fn relocate(
         Relocate::Start => bounds.first,
         Relocate::End => bounds.next,
         Relocate::At(text) => parse_position(text, bounds)?,
+        // This is the request that `accept` sends.
         Relocate::PastLoss => {
             let Some(committed) = committed.filter(|committed| committed.order == order) else { return Ok(None) };
             return past_loss(log, bounds, committed).await;
@@ -138,6 +144,7 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
     find_gaps(log, bounds, &mut position).await?;
     // If the cursor's own frame is gone, the offset within that frame and the anchor no longer apply.
     if position.gaps.end_of(position.at()).is_some() {
+        // Moving to the same frame clears both.
         let at = position.at();
         position = position.moved_to(at);
     }
@@ -180,6 +187,8 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
             let delivered_items = if *at == cursor.at { cursor.item as usize } else { 0 };
             for item in frame.items.iter().skip(delivered_items) {
+                // `Item::End` is a commit or abort marker, and `first` is the position of its transaction's first
+                // frame.
                 let Item::End(marker) = item else { continue };
                 let Some(first_frame) = marker.first else { continue };
                 let needs_earlier_frames = marker.outcome == Outcome::Committed && first_frame < cursor.at;

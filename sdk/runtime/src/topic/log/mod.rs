@@ -3,6 +3,10 @@
 //! A log stores *frames*: opaque batches that are appended atomically, each at its own position. Every frame belongs to
 //! a *lane*: the frames of one client or named consumer. An append succeeds only if the lane's last frame is the one
 //! that the writer expects, so a delayed or resent frame is stored at most once.
+//!
+//! A *trim* removes the oldest frames. It first appends a *snapshot* of each lane's state, so that the lane can be
+//! recovered without them. A *named consumer* is a reader that appends its progress, so that trims keep its unread
+//! messages. A job's *claims* are small records by which it detects a second copy of itself, or lost commits.
 
 // The two logs are `local/`, in a directory, and `nats/`, in a JetStream stream.
 

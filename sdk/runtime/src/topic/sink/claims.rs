@@ -2,6 +2,10 @@
 //!
 //! The log stores the records. But the client's fence (the epoch below which writers are rejected) is stored with the
 //! client's frames, in its lane. This wrapper therefore sends `forget_epoch` to the lane, and all else to the log.
+//!
+//! A *frame* is a batch in the topic's log, and a *lane* is the frames of one client. A client's *epoch* rises each
+//! time a process opens it at the coordinator. `forget_epoch` resets the fence when its epoch came from another
+//! coordinator, since it would otherwise reject the new coordinator's lower epochs.
 
 use std::sync::Arc;
 

@@ -3,6 +3,11 @@
 //! The runtime calls the committer after the coordinator has decided. The handle, which the writer has filled in, names
 //! the log and the position of the transaction's prepare record. Each request goes to the transaction buffer of the
 //! client's lane: the frames that this client has appended.
+//!
+//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* is the task that writes a
+//! lane. A *prepare record* follows a transaction's messages and shows that they are complete. To *fence* is to reject
+//! writers with an older epoch, that is, the client's earlier processes. *Claims* are small records by which a job
+//! detects a second copy of itself, or lost commits.
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};

@@ -3,6 +3,11 @@
 //! `writer.rs` stages and prepares a transaction, and `committer.rs` appends its commit or abort marker. The handle
 //! carries the position of the prepare record from one to the other, also across processes. `claims.rs` adds the
 //! client's fence to the claims that the log stores.
+//!
+//! The log consists of *frames*: batches of items that are appended atomically. A *prepare record* is the item that
+//! follows a transaction's messages and shows that they are complete. The *handle* is `TopicHandle`. The *fence* is the
+//! epoch below which a client's older processes may not write. *Claims* are small records by which a job detects a
+//! second copy of itself, or lost commits.
 
 mod claims;
 mod committer;

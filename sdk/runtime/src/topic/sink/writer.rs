@@ -4,6 +4,10 @@
 //! 2. `write` collects messages into chunks, and submits each full chunk. Several chunks are in flight at once.
 //! 3. `pre_commit` submits the last chunk and the prepare record, which lists the frames that hold the chunks. It waits
 //!    until all are durable, and stores the record's position in the handle, from which any process can commit.
+//!
+//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* is the task that packs a
+//! lane's requests into frames and appends them. The *handle* (`TopicHandle`) is the transaction's description that the
+//! runtime stores and later passes to the committer.
 
 use std::collections::VecDeque;
 
@@ -27,6 +31,8 @@ const MAX_CHUNKS_IN_FLIGHT: usize = 8;
 #[derive(Debug)]
 pub struct TopicWriter {
     topic: Topic,
+    /// The current transaction. Each call takes its state out, and puts the new state or the error back. After an error
+    /// or a cancelled call, every later call for that transaction fails.
     current: Current<OpenTxn, PreparedTxn>,
     staged_bytes: u64,
 }
@@ -112,6 +118,7 @@ impl SinkWriter for TopicWriter {
 /// transaction, which a retry would not fill.
 fn fail_transaction(error: SinkError) -> SinkError {
     match error {
+        // The caller repeats a call only after a `Determinate` error, which promises that nothing changed.
         SinkError::Retry { after, certainty: Certainty::Determinate, cause } => {
             SinkError::Retry { after, certainty: Certainty::Indeterminate, cause }
         }

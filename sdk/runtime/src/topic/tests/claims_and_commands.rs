@@ -1,5 +1,10 @@
 //! Tests a topic's claims (the records by which a job detects a second copy of itself), its lag, and its support for a
 //! job's operator commands: `accept` after data loss, `seek`, `redrive` and `reset`.
+//!
+//! `Source::relocate` computes the new position for `seek`, and for `accept` (`Relocate::PastLoss`). `parse_letter`
+//! serves `redrive`, which replays rejected records, and `release` serves `reset`. A *trim* removes the log's oldest
+//! part. A client's *fence* is the epoch below which its writers are rejected. `stage` writes and prepares a
+//! transaction, and `publish(topic, text, count)` writes messages without one.
 
 use std::fs;
 
@@ -37,6 +42,7 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
         reader.seek(None).await.unwrap();
         assert_eq!(read(&mut reader).await, ["x"]);
     }
+    // The first round checks the claims before a trim, and the second after it.
     for _ in 0..2 {
         let mut keys = ours.list().await.unwrap();
         keys.sort();
@@ -112,6 +118,7 @@ async fn a_reader_of_a_restored_log_continues_after_an_accept() {
         fs::write(file, bytes).unwrap();
     }
     let new = open(&dir).await;
+    // This message takes the position of "lost", which the reader has passed, so the reader will skip it.
     publish(&new, "same", 1).await;
     publish(&new, "later", 1).await;
     assert_eq!(accept_and_read(&new, Order::Commit, &position).await, ["later"]);
@@ -161,6 +168,7 @@ async fn lag_counts_the_committed_messages_after_a_position() {
         }
     }
     topic.publish(&client(), vec![Message::new(vec![0; 10_000]); 1000]).await.unwrap();
+    // This backlog of 10 MB is larger than the probe's sample, so its count is an estimate.
     let estimate = topic.reader().lag_probe().unwrap().lag(None).await.unwrap().lag_records.unwrap();
     assert!((950..1050).contains(&estimate), "{estimate}");
 }
@@ -169,6 +177,7 @@ async fn lag_counts_the_committed_messages_after_a_position() {
 async fn a_dead_letter_keeps_the_whole_message() {
     let dir = TempDir::new().unwrap();
     let mut reader = open(&dir).await.reader();
+    // The payload is invalid UTF-8, and the header imitates the separator in a dead letter's reason.
     let message = Message::new(vec![0xff]).with_key(vec![0]).with_header("note", r#"; message {"client""#);
     let record = Delivered { message, client: client(), txn_id: Some(txn(1).txn_id) };
     let letter = TopicReader::dead_letter(&record, "too long".to_owned());

@@ -1,6 +1,11 @@
 //! Tests a topic over a local log, and has the helpers of the other topic tests.
 //!
 //! Each `open` returns an instance that shares only the directory with the others, as a separate process would.
+//!
+//! A *handle* is the sink's description of a prepared transaction, from which any instance can commit it.
+//! `Committed::Now` is a new commit, and `Committed::Already` a repeated one. A *trim* removes the oldest part of the
+//! log. It returns the first position that it keeps. A *named consumer* is a reader that records its progress in the
+//! log, so that trims keep its unread messages.
 
 mod claims_and_commands;
 #[cfg(feature = "testkit")]
@@ -77,6 +82,7 @@ async fn in_commit_order_an_ongoing_transaction_blocks_no_later_commit() {
     assert_eq!(commit(&other, &txn(1), &ongoing).await, Committed::Now);
     assert_eq!(commit(&topic, &txn(1), &ongoing).await, Committed::Already);
     let position = reader.position();
+    // A bounded reader ends where the log ended at its last seek, so seeking in place lets it see the new commit.
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["late 1", "late 2"]);
 }
@@ -139,6 +145,7 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let other = open(&dir).await;
+    // Without a named consumer or a position to keep, nothing would limit the trim.
     let error = topic.trim(None).await.unwrap_err().to_string();
     assert!(error.contains("pass keep_from"), "{error}");
     let old = stage(&topic, &txn(1), &["old"]).await;

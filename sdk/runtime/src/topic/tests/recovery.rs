@@ -1,5 +1,9 @@
 //! Tests a topic with recreated, restored and full logs, repeated commits, and the progress of named consumers.
 //! The tests of the local log and of NATS share the helpers.
+//!
+//! A *trim* removes the oldest part of the log. It returns the first position that it keeps. A *named consumer* is a
+//! reader that records its progress in the log, so that trims keep its unread messages. `stage` writes and prepares a
+//! transaction, and `verify_committed` checks that an earlier commit is still in the log.
 
 use std::fs;
 
@@ -95,6 +99,7 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     let verify = async || open(&dir).await.sink().committer().await?.verify_committed(&txn(1), Some(&lost)).await;
     verify().await.unwrap();
     let mut reader = reader_after(&old, 1).await;
+    // Restore the empty log. Each round below then grows it by one transaction of the same size as the lost one.
     for (bytes, file) in &backup {
         fs::write(file, bytes).unwrap();
     }
@@ -137,6 +142,7 @@ async fn only_acknowledged_messages_move_a_named_consumer() {
     publish(&topic, "x", 3).await;
     let end = reader_after(&topic, 3).await.position();
     let mut reader = topic.reader().named("billing".parse().unwrap()).until_end();
+    // Seeking to the end acknowledges nothing, so the trim must still keep everything.
     for position in [None, Some(&end), None] {
         reader.seek(position).await.unwrap();
         assert_eq!(topic.trim(None).await.unwrap(), Position::new(1));

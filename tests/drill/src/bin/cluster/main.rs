@@ -8,6 +8,9 @@
 //! 4. Stop the jobs, check the invariants and print the report (`invariants/`).
 //!
 //! Ctrl-C skips to step 4 after the current fault (`interrupt.rs`).
+//!
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. `Draw`
+//! is a seeded random number generator. `of_subject` wraps any error or message in a `DrillError`, which ends the test.
 
 mod faults;
 mod interrupt;

@@ -5,6 +5,10 @@
 //! 3. Run the job (`model/`) through the whole input several times, while it and its coordinator are killed
 //!    (`faults/`). Each such run is a pass, and has its own output.
 //! 4. After each pass, compare the output and the dead letters with the expected bytes (`invariants.rs`).
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The example calls
+//! them `rejects`. `Plan` has the options of the run, and runs its kill loop. `of_subject` wraps any error or message
+//! in a `DrillError`, which ends the test.
 
 mod faults;
 mod invariants;

@@ -9,6 +9,9 @@
 //!    killed (`faults/`). Each such run is a pass, and has its own output.
 //! 4. After each pass, check that each basket, item and rejected row is stored exactly once, and that all amounts add
 //!    up (`invariants/`).
+//!
+//! `Lake` is the object store's side of the output, and `Place` is its location. `Plan` has the options of the run, and
+//! runs its kill loop. `of_subject` wraps any error or message in a `DrillError`, which ends the test.
 
 mod faults;
 mod invariants;

@@ -1,4 +1,10 @@
 //! Kills of the shop, its coordinator and PostgreSQL.
+//!
+//! The *shop* is the example service under test. For each order it prepares a *half message*, commits the order in
+//! PostgreSQL (`LOCALLY_COMMITTED`), and then commits the message. A *kill point* is a named step of a commit, at which
+//! the test holds the process and then injects a kill. In order, the standard points are: transaction begun, records
+//! staged in the sink (`PRE_COMMITTED`), transaction prepared at the coordinator, commit recorded there (`DECIDED`),
+//! commit applied to the sink, and commit acknowledged to the coordinator (`ACKED`).
 
 use std::time::Duration;
 
@@ -21,7 +27,8 @@ pub(crate) fn kill_targets() -> KillTargets {
         faults: KillTargets::WITH_SERVERS,
         servers: vec!["PostgreSQL"],
         longest_delay: Duration::from_millis(300),
-        // Each order is one transaction, so there is no checkpoint size to lower.
+        // An error suggests lowering this flag if a run has too few commits for its kills. Each order is one
+        // transaction, so there is no checkpoint size to lower.
         checkpoint_flag: "--kills",
     }
 }

@@ -6,6 +6,10 @@
 //!    through all orders, with its own schema and topic.
 //! 3. Meanwhile, kill and restart the shop, its coordinator and PostgreSQL (`faults.rs`).
 //! 4. After each pass, check that each order has exactly one message, and each message an order (`invariants.rs`).
+//!
+//! A *decision row* records the local transaction's outcome in PostgreSQL, so that the shop can look it up after a
+//! crash. `Plan` has the options of the run, and runs its kill loop. `of_subject` wraps any error or message in a
+//! `DrillError`, which ends the test.
 
 mod faults;
 mod invariants;

@@ -2,6 +2,10 @@
 //!
 //! The shop prepares a half message, commits the order in a local PostgreSQL transaction, and then commits the message.
 //! If a message stays undecided, the coordinator sends a check-back, and the shop looks up the local outcome.
+//!
+//! A *half message* stays invisible until it is committed. The local outcome is stored in a *decision row*.
+//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
+//! hold it at a *kill point*, a named step of a commit, and kill it there.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

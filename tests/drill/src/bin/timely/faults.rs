@@ -1,4 +1,9 @@
 //! Kills of the dataflow and its coordinator.
+//!
+//! The dataflow is the Timely example under test. A *kill point* is a named step of a commit, at which the test holds
+//! the process and then injects a kill. In order, the standard points are: transaction begun, records staged in the
+//! sink (`PRE_COMMITTED`), transaction prepared at the coordinator, commit recorded there (`DECIDED`), commit applied
+//! to the sink, and commit acknowledged to the coordinator (`ACKED`).
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Checks that the dataflow's output equals rows that were computed without it, and prints the totals.
+//!
+//! A Timely *epoch* is a logical timestamp: a batch of input events that is committed together.
 
 use std::fmt;
 

@@ -5,6 +5,9 @@
 //! 2. Run the dataflow (`model.rs`) through that input several times. Each such run is a pass, and has its own output.
 //! 3. Meanwhile, kill the dataflow and its coordinator (`faults.rs`). Each restart has a random number of workers.
 //! 4. After each pass, compare the output with the expected rows (`invariants.rs`).
+//!
+//! `Plan` has the options of the run, and runs its kill loop. `Draw` is a seeded random number generator. `of_subject`
+//! wraps any error or message in a `DrillError`, which ends the test.
 
 mod faults;
 mod invariants;
@@ -47,6 +50,7 @@ impl Cli {
     /// Runs the steps that the top of this file lists. Blocks the thread.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, DrillError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(of_subject)?;
+        // Read the file once, to count its epochs.
         let file_events = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
         let epochs_in_file = file_events.last().map_or(1, |event| event.epoch);
         let kills_per_pass = KILLS_PER_PASS.min(plan.kills) as u64;

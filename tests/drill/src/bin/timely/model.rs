@@ -1,4 +1,8 @@
 //! The Timely dataflow in a child process. The example is unmodified: the test only wraps each worker's sink.
+//!
+//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
+//! hold it at a *kill point*, a named step of a commit, and kill it there. A Timely *epoch* is a batch of input events
+//! that is committed together.
 
 use std::{error::Error, path::PathBuf};
 
@@ -46,6 +50,7 @@ impl JobArgs {
         };
         let tokio = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || flow.run(&tokio, sink_for_worker)).await??;
+        // The parent needs a summary line as the sign of completion, but ignores its text.
         Ok(instrumented.finish("all").await?)
     }
 }

@@ -1,6 +1,9 @@
 //! Creates the files of a new local log, and checks the format version of an existing one.
 //!
 //! A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique id).
+//!
+//! The log's records are stored in *segment* files, each named after its *base offset*: the offset of its first byte.
+//! `at(action, path)` adds the failed action and the path to an I/O error.
 
 use std::{
     fs::{self, File},

@@ -2,6 +2,10 @@
 //!
 //! Each new segment gets a `.heads` file with the heads as of its start, so that opening a log needs to scan only the
 //! active segment. The first line is a CRC-32 in hex, and each further line is `<position> <lane>`.
+//!
+//! A *frame* is a batch that is appended to the log atomically. A *lane* is the frames of one writer. An append must
+//! name its lane's current head, which rejects delayed and repeated appends. The log is split into *segment* files, and
+//! the *active* one receives the appends.
 
 use std::{
     collections::BTreeMap,

@@ -8,6 +8,9 @@
 //! 4. Publish the new end in the file `END` (`end_file.rs`). Readers take no file lock, and never read beyond that end.
 //!
 //! `directory.rs` creates the log, and `reserve.rs` keeps disk space for trimming a full disk.
+//!
+//! A *trim* removes the oldest part of the log. A *named consumer* is a reader that appends its progress to the log.
+//! *Claims* are small records by which a job detects a second copy of itself, or lost commits.
 
 mod directory;
 mod end_file;

@@ -56,6 +56,7 @@ pub(super) fn decode_length(bytes: &[u8]) -> Option<usize> {
 /// Decodes the end of a record into the record's length and the position of the lane's previous record.
 pub(super) fn decode_trailer(bytes: &[u8; TRAILER_BYTES]) -> Option<(usize, Option<Position>)> {
     let (after, rest) = bytes.split_first_chunk::<8>()?;
+    // Skip the checksum, which has the same size as a length field.
     let length = decode_length(rest.get(LENGTH_BYTES..)?)?;
     let after = Position::new(u64::from_be_bytes(*after));
     Some((length, Some(after).filter(|after| after.as_u64() > 0)))
@@ -85,6 +86,7 @@ mod tests {
     fn a_record_keeps_its_stored_format_and_decodes_from_both_ends() {
         let lane = LaneName::Client("a".parse().unwrap());
         let bytes = Bytes::from(encode(&lane, b"frame", Some(Position::new(258))));
+        // The length (30), the lane's length (3), the lane `l.a`, the frame, and `after` (258). The checksum follows.
         let golden = b"\0\0\0\x1e\0\x03l.aframe\0\0\0\0\0\0\x01\x02";
         assert_eq!((&bytes[..golden.len()], &bytes[26..]), (&golden[..], &b"\0\0\0\x1e"[..]));
         assert_eq!(decode(&bytes), Some(Record { lane, frame: Bytes::from_static(b"frame"), encoded_len: 30 }));

@@ -2,6 +2,9 @@
 //!
 //! Before a trim can delete anything, consumers must append their progress, and the trim must append snapshots. If such
 //! an append fails, the store shrinks the file `RESERVE` and retries.
+//!
+//! A *trim* deletes the log's oldest segment files. A *snapshot* saves one writer's state, so that it can recover
+//! without the deleted data. A *frame* is a batch that is appended to the log atomically. It consists of items.
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
@@ -30,6 +33,7 @@ pub(super) fn fill(dir: &Path, segment_bytes: u64) {
 ///
 /// Progress may use only half of the reserve, so that the rest remains for the trim's snapshots.
 pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool {
+    // `Checkpoint` is a snapshot, `Seen` a consumer's progress, and `Gone` the removal of a consumer.
     let is_control = |item: &Item| matches!(item, Item::Checkpoint(_) | Item::Seen(_) | Item::Gone);
     let Some(decoded) = Frame::decode(frame).ok().filter(|frame| frame.items.iter().all(is_control)) else {
         return false;

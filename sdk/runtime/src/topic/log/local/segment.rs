@@ -2,6 +2,10 @@
 //!
 //! The log is one sequence of records (`record.rs`), split across files. Offsets count bytes from the start of that
 //! sequence. As in Kafka, each file is named after its *base offset*: the offset of its first byte.
+//!
+//! `END` is the file that publishes the log's bounds (`LogOffsets`), including which segment is *active*, that is,
+//! receives the appends. A *trim* deletes the oldest segments. `at(action, path)` adds the action and the path to an
+//! I/O error.
 
 use std::{
     fs::{self, File},
@@ -78,6 +82,7 @@ impl Segment {
 
     /// Reads the record that begins at this offset. Returns `None` if no valid record begins there.
     pub(super) fn read_record(&self, offset: u64) -> Result<Option<Record>, FileError> {
+        // A record starts with its length, in 4 bytes.
         let Some(length) = record::decode_length(&self.read_bytes(offset, 4)?) else { return Ok(None) };
         Ok(record::decode(&self.read_bytes(offset, length)?))
     }

@@ -5,6 +5,11 @@
 //!
 //! A process that appends or trims holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
 //! publishes the new end in the file `END`. Readers take no file lock, and never read beyond that end.
+//!
+//! A *frame* is a batch that is appended to the log atomically. Offsets count bytes across all segments, and a
+//! segment's *base* is the offset of its first byte. The *active* segment receives the appends, and a *trim* deletes
+//! the oldest ones. The *reserve* is a filler file that is shrunk so that a trim can run on a full disk. `at(action,
+//! path)` adds the action and the path to an I/O error.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -376,6 +381,7 @@ impl Store {
     /// Reads consecutive frames of all lanes, from one segment.
     pub(super) fn read(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
         let offsets = self.read_offsets()?;
+        // A position is the offset of a record's end, so the byte before it belongs to that record.
         let mut offset = from.as_u64().saturating_sub(1).max(offsets.first_base);
         if offset >= offsets.synced_end {
             return Ok(Vec::new());
@@ -509,6 +515,7 @@ mod tests {
         fs::write(segment_path(dir.path(), 0), &unpublished).unwrap();
         let head = Position::new(unpublished.len() as u64);
 
+        // With a read-only `END`, the recovery of that record fails at its last step.
         let read_only = File::open(dir.path().join("END")).unwrap();
         let writable = std::mem::replace(&mut store.end_file, read_only);
         assert!(store.try_append(&lane, Some(head), b"second").is_err());

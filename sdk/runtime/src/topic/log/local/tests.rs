@@ -2,6 +2,9 @@
 //! on one directory behave like separate processes.
 //!
 //! A frame is one appended batch (here just text), and a lane is the frames of one client.
+//!
+//! The log is split into *segment* files, and a *trim* deletes the oldest. The file `END` publishes where the log ends.
+//! A `.heads` file caches the position of each lane's last frame.
 
 use std::{fs, os::unix::fs::FileExt as _};
 
@@ -146,6 +149,7 @@ async fn damage_is_reported_with_its_file_and_offset() {
         other => panic!("{other:?}"),
     };
 
+    // A frame's position is the offset of its record's end, so this damages the second record.
     file.write_all_at(b"x", first.as_u64() + 10).unwrap();
     let opened = LocalLog::open(&log_dir).await;
     assert_eq!(error_text(opened), format!("/00000000000000000000.log is damaged: no record begins at {first}"));
@@ -210,6 +214,7 @@ async fn a_deleted_segment_is_a_permanent_error() {
 
 #[tokio::test]
 async fn a_trim_frees_a_full_disk() {
+    // A disk of 1.5 MiB, with segments of 1 MiB.
     let disk = ratified_servers::SmallDisk::mount(3 << 19);
     let topic = crate::topic::Topic::new(LocalLog::with_segments(disk.path(), 1 << 20).await.unwrap()).unwrap();
     crate::topic::tests::recovery::fill_consume_and_trim(&topic).await;

@@ -2,6 +2,9 @@
 //!
 //! It sends JSON in plain NATS requests. A request fails early if the connection is lost, or if the server reports a
 //! missing permission, because no response will follow in either case.
+//!
+//! A `Position` is a stream sequence. A *direct get* is a read that any replica may serve. `SinkError::rejected` is
+//! permanent, whereas `SinkError::indeterminate` is a temporary failure that may have taken effect.
 
 use std::{fmt, time::Duration};
 

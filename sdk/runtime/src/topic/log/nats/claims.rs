@@ -6,6 +6,10 @@
 //! Every change appends a frame that holds one topic message. The message's headers are the *index*, which maps every
 //! key to the frame with its value, and its payload is the new value. The append is conditional, and is retried after a
 //! conflict. The same frame aborts the message's transaction, so readers of all releases skip it.
+//!
+//! A *frame* is one NATS message, and holds a list of items, such as topic messages. A *trim* purges the stream's
+//! oldest frames, so it first copies the current values forward. For example, after `put(a)` at position 5 and `put(b)`
+//! at 9, the frame at 9 has the value of `b` and the index `{a: 5, b: THIS_FRAME}`.
 
 use std::collections::BTreeMap;
 
@@ -162,6 +166,8 @@ impl ClaimLane {
 
 /// Encodes a frame with an empty snapshot, a transaction of one message, and that transaction's abort marker.
 fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkError> {
+    // The transaction is a dummy that only hides the message from readers, and no coordinator knows it. Its id is the
+    // random writer id, relabelled as a version 7 UUID because `TxnId` requires that.
     let writer = Uuid::new_v4();
     let txn_id = Builder::from_bytes(writer.into_bytes()).with_version(Version::SortRand).into_uuid();
     let txn_id = TxnId::try_from(txn_id).map_err(SinkError::rejected)?;
@@ -170,6 +176,7 @@ fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, 
     // Readers in log order ignore a marker without `first`. For an abort marker, any lower bound will do.
     let first = Some(head.unwrap_or_default().next());
     let items = vec![
+        // A snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
         Item::Checkpoint(LaneState::default()),
         Item::Data(Data { txn_id, epoch: Epoch::FIRST, index: 0, messages }),
         Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
@@ -191,6 +198,7 @@ impl ClaimStore for ClaimLane {
         let mut purged_at = None;
         // A trim can move the value between the read of the index and that of the value, so read the index again. If it
         // still points to the same purged frame, the value is gone.
+        // `remove` takes the position out of a temporary copy of the index. The stored index does not change.
         while let Some(at) = self.read_index().await?.values.remove(key).filter(|at| Some(*at) != purged_at) {
             match self.read_value(at).await? {
                 Some(value) => return Ok(Some(value.into())),

@@ -9,6 +9,10 @@
 //! 4. Trim by purging the stream. A full stream first needs space for the trim's own frames (`reclaim.rs`, `notes.rs`).
 //!
 //! `claims.rs` stores the records by which a job detects a second copy of itself, in a separate lane for each client.
+//!
+//! A *trim* removes the oldest part of the log. *Notes* are small records that are stored outside the stream's
+//! messages, for use while it is full. An *accepted gap* is a purged range that the user has chosen to skip, and reads
+//! return a *placeholder*, an empty frame, for it.
 
 mod api;
 mod claims;
@@ -267,7 +271,7 @@ impl Log for NatsLog {
         if below.as_u64() > 1 {
             self.api.call_stream("PURGE", &json!({"seq": below})).await?;
         }
-        // The note for a purged frame is no longer needed.
+        // A `Base` note describes the first remaining frame of a lane. Once that frame is purged, the note is obsolete.
         for note in notes.iter().filter(|note| matches!(note, Note::Base { at, .. } if *at < below)) {
             self.delete_note(note).await?;
         }

@@ -2,6 +2,11 @@
 //!
 //! JetStream still creates consumers then, so each note is the metadata of a JetStream consumer that is never read.
 //! `reclaim.rs` explains how a trim uses them. A *lane* is the frames (messages) of one client or named topic consumer.
+//!
+//! A *trim* purges the topic's oldest frames. It normally first appends a *snapshot* of each lane's state. That
+//! includes the lane's *fence*: the epoch below which the client's older processes may not write. "Consumer" has two
+//! meanings here: a *topic consumer* is a reader of the topic whose progress limits trims, and a *JetStream consumer*
+//! is only the container of a note.
 
 use ratified_protocol::{ClientName, Epoch};
 use ratified_topic::{Consumed, Position};

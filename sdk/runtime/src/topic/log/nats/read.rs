@@ -5,6 +5,9 @@
 //! - A *foreign* message, which another publisher wrote, is skipped or replaced by a placeholder: an empty frame.
 //! - A purged range inside the stream is an error, unless the user has accepted that gap.
 //! - A deleted or recreated stream is an error. The topic's id in the stream's metadata reveals it.
+//!
+//! A frame is a batch that is appended atomically, and its position is the stream sequence. A *trim* removes the start
+//! of the stream, and is not a gap.
 
 use std::{
     sync::PoisonError,
@@ -51,8 +54,9 @@ impl NatsLog {
         Ok(info)
     }
 
-    /// Returns the lane of a frame, or `None` for a foreign message. A damaged frame still has the header of its
-    /// conditional publish, so it is reported rather than skipped.
+    /// Returns the lane of a frame, or `None` for a foreign message. A message is the SDK's if it has the header of a
+    /// conditional publish, or a frame's checksum. A damaged frame still has that header, so it is reported rather than
+    /// skipped.
     pub(super) fn lane_of(&self, message: &StoredMessage) -> Option<LaneName> {
         self.topic
             .parse_lane(&message.subject)
@@ -138,6 +142,8 @@ impl NatsLog {
                 .collect();
             // If all messages were foreign, read the next batch.
             if let Some((at, _, frame)) = frames.first_mut() {
+                // The trim of a full stream may have purged the earlier frames without appending a snapshot of the
+                // lane's state. In that case, add the snapshot to this copy of the first frame (`reclaim.rs`).
                 self.restore_snapshot(*at, frame).await?;
                 return Ok(frames);
             }

@@ -9,6 +9,12 @@
 //!    frame keeps conditional appends safe. The note replaces the snapshot, so the lane can be loaded even if the
 //!    process dies now.
 //! 4. Retry the ordinary trim, which first appends the progress from the notes to the consumers' lanes.
+//!
+//! A *frame* is one NATS message, and a *trim* purges all frames before a position, the *cut*. A *snapshot*
+//! (`Item::Checkpoint`) saves a lane's state, so that the lane can be loaded without its earlier frames. That state
+//! includes the *fence*: the epoch below which the client's older processes may not write. A lane's *head* is its last
+//! frame. *Notes* are kept in JetStream consumer metadata, which a full stream still accepts. *Claims* are a job's
+//! key-value records, in lanes of their own (`claims.rs`).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -62,6 +68,7 @@ impl NatsLog {
             let lane = lanes.entry(LaneName::Consumer(consumer)).or_default();
             // If the lane has grown since the note was stored, it has newer progress.
             if lane.head == head {
+                // This frame is never appended. It only updates the copy of the lane's state in memory.
                 lane.state.apply_frame(end, &progress_frame(head, None, consumed));
             }
         }
@@ -93,6 +100,8 @@ impl NatsLog {
         let mut trim = Trim::new(lanes.keys().cloned(), keep_from);
         loop {
             match trim.step() {
+                // `Trim` proposes a cut to one lane. The lane rejects it if it still needs an earlier frame, and the
+                // cut then moves back. Unlike in an ordinary trim, agreeing appends no snapshot.
                 TrimStep::Ask(name, request) => {
                     let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
                         return Err(stream_changed_error());

@@ -105,6 +105,7 @@ fn replicas(durability: Durability) -> u64 {
 
 /// Chooses a size limit for an account that requires one. Leaves half of the unreserved quota to other streams.
 fn default_max_bytes(account: &Value, replicas: u64) -> u64 {
+    // An account has either one set of limits, or a tier of limits for each number of replicas (`R1`, `R3`).
     let tier = account.pointer(&format!("/tiers/R{replicas}")).unwrap_or(account);
     let limits = tier.get("limits").unwrap_or(&Value::Null);
     let reserved = limit(tier, "reserved_storage").unwrap_or(0);

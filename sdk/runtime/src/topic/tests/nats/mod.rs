@@ -1,4 +1,7 @@
 //! Tests a topic on real NATS servers: the sink contract, servers that are killed during commits, and delayed appends.
+//!
+//! `stage` writes and prepares a transaction, and returns the *handle* from which any instance can commit it. `Cutter`
+//! is a TCP proxy that can hold back traffic. `tally` only counts the injected faults for the test report.
 
 mod shared_servers;
 
@@ -139,6 +142,7 @@ async fn delayed_topic(nats: &Nats) -> (Topic, Cutter) {
     let log =
         NatsLog::builder(format!("nats://{}", proxy.address()), "orders".parse().unwrap(), Durability::SyncAlways);
     let topic = Topic::new(log.connect().await.unwrap()).unwrap();
+    // Only an append has this header.
     proxy.hold_from("Nats-Expected-Last-Subject-Sequence");
     (topic, proxy)
 }
@@ -183,6 +187,7 @@ async fn messages_that_arrive_after_their_abort_are_never_read() {
     });
     until_held(&proxy).await;
     let committer = ours.sink().committer().await.unwrap();
+    // Act as the client's next process: lock out the writer of epoch 1, and abort its transaction.
     committer.fence(&client(), Epoch::new(2)).await.unwrap();
     committer.abort(&txn(1), None).await.unwrap();
     let next = TxnContext { epoch: Epoch::new(2), ..txn(2) };

@@ -1,5 +1,10 @@
 //! Tests a topic on NATS servers that it shares with others. They have authentication and quotas, and other clients
 //! publish to, purge or recreate the topic's stream.
+//!
+//! Each client writes to its own subject, `ratified.<topic>.l.<client>`, and a *foreign* message is one that the SDK
+//! did not write. A *trim* is the SDK's removal of the oldest messages, whereas a *purge* here bypasses the SDK and
+//! leaves a *gap*. A *fence* rejects a client's older epochs. *Claims* are a job's key-value records in the stream.
+//! `stage` writes and prepares a transaction, and `publish(topic, text, count)` writes messages without one.
 
 use ratified_servers::Authority;
 use serde_json::{Value, json};
@@ -59,6 +64,7 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
         let mut reader = reader_after(&old, 20).await;
         let info = call_stream(&nats, "INFO", &json!({})).await;
         call_stream(&nats, "DELETE", &json!({})).await;
+        // Recreating the stream from its old settings keeps the topic's id. Otherwise `connect` creates a new id.
         if keeps_id {
             assert_stops(&mut reader, "was deleted").await;
             call_stream(&nats, "CREATE", &info["config"]).await;
@@ -80,6 +86,7 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     publish(&topic, "a", 2).await;
     topic.publish(&other, [Message::new("lost")]).await.unwrap();
     call_stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
+    // Sequence 3 is purged. It is at the end of the stream in the first round, and in the middle in the second.
     for _ in ["at the end", "in the middle"] {
         assert_stops(&mut reader_after(&topic, 2).await, "accept_gap(3..=3)").await;
         publish(&topic, "b", 1).await;
@@ -146,6 +153,7 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     let undecided = TxnContext { epoch: Epoch::new(2), ..txn(2) };
     let handle = stage(&topic, &undecided, &["undecided"]).await;
     let count = fill(&topic).await;
+    // The 31 messages are "done" and the 30 of "read".
     let position = reader_after(&topic, 31 + count).await.position();
     // Only the first part of a trim runs: it frees space, and appends no snapshots.
     topic.log().reclaim(Some(position.at())).await.unwrap();
@@ -229,6 +237,7 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     let keep_from = log_end(&topic).await;
     publish(&topic, "a", 1).await;
     assert_eq!(commit(&topic, &txn(1), &cut).await, Committed::Now);
+    // Trimming the log directly skips the checks of `Topic::trim`, and so removes the transaction's first message.
     topic.log().trim(keep_from).await.unwrap();
     assert_eq!(read_all(&topic).await, ["a"], "a new reader skips the transaction that the trim has cut");
     for text in ["b", "c"] {

@@ -2,6 +2,9 @@
 //!
 //! A coordinator owns its partitions under an etcd lease. When the lease ends, the other coordinators take them over.
 //! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
+//!
+//! A *partition* is a share of the coordinators' clients. The *prober* is the test's workload. `of_subject` wraps any
+//! error or message in a `DrillError`, which ends the test.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,9 @@
 //! Faults of etcd, which stores the coordinators' state: a failed leader, a lost disk, a full database and compaction.
 //!
 //! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
+//!
+//! A *partition* is a share of the coordinators' clients. The coordinator that owns it *loads* its state from etcd when
+//! it takes over. The *prober* is the test's workload, and `wake_callers` makes its clients commit at once.
 
 use ratified_drill::DrillError;
 

@@ -5,6 +5,10 @@
 //! * `network.rs`: delayed and lost messages between coordinators, and between a coordinator and etcd.
 //! * `tokens.rs`: expired and revoked etcd authentication tokens.
 //! * `progress.rs`: the progress bar.
+//!
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. A
+//! *node* is a coordinator, and a *leader* is etcd's. The *prober* has a client in each partition, which commits in a
+//! loop. `Draw` is a seeded random number generator.
 
 mod coordinators;
 mod etcd;
@@ -182,6 +186,7 @@ mod tests {
 
     #[test]
     fn each_round_has_every_kind_with_slow_faults_less_often() {
+        // The weights add up to 40, so these are two rounds.
         let drawn: Vec<_> = FaultSchedule::new(7, &[]).take(80).collect();
         let round = counts(&drawn[..40]);
         assert_eq!(round, counts(&drawn[40..]));

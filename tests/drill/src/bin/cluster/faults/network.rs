@@ -2,6 +2,10 @@
 //!
 //! Each connection passes through a [`Cutter`], a TCP proxy that can hold back or drop traffic. The prober has a client
 //! in each partition, which commits in a loop and so provides the traffic.
+//!
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
+//! `Cutter::hold` holds back traffic, `deliver` releases it and ends the fault, and `stopped` counts the chunks that
+//! were held or dropped.
 
 use ratified::protocol::HOPS_HEADER;
 use ratified_drill::DrillError;
@@ -67,6 +71,7 @@ pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Res
 /// TLS hides which requests write, so the next response is dropped whatever it is, while all callers commit.
 fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), DrillError> {
     for _ in 0..LOST_RESPONSES {
+        // Cut the connection as soon as etcd has sent one more byte.
         node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, 1));
         prober.wait_for_commits()?;
     }

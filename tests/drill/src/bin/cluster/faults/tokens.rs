@@ -1,4 +1,7 @@
 //! Faults that invalidate the coordinators' etcd authentication tokens, and then force a failover.
+//!
+//! `Cutter` is the TCP proxy on each link to etcd. The *prober* is the test's workload: clients that commit in a loop
+//! on all coordinators, and measure the latency.
 
 use ratified_drill::DrillError;
 use ratified_servers::{Cutter, Etcd};
@@ -14,7 +17,7 @@ pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), Drill
     cluster.nodes.etcd_links().for_each(Cutter::reopen);
     prober.wait_for_commits()?;
     cluster.nodes.wait_until_converged()?;
-    // The outage has a fixed length; only the failover after it is measured.
+    // Discard the latencies so far. The outage has a fixed length, so only the failover after it is measured.
     prober.take_max_latency();
     coordinators::kill(cluster, prober)
 }

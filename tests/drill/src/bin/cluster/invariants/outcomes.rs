@@ -2,6 +2,8 @@
 //!
 //! The SDK sends a request to the partition's owner. This check uses plain HTTP and takes the coordinators in turn, so
 //! most of its requests are forwarded to the owner by another coordinator.
+//!
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
 
 use std::{
     io,

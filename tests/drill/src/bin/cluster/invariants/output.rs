@@ -1,4 +1,6 @@
 //! Compares a job's output with the numbers that it has read.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing.
 
 use ratified_drill::RowCounts;
 
@@ -46,6 +48,7 @@ mod tests {
 
     #[test]
     fn missing_numbers_count_as_lost_and_extra_ones_as_duplicated() {
+        // Returns `(records, lost, duplicated)` for a job that has read the numbers below `end`.
         let found = |end, published| {
             let OutputCounts { records, lost, duplicated, .. } = compare_output(0..end, published);
             (records, lost, duplicated)

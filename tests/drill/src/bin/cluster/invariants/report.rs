@@ -1,5 +1,9 @@
 //! The report at the end of the cluster test: the commit latencies for each kind of fault, and the results of the
 //! checks. The "callers" in it are the prober's clients, one in each partition.
+//!
+//! The *prober* commits empty transactions in a loop, and a *partition* is a share of the coordinators' clients. A
+//! commit is *contradicted* if a coordinator later reports another state for it. The *jobs* are a second workload,
+//! whose output is checked for lost and duplicated records.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 

@@ -2,6 +2,11 @@
 //!
 //! The coordinators divide the partitions among them, and each partition has one owner. The cluster has converged when
 //! all coordinators are members, each partition has an owner, and all coordinators report the same state.
+//!
+//! A *partition* is a share of the coordinators' clients. Its *load count* (`loads`) is the number of times that a
+//! coordinator has taken it over and loaded its state. A *view* is one coordinator's report of the members and owners.
+//! `Draw` is a seeded random number generator. `of_subject` wraps any error or message in a `DrillError`, which ends
+//! the test.
 
 use std::{
     collections::BTreeSet,

@@ -2,6 +2,9 @@
 //!
 //! The job runs inside the test's process and is never killed. It rejects one number in a hundred, which becomes a dead
 //! letter. At the end, each number that it has read must be in its output or in its dead letters, exactly once.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `of_subject` wraps
+//! any error or message in a `DrillError`, which ends the test.
 
 use std::{
     path::{Path, PathBuf},
@@ -99,6 +102,7 @@ impl CountingJob {
             .map_err(|_| of_subject(format!("a job did not end within {} s", timeout.as_secs())))?;
         let job_result = joined.map_err(of_subject)?;
         let summary = job_result.map_err(of_subject)?;
+        // The source's final position is the first number that the job has not read.
         let end =
             summary.last_attempt::<u64>().ok_or_else(|| of_subject("a job was stopped while it opened"))?.position;
         let read = |name| {

@@ -2,6 +2,10 @@
 //!
 //! [`NodeArgs`] runs inside that process. [`Node`] is the parent's side: it sends signals to the process, sets its
 //! clock, and owns the TCP proxies ([`Cutter`]) through which all of its connections pass.
+//!
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
+//! `Launcher` starts and signals the process, and `FakeClock` shifts the time that it sees. `of_subject` wraps any
+//! error or message in a `DrillError`, which ends the test.
 
 use std::{
     error::Error,

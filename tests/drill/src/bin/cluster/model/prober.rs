@@ -6,6 +6,9 @@
 //!
 //! Wake-ups are numbered. A caller publishes the number that it saw before its last committed transaction began, so
 //! the test can wait for a commit that began after a fault.
+//!
+//! A *partition* is a share of the coordinators' clients, and has one coordinator as its owner. `of_subject` wraps any
+//! error or message in a `DrillError`, which ends the test.
 
 use std::{
     sync::{
@@ -193,6 +196,7 @@ async fn probe(name: &str, mut context: CallerContext, progress: Arc<CallerProgr
 
 /// Registers the client with the coordinator. Returns its epoch, the fencing token that its requests carry.
 async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<Epoch, ApiError> {
+    // The incarnation is a random id of this attempt to open, by which the coordinator recognises a retry.
     let incarnation = Incarnation::new(Uuid::new_v4());
     let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
     Ok(api.open(client, &request).await?.epoch)

@@ -1,4 +1,7 @@
 //! Adds malformed lines to an earthquake catalogue, so that the test also covers the job's dead letters.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `Draw` is a seeded
+//! random number generator.
 
 use ratified_drill::Draw;
 
@@ -27,6 +30,7 @@ pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
 /// Derives a malformed line from a valid one. `kind` selects one of seven defects that real files have.
 fn corrupt_line(line: &[u8], kind: u64) -> Vec<u8> {
     let text = String::from_utf8_lossy(line);
+    // The first six columns are `time_ms,id,mag,magType,lon,lat`. The rest stays in one piece.
     let mut fields: Vec<&str> = text.splitn(7, ',').collect();
     let mut set = |index: usize, value: &'static str| {
         if let Some(field) = fields.get_mut(index) {

@@ -1,4 +1,10 @@
 //! Kills of the job and its coordinator. `malformed_input.rs` adds lines that must become dead letters.
+//!
+//! A *kill point* is a named step of a commit, at which the test holds the process and then injects a kill. In order,
+//! the standard points are: transaction begun, records staged in the sink (`PRE_COMMITTED`), transaction prepared at
+//! the coordinator, commit recorded there (`DECIDED`), commit applied to the sink, and commit acknowledged to the
+//! coordinator (`ACKED`). A *dead letter* is a rejected record, which the job stores with its reason instead of
+//! failing.
 
 pub(crate) mod malformed_input;
 

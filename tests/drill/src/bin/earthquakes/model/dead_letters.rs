@@ -1,4 +1,7 @@
 //! Turns the catalogue's malformed lines into dead letters, which the job commits to a second sink.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The *catalogue* is
+//! the input: a CSV file of earthquakes.
 
 use std::path::Path;
 

@@ -1,4 +1,8 @@
 //! The `earthquakes` job in a child process. The example is unmodified: the test only wraps its sinks.
+//!
+//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
+//! hold it at a *kill point*, a named step of a commit, and kill it there. A *dead letter* is a rejected record, which
+//! the job stores with its reason instead of failing.
 
 pub(crate) mod dead_letters;
 

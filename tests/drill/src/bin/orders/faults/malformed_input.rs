@@ -2,6 +2,10 @@
 //!
 //! The job itself rejects the malformed rows. PostgreSQL rejects the well-formed baskets with an impossible week, which
 //! then become dead letters. A basket is a run of rows with the same `basket_id`.
+//!
+//! The columns that this file uses are 0 (household), 2 (basket id), 3 (product), 4 (quantity), 5 (sales amount), 9
+//! (week) and 10 (timestamp). A *dead letter* is a rejected record, which the job stores with its reason instead of
+//! failing. `Draw` is a seeded random number generator.
 
 use std::collections::BTreeSet;
 

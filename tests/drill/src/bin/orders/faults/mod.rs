@@ -1,6 +1,12 @@
 //! Kills of the job, its coordinator and both servers, also between the steps of the two sinks.
 //!
 //! `malformed_input.rs` adds rows that the job must reject.
+//!
+//! The job commits to PostgreSQL and to an object store (SeaweedFS or a directory) in one transaction. A *kill point*
+//! is a named step of a commit, at which the test holds the process and then injects a kill. In order, the standard
+//! points are: transaction begun, records staged in the sink (`PRE_COMMITTED`), transaction prepared at the
+//! coordinator, commit recorded there (`DECIDED`), commit applied to the sink, and commit acknowledged to the
+//! coordinator (`ACKED`).
 
 pub(crate) mod malformed_input;
 
@@ -47,6 +53,7 @@ pub(crate) fn kill_targets(has_seaweedfs: bool) -> KillTargets {
 
 /// Returns the PostgreSQL sink's `on_step` hook, which adds the two kill points between the sinks.
 pub(crate) fn postgres_step_hook(job: &InstrumentedJob) -> impl Fn(PostgresStep) + Send + Sync + use<> {
+    // `pass_named` reports that the job has reached a kill point, and blocks if the test has chosen that one.
     let control = job.control.clone();
     move |step| match step {
         PostgresStep::Prepared => control.pass_named(HALF_STAGED),

@@ -2,6 +2,9 @@
 //!
 //! PostgreSQL must have each shopping basket and each rejected row exactly once. The object store must have each item
 //! exactly once. In both, each basket's amounts must equal the expected sums.
+//!
+//! A *pass* is one run of the job through its whole input. An *item* is one input row, and a *basket* is the items of
+//! one purchase. `Tables` reads PostgreSQL. `Lake` reads the object store, which is called "the store" here.
 
 use std::{collections::HashMap, hash::Hash};
 

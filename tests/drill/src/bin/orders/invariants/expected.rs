@@ -1,5 +1,8 @@
 //! Computes the expected output from the input file. It uses none of the job's code for CSV, amounts or shopping
 //! baskets, so that a bug there cannot hide itself.
+//!
+//! Each row is one purchased item, and a *basket* is the items of one purchase. Column 2, counted from 0, is the
+//! basket's id, and columns 5 to 8 are the four amounts.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -2,6 +2,9 @@
 //!
 //! * `expected.rs`: computes the expected output of a pass, without the job's code.
 //! * `comparison.rs`: reads both destinations, and counts lost, duplicated and wrong rows.
+//!
+//! The destinations are PostgreSQL, which has the sums of each shopping basket and the rejected rows, and an object
+//! store ("the store"), which has the baskets' items.
 
 mod comparison;
 mod expected;

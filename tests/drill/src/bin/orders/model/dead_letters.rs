@@ -2,6 +2,9 @@
 //!
 //! Malformed rows are not dead letters. The source delivers them in one `Unit` with their basket, and the job writes
 //! them to the table of rejects as ordinary output.
+//!
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. A `Unit` is one
+//! record of the source.
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};

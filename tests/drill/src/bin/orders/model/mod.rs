@@ -1,4 +1,8 @@
 //! The `orders` job in a child process. The example is unmodified: the test only wraps its sinks.
+//!
+//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
+//! hold it at a *kill point*, a named step of a commit, and kill it there. The job writes the sums of each shopping
+//! basket to PostgreSQL (`Tables`), and its items to an object store (`Lake`).
 
 mod dead_letters;
 
