@@ -1,7 +1,10 @@
-//! Names and module paths of earlier releases.
+//! Deprecated aliases, which keep code that was written for earlier releases compiling.
 //!
-//! Each item only forwards to its replacement, which has the documentation. The old paths are hidden from the
-//! documentation unless `--cfg released_paths` is set, as it is by the check that every released path still exists.
+//! Each alias only calls or re-exports its replacement. See the replacement for documentation.
+//!
+//! The alias module `moving` is hidden from rustdoc, so that users find only `migration`. The API compatibility check
+//! must see it, to verify that no released path was removed. That check builds with `--cfg released_paths`, which
+//! makes the module visible.
 
 use std::sync::Arc;
 

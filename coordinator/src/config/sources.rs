@@ -162,13 +162,22 @@ fn apply_file(config: &mut Config, path: &std::path::Path, text: &str) -> Result
 /// The parser's own message quotes the offending line. If that line may hold a password, only its number is given.
 fn syntax_error(error: &toml::de::Error, text: &str) -> String {
     let message = error.to_string();
-    let may_reveal_password = message.contains("postgres") || keys::redact_password(&message) != message;
-    if !may_reveal_password {
+    if !may_contain_password(&message) {
         return message.trim_end().to_owned();
     }
     let text_before_error = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let line_number = text_before_error.matches('\n').count() + 1;
     format!("TOML parse error at line {line_number}: {}", error.message())
+}
+
+/// Returns whether a parser message, which quotes a line of the file, may contain a password.
+fn may_contain_password(message: &str) -> bool {
+    // Redaction changes only text that has the form `user:password@host` or `password=...`.
+    let has_recognizable_password = keys::redact_password(message) != message;
+    // A malformed line can hold a password in neither form, such as `postgres_url = "postgres://user:secret`. So any
+    // line with a `postgres_*` key or a PostgreSQL URL counts too.
+    let mentions_postgres = message.contains("postgres");
+    has_recognizable_password || mentions_postgres
 }
 
 fn unknown_key_error(origin: Origin, name: &str) -> ConfigError {

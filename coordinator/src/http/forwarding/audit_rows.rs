@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use ratified_cluster::{Partition, routing::merge_by_rank};
-use ratified_protocol::{AuditItem, WallTime};
+use ratified_protocol::{AuditItem, ParticipantName, WallTime};
 
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.
 const MAX_COPY_DISTANCE_MS: u64 = 60_000;
@@ -55,76 +55,121 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
     // out. Partitions can record actions in different orders: say one has A then B, and another B then A. A page with
     // only A cannot reach the second copy of A, which would appear later as a row of its own. A would be *split*. So
     // pick the longest page that splits no action. If there is none, take the longest and accept the split.
-    let max_count = actions.copies.len();
-    let count = (1..=max_count).rev().find(|count| !actions.is_split_at(*count)).unwrap_or(max_count);
-    let mut page = actions.to_page(count);
+    let max_rows = actions.list.len();
+    let row_count = (1..=max_rows).rev().find(|rows| actions.can_end_page_after(*rows)).unwrap_or(max_rows);
+    let mut page = actions.to_page(row_count);
     if direction == Direction::Backward {
         page.rows.reverse();
     }
     page
 }
 
-/// Records grouped by the operator action that they belong to.
+/// One operator action, which becomes one row.
+struct Action<'a> {
+    /// The action's records in reading order, at most one from each partition.
+    copies: Vec<&'a AuditItem>,
+}
+
+/// A record, and the action that it belongs to.
+struct GroupedRecord<'a> {
+    record: &'a AuditItem,
+    /// The action's position in [`Actions::list`]. `None` if the list was full, so the action is left to a later page.
+    action_index: Option<usize>,
+}
+
+impl GroupedRecord<'_> {
+    /// Returns the record's row on a page of the first `row_count` actions, or `None` if it is beyond that page.
+    fn row_on_page(&self, row_count: usize) -> Option<usize> {
+        self.action_index.filter(|index| *index < row_count)
+    }
+}
+
+/// The operator actions that may appear on a page.
+#[derive(Default)]
 struct Actions<'a> {
-    /// The records of each action, in reading order.
-    copies: Vec<Vec<&'a AuditItem>>,
-    /// Each partition's records in reading order, with the index of their action.
-    by_partition: BTreeMap<u16, Vec<(usize, &'a AuditItem)>>,
+    /// The actions, in the reading order of their first records.
+    list: Vec<Action<'a>>,
+    /// The positions in `list` of the actions on each participant.
+    indexes_by_participant: BTreeMap<&'a ParticipantName, Vec<usize>>,
+    /// All records of each partition, in reading order.
+    records_by_partition: BTreeMap<u16, Vec<GroupedRecord<'a>>>,
 }
 
 impl<'a> Actions<'a> {
-    /// Groups `records` into the first `limit` actions. Records of later actions get the index `limit`.
-    fn group(records: &'a [AuditItem], limit: usize) -> Self {
-        let mut actions = Self { copies: Vec::new(), by_partition: BTreeMap::new() };
-        let mut by_participant: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    /// Groups `records` by action, and lists the first `max_actions` actions.
+    fn group(records: &'a [AuditItem], max_actions: usize) -> Self {
+        let mut actions = Self::default();
         for record in records {
-            // Only an action on a participant has copies, and they all name that participant.
-            let candidates = record.subject.participant.as_ref().map(|name| by_participant.entry(name).or_default());
-            let matches = |index: &usize| actions.copies.get(*index).is_some_and(|copies| is_copy(record, copies));
-            let existing = candidates.as_ref().and_then(|candidates| candidates.iter().copied().find(matches));
-            // A record that is no copy of a known action starts a new one, unless there are already `limit` actions.
-            let index = existing.unwrap_or(actions.copies.len());
-            if let Some(copies) = actions.copies.get_mut(index) {
-                copies.push(record);
-            } else if index < limit {
-                actions.copies.push(vec![record]);
-                if let Some(candidates) = candidates {
-                    candidates.push(index);
-                }
+            let mut action_index = actions.add_to_existing_action(record);
+            if action_index.is_none() && actions.list.len() < max_actions {
+                action_index = Some(actions.start_action(record));
             }
-            actions.by_partition.entry(record.partition.unwrap_or_default()).or_default().push((index, record));
+            let partition = record.partition.unwrap_or_default();
+            actions.records_by_partition.entry(partition).or_default().push(GroupedRecord { record, action_index });
         }
         actions
+    }
+
+    /// If `record` is a copy of a listed action, adds it to that action and returns the action's index.
+    fn add_to_existing_action(&mut self, record: &'a AuditItem) -> Option<usize> {
+        // Only an action on a participant has copies, and they all name that participant.
+        let participant = record.subject.participant.as_ref()?;
+        for &index in self.indexes_by_participant.get(participant)? {
+            let action = self.list.get_mut(index)?;
+            if is_copy(record, &action.copies) {
+                action.copies.push(record);
+                return Some(index);
+            }
+        }
+        None
+    }
+
+    /// Lists a new action whose first copy is `record`, and returns its index.
+    fn start_action(&mut self, record: &'a AuditItem) -> usize {
+        let index = self.list.len();
+        self.list.push(Action { copies: vec![record] });
+        if let Some(participant) = &record.subject.participant {
+            self.indexes_by_participant.entry(participant).or_default().push(index);
+        }
+        index
     }
 
     /// Drops the first action that may still be reaching partitions, and all after it. The next read returns them.
     fn drop_unsettled(&mut self, partition_count: usize, now: WallTime) {
         let is_recent =
             |copy: &&AuditItem| copy.subject.participant.is_some() && distance_ms(copy.time, now) < SETTLE_MS;
-        let is_unsettled = |copies: &Vec<&AuditItem>| copies.len() < partition_count && copies.iter().any(is_recent);
-        if let Some(first) = self.copies.iter().position(is_unsettled) {
-            self.copies.truncate(first);
+        let is_unsettled =
+            |action: &Action<'_>| action.copies.len() < partition_count && action.copies.iter().any(is_recent);
+        if let Some(first) = self.list.iter().position(is_unsettled) {
+            self.list.truncate(first);
         }
     }
 
-    /// Returns whether some partition has a record of the first `count` actions after a record of a later action.
-    fn is_split_at(&self, count: usize) -> bool {
-        // The key is `false` for a record on the page and `true` for one beyond it. Sorted keys mean that all records
-        // on the page come first.
-        self.by_partition.values().any(|records| !records.is_sorted_by_key(|(index, _)| *index >= count))
+    /// Returns whether a page of the first `row_count` actions reaches every copy of those actions.
+    fn can_end_page_after(&self, row_count: usize) -> bool {
+        let is_on_page = |grouped: &&GroupedRecord<'_>| grouped.row_on_page(row_count).is_some();
+        for records in self.records_by_partition.values() {
+            // The page stops reading a partition at the first record that belongs to a later page.
+            let mut unread = records.iter().skip_while(is_on_page);
+            if unread.any(|grouped| is_on_page(&grouped)) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// Builds the rows of the first `count` actions. Each partition is read up to its first record of a later action.
-    fn to_page(&self, count: usize) -> Page {
+    /// Builds a page of the first `row_count` actions. Each partition is read up to its first record of a later action.
+    fn to_page(&self, row_count: usize) -> Page {
         let mut rows = BTreeMap::new();
         let mut unread = BTreeMap::new();
-        for (&partition, records) in &self.by_partition {
-            for &(index, record) in records {
-                if index >= count {
+        for (&partition, records) in &self.records_by_partition {
+            for grouped in records {
+                let record = grouped.record;
+                let Some(row_index) = grouped.row_on_page(row_count) else {
                     unread.insert(partition, record.number);
                     break;
-                }
-                rows.entry(index).and_modify(|row| merge_into_row(row, record)).or_insert_with(|| record.clone());
+                };
+                rows.entry(row_index).and_modify(|row| merge_into_row(row, record)).or_insert_with(|| record.clone());
             }
         }
         Page { rows: rows.into_values().collect(), unread }
@@ -150,8 +195,9 @@ fn is_copy(record: &AuditItem, copies: &[&AuditItem]) -> bool {
 fn merge_into_row(row: &mut AuditItem, copy: &AuditItem) {
     row.affected += copy.affected;
     row.time = row.time.min(copy.time);
-    // Without the `peers` setting, a forwarded copy has the forwarding coordinator's address. The caller's own address
-    // cannot be identified, so the row lists all of them.
+    // Copies can differ in the operator's address. A forwarded copy has the forwarding coordinator's address, unless
+    // the `peers` setting trusts that coordinator to pass on the operator's. Nothing marks which address is the
+    // operator's, so the row lists all of them.
     if let Some(address) = &copy.by.address {
         let addresses = row.by.address.get_or_insert_with(|| address.clone());
         if !addresses.split(", ").any(|known| known == address) {

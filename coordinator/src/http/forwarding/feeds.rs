@@ -38,7 +38,7 @@ use crate::http::{
     handlers::{monitoring::EventsQuery, submit::PartitionRequest},
 };
 
-/// The longest wait of one round. Other partitions may get items meanwhile.
+/// The longest time that one round asks a partition to wait for items. A longer poll takes several rounds.
 const MAX_ROUND_WAIT: Duration = Duration::from_secs(1);
 /// How long the other partitions may still respond once one has returned items. A later response is discarded, which
 /// loses nothing: that partition's cursor does not advance, so the first round of the caller's next poll requests the

@@ -81,9 +81,7 @@ pub(super) async fn send_to_owner(
         // last attempt.
         let poll_count = observation.as_ref().map_or(0, |observation| observation.poll_count);
         let is_late = Instant::now() >= deadline;
-        // An arm returns from the function if the request was executed. Otherwise it yields `Some` error response to
-        // give up, or `None` to try again.
-        let rejection = match (router.next(&location, poll_count, is_late), route, observation) {
+        match (router.next(&location, poll_count, is_late), route, observation) {
             (RoutingStep::Serve, PartitionRoute::Serving(serving), _) => {
                 let retry = routed.clone_for_retry();
                 if let Some(response) = execute_locally(frontend, &serving, routed).await {
@@ -94,28 +92,33 @@ pub(super) async fn send_to_owner(
                     Some(retry) => routed = retry,
                     None => return Ok(routing_error(RoutingError::Loading)),
                 }
-                wait_for_change(frontend, deadline, &mut changes).await
-            }
-            (RoutingStep::Forward(owner), _, Some(observation)) => {
-                match forward(frontend, &routed.forwarded, partition, &owner, &observation, changes.clone()).await {
-                    Ok(response) => return Ok(response),
-                    Err(failure) => router
-                        .on_forward_failure(failure)
-                        .map(|error| routing_error_with_cause(frontend, error, &location)),
+                if let Err(outage) = wait_for_change(frontend, deadline, &mut changes).await {
+                    return Ok(error_response(&outage));
                 }
             }
-            (RoutingStep::Refuse(error), ..) => Some(routing_error_with_cause(frontend, error, &location)),
+            (RoutingStep::Forward(owner), _, Some(observation)) => {
+                let result =
+                    forward(frontend, &routed.forwarded, partition, &owner, &observation, changes.clone()).await;
+                let failure = match result {
+                    Ok(response) => return Ok(response),
+                    Err(failure) => failure,
+                };
+                // The router returns an error to give up. Otherwise the loop tries again.
+                if let Some(error) = router.on_forward_failure(failure) {
+                    return Ok(routing_error_with_cause(frontend, error, &location));
+                }
+            }
+            (RoutingStep::Refuse(error), ..) => return Ok(routing_error_with_cause(frontend, error, &location)),
             // `RoutingStep::Wait`. The metric counts each request once.
             _ => {
                 if !has_waited && let Some(metrics) = metrics {
                     metrics.record_wait_for_owner();
                 }
                 has_waited = true;
-                wait_for_change(frontend, deadline, &mut changes).await
+                if let Err(outage) = wait_for_change(frontend, deadline, &mut changes).await {
+                    return Ok(error_response(&outage));
+                }
             }
-        };
-        if let Some(rejection) = rejection {
-            return Ok(rejection);
         }
     }
 }
@@ -125,18 +128,19 @@ pub(super) fn observed_location(observation: Option<&ClusterObservation>, partit
     observation.map_or(PartitionLocation::Nowhere, |observation| observation.view.locate(partition, observation.node))
 }
 
-/// Waits for a new observation, a change of a local partition, or the deadline, and then returns `None`.
+/// Waits for a new observation, a change of a local partition, or the deadline.
 ///
-/// Returns an error response instead if this node loses contact with etcd. Another coordinator may know the owner.
+/// # Errors
+/// This node has lost contact with etcd. The caller should then try another coordinator, which may know the owner.
 async fn wait_for_change(
     frontend: &Frontend,
     deadline: Instant,
     changes: &mut watch::Receiver<Option<ClusterObservation>>,
-) -> Option<Response> {
+) -> Result<(), Problem> {
     tokio::select! {
         biased;
-        _ = timeout_at(deadline, changes.changed()) => None,
-        () = frontend.partition_table().wait_for_lost_contact() => Some(error_response(&outage_problem(frontend))),
+        _ = timeout_at(deadline, changes.changed()) => Ok(()),
+        () = frontend.partition_table().wait_for_lost_contact() => Err(outage_problem(frontend)),
     }
 }
 
@@ -219,9 +223,11 @@ fn routing_error_with_cause(frontend: &Frontend, error: RoutingError, location: 
         PartitionLocation::There(owner) => frontend.peer_client().and_then(|client| client.last_failure(&owner.url)),
         _ => None,
     };
+    let Some(cause) = frontend.partition_table().outage().or(owner_failure) else { return routing_error(error) };
     // `NotOwner` goes to the forwarding coordinator, which needs the header from `routing_error` and no cause.
-    let cause = frontend.partition_table().outage().or(owner_failure).filter(|_| error != RoutingError::NotOwner);
-    let Some(cause) = cause else { return routing_error(error) };
+    if error == RoutingError::NotOwner {
+        return routing_error(error);
+    }
     let mut problem = error.problem();
     problem.detail = format!("{}. Cause: {cause}", problem.detail);
     error_response(&problem)

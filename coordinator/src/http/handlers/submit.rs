@@ -91,14 +91,20 @@ pub(crate) async fn execute(
     request: PartitionRequest,
     queue_bytes: usize,
 ) -> Result<Response, Problem> {
-    // `admit` is `check` with one exception: if this store was restored from a backup of the one that the caller knows,
-    // an `open` request passes, so that the job can resume once an operator allows it.
+    // Both `history.check` and `history.admit` fail if this is not the store that the caller knows. `admit` makes one
+    // exception: if this store was restored from a backup of that one, it lets a request to open a client pass. The
+    // client can then resume once an operator allows it.
     let request = match (request, known_store) {
         (request, None) => request,
         (PartitionRequest::StateMachine(request), Some(known)) => {
-            PartitionRequest::StateMachine(confirm_mismatch(partition, partition.history.admit(&known, request)).await?)
+            let store_check = partition.history.admit(&known, request);
+            PartitionRequest::StateMachine(confirm_mismatch(partition, store_check).await?)
         }
-        (view, Some(known)) => confirm_mismatch(partition, partition.history.check(&known).map(|()| view)).await?,
+        (monitoring_request, Some(known)) => {
+            let store_check = partition.history.check(&known);
+            confirm_mismatch(partition, store_check).await?;
+            monitoring_request
+        }
     };
     match request {
         PartitionRequest::StateMachine(request) => to_response(submit(partition, sender, request, queue_bytes).await?),
@@ -121,8 +127,8 @@ async fn confirm_mismatch<T>(partition: &ServingPartition, store_check: Result<T
 
 /// Succeeds if this process still owned the store at some time after the call began.
 ///
-/// It submits a minimal list request. The writer checks its ownership before it releases any response that is not a
-/// final outcome.
+/// It submits a minimal list request and discards the list. The writer checks that it still owns the store before it
+/// responds to such a request, so any response is proof. (Only a transaction's final outcome is returned unchecked.)
 async fn confirm_ownership(partition: &ServingPartition) -> Result<(), Problem> {
     let page = Page { size: Some(1), ..Page::default() };
     let request = Request::Txns { filter: TxnFilter::default(), visible: NameSet::all(), page };

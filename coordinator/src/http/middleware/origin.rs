@@ -65,12 +65,13 @@ pub(crate) fn check(
 
 /// Returns whether our own page sent the request through a reverse proxy that rewrote `Host`.
 fn is_own_page_behind_proxy(origin: &str, headers: &HeaderMap, is_server_name: &dyn Fn(&ServerName) -> bool) -> bool {
-    // Browsers send this header only over HTTPS or to loopback, where DNS rebinding does not work.
+    // Browsers send `Sec-Fetch-Site` only over HTTPS or to loopback, where DNS rebinding does not work.
     if let Some(site) = headers.get(SEC_FETCH_SITE) {
         return site == "same-origin";
     }
-    // Another origin cannot add a header without a CORS preflight, which is never granted. Checking the page's name
-    // rules out DNS rebinding.
+    // Without it, rely on `X-Requested-With`, which the dashboard sets. A page of another origin cannot add that header
+    // without a CORS preflight, which is never granted. A page that uses DNS rebinding needs no preflight, so the
+    // page's host must be an allowed one too.
     let page = origin.split_once("://").and_then(|(_, rest)| parse_authority(rest));
     headers.contains_key(REQUESTED_WITH) && page.is_some_and(|page| page.host.is_allowed(is_server_name))
 }
@@ -124,6 +125,7 @@ fn check_host(
         return Err(invalid("request URI", "must be a path, not an absolute URL"));
     }
     let host = single_header(headers, &header::HOST)?.ok_or_else(|| invalid("Host", "missing"))?;
+    // The value is not needed here. This only rejects a request with two credentials.
     single_header(headers, &header::AUTHORIZATION)?;
     parse_allowed_host(host, is_server_name)
 }

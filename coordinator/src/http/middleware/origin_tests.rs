@@ -4,7 +4,7 @@ use super::*;
 
 const SERVER_NAMES: [&str; 2] = ["ratifyd.example", "r2"];
 
-/// Checks a request whose headers are given as `Name: value`. Returns the error code, or `taken` if it is accepted.
+/// Checks a request whose headers are given as `Name: value`. Returns the error code, or `accepted` if there is none.
 fn check_result(uri: &str, headers: &[&str]) -> &'static str {
     let names: Vec<ServerName> = SERVER_NAMES.iter().map(|name| name.parse().unwrap()).collect();
     let mut map = HeaderMap::new();
@@ -13,7 +13,7 @@ fn check_result(uri: &str, headers: &[&str]) -> &'static str {
         map.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap());
     }
     match check(&uri.parse().unwrap(), &map, &|name| names.contains(name)) {
-        Ok(()) => "taken",
+        Ok(()) => "accepted",
         Err(problem) => problem.code.known().unwrap().as_str(),
     }
 }
@@ -34,7 +34,7 @@ fn host_must_be_an_address_localhost_or_a_configured_name() {
         "RATIFYD.example.:443",
         "r2:7117",
     ] {
-        assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "taken", "{host}");
+        assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "accepted", "{host}");
     }
     for host in [
         "evil.example",
@@ -73,12 +73,12 @@ fn host_must_be_an_address_localhost_or_a_configured_name() {
 #[test]
 fn origin_must_match_host() {
     for (host, origin, expected) in [
-        ("127.0.0.1:7117", "http://127.0.0.1:7117", "taken"),
-        ("LOCALHOST:7117", "http://localhost:7117", "taken"),
-        ("[::1]:7117", "http://[::1]:7117", "taken"),
-        ("ratifyd.example", "https://ratifyd.example", "taken"),
-        ("ratifyd.example:443", "https://ratifyd.example", "taken"),
-        ("ratifyd.example", "http://ratifyd.example:80", "taken"),
+        ("127.0.0.1:7117", "http://127.0.0.1:7117", "accepted"),
+        ("LOCALHOST:7117", "http://localhost:7117", "accepted"),
+        ("[::1]:7117", "http://[::1]:7117", "accepted"),
+        ("ratifyd.example", "https://ratifyd.example", "accepted"),
+        ("ratifyd.example:443", "https://ratifyd.example", "accepted"),
+        ("ratifyd.example", "http://ratifyd.example:80", "accepted"),
         ("127.0.0.1:7117", "null", "CROSS_ORIGIN"),
         ("127.0.0.1:7117", "", "CROSS_ORIGIN"),
         ("127.0.0.1:7117", "http://evil.example", "CROSS_ORIGIN"),
@@ -101,8 +101,8 @@ fn origin_must_match_host() {
 #[test]
 fn sec_fetch_site_must_be_same_origin_or_none() {
     for (site, expected) in [
-        ("same-origin", "taken"),
-        ("none", "taken"),
+        ("same-origin", "accepted"),
+        ("none", "accepted"),
         ("same-site", "CROSS_ORIGIN"),
         ("cross-site", "CROSS_ORIGIN"),
         ("", "CROSS_ORIGIN"),
@@ -118,7 +118,7 @@ fn ambiguous_requests_are_rejected() {
     assert_eq!(check_result("/v1", &["Host: localhost", "Host: localhost"]), "INVALID_ARGUMENT");
     assert_eq!(check_result("http://localhost/v1", &["Host: localhost"]), "INVALID_ARGUMENT");
     assert_eq!(check_result("localhost:80", &["Host: localhost"]), "INVALID_ARGUMENT");
-    assert_eq!(check_result("/v1", &["Host: localhost", "Authorization: Bearer a"]), "taken");
+    assert_eq!(check_result("/v1", &["Host: localhost", "Authorization: Bearer a"]), "accepted");
     let repeated = ["Host: localhost", "Authorization: Bearer a", "Authorization: Bearer a"];
     assert_eq!(check_result("/v1", &repeated), "INVALID_ARGUMENT");
 }
@@ -127,10 +127,10 @@ fn ambiguous_requests_are_rejected() {
 fn behind_a_proxy_that_rewrites_host_only_our_own_page_is_accepted() {
     let dashboard_header = "X-Requested-With: ratified-dashboard";
     for (origin, extra_header, expected) in [
-        ("https://proxy.example", "Sec-Fetch-Site: same-origin", "taken"),
+        ("https://proxy.example", "Sec-Fetch-Site: same-origin", "accepted"),
         ("https://ratifyd.example", "Sec-Fetch-Site: same-site", "CROSS_ORIGIN"),
-        ("http://ratifyd.example:8080", dashboard_header, "taken"),
-        ("http://10.0.0.9", dashboard_header, "taken"),
+        ("http://ratifyd.example:8080", dashboard_header, "accepted"),
+        ("http://10.0.0.9", dashboard_header, "accepted"),
         ("http://ratifyd.example:8080", "Access-Control-Request-Headers: x-requested-with", "CROSS_ORIGIN"),
         ("http://rebound.example", dashboard_header, "CROSS_ORIGIN"),
         ("null", dashboard_header, "CROSS_ORIGIN"),

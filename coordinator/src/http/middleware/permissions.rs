@@ -43,11 +43,12 @@ pub(crate) enum RequiredPermission {
     Write,
     /// `write` on the client, and permission to enlist the participant.
     Enlist,
-    /// `apply` on the participant or group in the path.
+    /// `apply` on the participant or group in the path: acknowledging an outcome, or fetching the group's polls.
     Apply,
     /// `apply` on the group in the body, which [`check_body`] checks.
     ApplyAsNamedInBody,
-    /// Permission to fetch the decisions that the participant must apply.
+    /// Either `apply` or `operate` on the participant: reading the commit and abort decisions that it must apply.
+    /// This is wider than `Apply`, because an operator may read decisions but may not acknowledge them.
     Decisions,
     /// `operate` on the client.
     OperateClient,
@@ -201,6 +202,7 @@ pub(crate) fn check_params(
         (RequiredPermission::Read, ..) => return Err(MissingPermission::any(Permission::Read)),
         (RequiredPermission::Write, ..) => return Err(MissingPermission::any(Permission::Write)),
         (RequiredPermission::Enlist, ..) => return Err(MissingPermission::any(Permission::Enlist)),
+        // There is no `decisions` permission: a rejected `Decisions` request always reports `apply` as missing.
         (RequiredPermission::Apply | RequiredPermission::Decisions, ..) => {
             return Err(MissingPermission::any(Permission::Apply));
         }
