@@ -117,12 +117,14 @@ impl<T> ClientMap<T> {
 
     /// Inserts a value, and returns the value that it replaces.
     pub(crate) fn insert(&mut self, name: ClientName, value: T) -> Option<Box<T>> {
-        let unused_index = self.free_indexes.last().copied().unwrap_or(self.values.len());
-        let index = *self.indexes.entry(name).or_insert(unused_index);
-        let is_new_name = index == unused_index;
-        if is_new_name {
-            self.free_indexes.pop();
-        }
+        let index = match self.indexes.entry(name) {
+            btree_map::Entry::Occupied(existing) => *existing.get(),
+            btree_map::Entry::Vacant(vacant) => {
+                // A new name reuses the index of a removed value, or else extends `values`.
+                let unused_index = self.free_indexes.pop().unwrap_or(self.values.len());
+                *vacant.insert(unused_index)
+            }
+        };
         if index == self.values.len() {
             self.values.push(None);
         }

@@ -184,11 +184,8 @@ impl LoadHistory {
             return Ok(());
         }
 
-        // The request is rejected. The rest only chooses the message. The history is sorted by number and then by
-        // nonce, so a search from the smallest nonce finds any load that has the caller's number.
-        let smallest_nonce = LoadNonce::new(Uuid::nil());
-        let next_load = self.remembered.range((known_number, smallest_nonce)..).next();
-        let has_other_nonce = next_load.is_some_and(|(number, _)| *number == known_number);
+        // The request is rejected. The rest only chooses the message.
+        let has_other_nonce = self.remembered.iter().any(|(number, _)| *number == known_number);
         if has_other_nonce {
             store_changed("a diverged copy of the store")
         } else if known_number > self.loads {

@@ -72,7 +72,8 @@ impl Restoration {
         }
         stores.push(from.clone());
         let mut used_through = TxnId::last_of(now.as_unix_millis().saturating_add(CLOCK_SKEW_MARGIN_MS));
-        // After an earlier restore, clients used ids above its bound, which may itself still be in the future.
+        // An earlier restore made clients use ids above `previous_bound`, whose timestamp may still be in the future.
+        // The new bound must cover those ids too.
         if let Some(previous_bound) = previous_bound {
             used_through = used_through.max(previous_bound.plus_millis(CLOCK_SKEW_MARGIN_MS));
         }
@@ -139,7 +140,8 @@ impl Restoration {
         }
 
         // Raise the watermark, so that an id which the lost store may have seen is reported as expired.
-        // `newest_txn_id` stays unchanged: a job compares it with its sink to detect that the sink is ahead.
+        // `newest_txn_id` stays unchanged. The client's writer compares it with the newest id in its destination, to
+        // detect that the destination has commits which the backup lacks.
         let newest = client.newest_txn_id.max(client.evicted_through);
         let client_bound = newest.map(|newest| newest.plus_millis(CLOCK_SKEW_MARGIN_MS));
         client.evicted_through = client_bound.max(Some(self.used_through));

@@ -70,7 +70,8 @@ pub(super) fn check_transaction(client: &Client, txn: &StoredTxn<'_>) -> CheckRe
     let has_max_number = record.decision.is_some_and(|decision| decision.number == u64::MAX);
     reject_if(has_max_number, "decision sequence number is at the maximum")?;
 
-    // A restore removes OPEN transactions and timeouts, because the lost store may have committed those transactions.
+    // A client that awaits an operator's `accept` was restored from a backup. The lost store may have committed its
+    // undecided transactions, so none may time out: the restore drops the OPEN ones, and the timeouts of PREPARED ones.
     let can_time_out = is_open || (!is_decided && record.prepared_timeout_ms.is_some());
     reject_if(
         client.is_awaiting_accept() && can_time_out,

@@ -180,8 +180,8 @@ impl Step<'_> {
         if !has_more_to_fence(self) {
             return None;
         }
-        // At the end, the scan starts over if needed. A transaction may have begun at an id that the scan had already
-        // passed, and a later `open` may have superseded its epoch.
+        // If the scan reaches the last id and there is still more to fence, it starts over. That happens if, between
+        // two pages, a transaction began at an id that the scan had passed, and then another `open` raised the epoch.
         let next = self.abort_stale_from(name, from).unwrap_or(Bound::Unbounded);
         has_more_to_fence(self).then_some(next)
     }

@@ -1,21 +1,19 @@
 //! The coordinator's state in memory: clients, their unfinished transactions, outcomes, participants and the audit log.
 //!
 //! A transaction is *unfinished* from `begin` until it is decided and every participant has acknowledged. After that,
-//! only its outcome remains, in the preserver. A *step* handles one input, and a *batch* is the atomic write that makes
-//! several steps durable.
+//! only its outcome is kept, so that a retried commit or abort still gets the right response.
+//!
+//! The state machine handles one input at a time, such as a request. That is a *step*. The server then stores the
+//! changes of several steps in one atomic write, a *batch*.
 //!
 //! Other modules change the state only through the methods of [`State`]. Each update does four things:
 //!
 //! 1. It changes a transaction, a client or an outcome (`*_updates.rs`).
 //! 2. It adjusts the derived data: counts, byte totals and indexes (`timers.rs`, `*_index.rs`, `idle_clients.rs`).
 //! 3. It marks the changed keys (`dirty_keys.rs`). At the end of the batch, `persistence.rs` turns them into writes.
-//! 4. It queues a [`StateEvent`] if a transition must be logged or a parked request (a waiting long poll) woken.
+//! 4. It queues a [`StateEvent`] if a transition must be logged or a waiting long poll woken.
 //!
 //! `queries.rs` reads the state, `load.rs` fills it at startup, and `invariants/` checks it in tests and simulations.
-//!
-//! The *preserver* keeps the outcomes of recently decided transactions, for retried requests. A *check-back* asks a
-//! group of producers for the outcome of a PREPARED transaction. A *revision* numbers a step of the state machine that
-//! changed stored data. A response is held until the revision that it depends on is durable.
 
 mod audit_log;
 mod check_index;
@@ -61,7 +59,7 @@ use crate::{
 /// The lower and upper bound of a range of client or participant names.
 pub(crate) type NameRange<'a> = (Bound<&'a str>, Bound<&'a str>);
 
-/// A result of an update that the request handlers must log, or that wakes a parked request.
+/// A result of an update that the request handlers must log, or that wakes a waiting long poll.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StateEvent {
     /// A transaction changed its state.
@@ -70,7 +68,8 @@ pub(crate) enum StateEvent {
     Finished(ClientName, TxnId),
     /// This participant has a new decision to acknowledge.
     DecisionPending(ParticipantName),
-    /// This producer group's next check-back is due earlier than before.
+    /// This producer group's next check-back (a request for the outcome of a PREPARED transaction) is due earlier than
+    /// before.
     CheckDueEarlier(ParticipantName),
 }
 
@@ -87,13 +86,15 @@ pub(crate) struct State {
     clients_with_unfinished: BTreeSet<ClientName>,
     /// How many entries of `clients` are tombstones of forgotten clients.
     tombstone_count: usize,
+    /// The outcomes of recently decided transactions.
     preserver: TransactionMetadataPreserver,
     participants: ParticipantIndex,
+    /// When each producer group is next due to be asked for the outcome of a PREPARED transaction.
     checks: CheckIndex,
     audit_log: AuditLog,
     timers: Timers,
     dirty: DirtyKeys,
-    /// The number of the newest step that changed durable state.
+    /// Counts the steps that changed durable state. A response is held until the revision that it depends on is stored.
     revision: Revision,
     /// Whether the current step has changed durable state, and so has already incremented `revision`.
     step_has_writes: bool,

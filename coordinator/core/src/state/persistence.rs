@@ -1,11 +1,11 @@
 //! Converts the state in memory into records for the store.
 //!
-//! An update only marks its keys as dirty. At the end of a batch of steps, `seal` reads the current value of each dirty
-//! key. A record is therefore written once per batch, however many steps changed it.
+//! The server groups the changes of several requests into one atomic write, a *batch*. An update only marks its keys as
+//! dirty. When the batch ends, `seal` reads the current value of each dirty key. A record is therefore written once per
+//! batch, however many requests changed it.
 //!
-//! A *step* of the state machine handles one request, or one bounded piece of background work. The *preserver* keeps
-//! the outcomes of recently decided transactions, for retried requests. To *flush* it is to write the outcomes of newly
-//! finished transactions. A client's *last commit* is its committed transaction with the greatest id.
+//! The outcomes of finished transactions take another route. The *preserver*, which keeps them for retried requests,
+//! has its own list of those that are not written yet. Taking a client's outcomes from that list is a *flush*.
 
 use std::collections::BTreeSet;
 
@@ -15,18 +15,30 @@ use crate::types::{Effect, Key, Record, Write};
 impl State {
     /// Ends a batch, and appends its writes to `effects`. The server must apply them atomically.
     pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
-        // Outcomes come first, before the deletes of their transactions. One flush covers all of a client's (PIP-255).
+        // A finished transaction's outcome is written before its other records are deleted.
+        self.write_new_outcomes(effects);
+        self.write_dirty_keys(effects);
+    }
+
+    /// Appends a put for each outcome that is not written yet.
+    ///
+    /// As in Pulsar's PIP-255, one flush covers all the new outcomes of one client.
+    fn write_new_outcomes(&mut self, effects: &mut Vec<Effect>) {
         for client in self.preserver.unflushed_clients() {
             let records = self.preserver.flush(&client);
             if !records.is_empty() {
                 self.stats.preserver_flush_writes += 1;
             }
             for (id, record) in records {
-                // Compaction may have marked this key too. The loop below must not write it a second time.
+                // Log compaction may also have marked this outcome as dirty. Unmark it, so that it is written once.
                 self.dirty.remove_outcome(&client, id);
                 effects.push(Effect::Persist(Write::Put(Record::Outcome(client.clone(), id, record))));
             }
         }
+    }
+
+    /// Appends a put for each dirty key whose record is in memory, and a delete for each whose record was removed.
+    fn write_dirty_keys(&mut self, effects: &mut Vec<Effect>) {
         for (key, may_be_stored) in self.dirty.take() {
             match self.record_at(&key) {
                 Some(record) => effects.push(Effect::Persist(Write::Put(record))),
@@ -80,7 +92,8 @@ impl State {
                 acks.contains(participant).then(|| Record::Ack(name.clone(), *id, participant.clone()))
             }
             Key::Payload(name, id) => {
-                // A payload is stored while its transaction is unfinished or is the client's last commit.
+                // A payload is stored while its transaction is unfinished or is the client's last commit (its
+                // committed transaction with the greatest id).
                 let client = self.clients.get(name)?;
                 let txn_payload = client.unfinished.get(id).and_then(|txn| txn.payload.as_ref());
                 let last_payload = if client.is_last_committed(*id) { client.last_payload.as_ref() } else { None };

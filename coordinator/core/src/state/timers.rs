@@ -62,8 +62,9 @@ impl TxnTimes {
 
 /// Returns the time from which a decided transaction counts as stuck, or `None` if it awaits no acknowledgement.
 ///
-/// A job's own commit is progress, and resets the age. An abort or an operator's decision keeps the earlier age.
-/// Otherwise the transaction would drop off the list of stuck transactions before it is finished.
+/// An ordinary commit is progress, so the age restarts at the decision. After an abort or an operator's decision, the
+/// age still counts from `prepare` or `begin`. If it restarted there too, a stuck transaction would look recent, and
+/// drop off the operator's list before it is finished.
 fn stalled_since(txn: &Transaction) -> Option<Uptime> {
     let decided = txn.awaiting_acks_since?;
     let record = &txn.record;

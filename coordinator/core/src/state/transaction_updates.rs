@@ -111,7 +111,8 @@ impl State {
             self.advance_last_committed(name, id, checkpoint_id, reason);
         }
 
-        // This is PIP-255's `append`. It writes nothing, but from here on a lookup finds the outcome.
+        // Add the outcome to the preserver (`append` in Pulsar's PIP-255). This writes nothing to the store, but from
+        // here on a lookup finds the outcome.
         let entry = OutcomeEntry {
             outcome,
             end_reason: reason,
@@ -286,7 +287,8 @@ impl State {
         let indexed = IndexedValues::of(&txn);
         self.timers.add(name, id, TxnTimes::of(&txn));
         self.payload_bytes += indexed.payload_bytes;
-        // This happens only at startup, if the restart interrupted an `open`.
+        // A transaction is inserted with an old epoch only at startup, if the restart interrupted the `open` that was
+        // about to abort it.
         if txn.is_superseded_by(client.record.epoch) {
             client.superseded_open_count += 1;
         }

@@ -51,7 +51,8 @@ impl PagedRequest {
 
     /// Converts the request into a background request. Returns `None` for a listing, which is useless without a caller.
     ///
-    /// An `open` restarts its scan, because it may replace a queued background request that has made less progress.
+    /// An `open` restarts its scan. [`PagedQueue::push`] may let it replace a background `open` that has made less
+    /// progress, and it must then also cover the ids that the replaced request had yet to scan.
     pub(crate) fn detach(self) -> Option<Self> {
         match self {
             Self::Open { client, epoch, .. } => {
@@ -97,11 +98,14 @@ impl PagedQueue {
     /// Queues a request. A background request replaces a queued background request that does the same work, so that
     /// retries cannot grow the queue without limit.
     pub(crate) fn push(&mut self, request: PagedRequest) {
-        let duplicate =
-            self.0.iter_mut().find(|queued| queued.ticket().is_none() && queued.does_same_work_as(&request));
-        match (request.ticket(), duplicate) {
-            (None, Some(duplicate)) => *duplicate = request,
-            _ => self.0.push_back(request),
+        let is_background = |request: &PagedRequest| request.ticket().is_none();
+        if is_background(&request)
+            && let Some(duplicate) =
+                self.0.iter_mut().find(|queued| is_background(queued) && queued.does_same_work_as(&request))
+        {
+            *duplicate = request;
+        } else {
+            self.0.push_back(request);
         }
     }
 

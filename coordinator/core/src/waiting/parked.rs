@@ -1,4 +1,6 @@
-//! Holds long polls (requests with `waitMs`) until their event or their deadline, like Kafka's request purgatory.
+//! Holds long polls (requests with `waitMs`) until their event or their wake-up time, like Kafka's request purgatory.
+//!
+//! A request's wake-up time is normally the end of its `waitMs`. Only a [`CheckPoll`] may wake earlier.
 //!
 //! Each parked request is identified by its [`Ticket`], which the server uses to route the response. This file only
 //! indexes the requests. `requests/long_polling.rs` responds to them.
@@ -10,12 +12,17 @@ use ratified_protocol::{ClientName, ParticipantName, TxnId};
 use crate::types::{Ticket, Uptime};
 
 /// A poll for check-backs, in which the coordinator asks a group of producers for the outcome of prepared transactions.
+///
+/// Check-backs have no timer of their own, so a group that is not polling causes no wake-ups. Instead, the poll wakes
+/// when the group's next check-back is due. For example, a poll with a `deadline` in 30 s wakes after 5 s if a
+/// check-back is due then. If that transaction was decided meanwhile, the poll is parked again with the same
+/// `deadline`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CheckPoll {
     pub(crate) group: ParticipantName,
     /// The maximum number of check-backs in the response.
     pub(crate) max_checks: usize,
-    /// When the poll gets an empty response if no check-back has become due.
+    /// The end of the poll's `waitMs`. It then gets an empty response if no check-back has become due.
     pub(crate) deadline: Uptime,
 }
 
@@ -33,8 +40,7 @@ pub(crate) enum WaitFor {
     },
     /// The participant has a decision to apply whose sequence number is greater than `after`.
     Decision { participant: ParticipantName, after: u64 },
-    /// A check-back of the group becomes due. The poll is parked until that time, and check-backs have no timer of
-    /// their own. A group that is not polling therefore causes no wake-ups.
+    /// A check-back of the group becomes due.
     Check(CheckPoll),
 }
 
@@ -59,10 +65,10 @@ impl WaitFor {
 /// The parked requests. Each `take_*` method removes the requests that it returns from all three indexes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ParkedRequests {
-    /// Each request's deadline and the event that it waits for.
+    /// Each request's wake-up time and the event that it waits for.
     by_ticket: BTreeMap<Ticket, (Uptime, WaitFor)>,
     by_watch_key: BTreeMap<WatchKey, BTreeSet<Ticket>>,
-    by_deadline: BTreeSet<(Uptime, Ticket)>,
+    by_wake_time: BTreeSet<(Uptime, Ticket)>,
 }
 
 impl ParkedRequests {
@@ -70,20 +76,21 @@ impl ParkedRequests {
         self.by_ticket.len()
     }
 
-    pub(crate) fn park(&mut self, ticket: Ticket, deadline: Uptime, wait_for: WaitFor) {
+    pub(crate) fn park(&mut self, ticket: Ticket, wake_at: Uptime, wait_for: WaitFor) {
         self.by_watch_key.entry(wait_for.watch_key()).or_default().insert(ticket);
-        self.by_deadline.insert((deadline, ticket));
-        self.by_ticket.insert(ticket, (deadline, wait_for));
+        self.by_wake_time.insert((wake_at, ticket));
+        self.by_ticket.insert(ticket, (wake_at, wait_for));
     }
 
+    /// Returns the earliest wake-up time.
     pub(crate) fn next_deadline(&self) -> Option<Uptime> {
-        self.by_deadline.first().map(|(deadline, _)| *deadline)
+        self.by_wake_time.first().map(|(wake_at, _)| *wake_at)
     }
 
-    /// Takes the request with the earliest deadline, if that deadline is `now` or earlier.
+    /// Takes the request with the earliest wake-up time, if that time is `now` or earlier.
     pub(crate) fn take_expired(&mut self, now: Uptime) -> Option<(Ticket, WaitFor)> {
-        let (deadline, ticket) = *self.by_deadline.first()?;
-        if deadline > now { None } else { self.take(ticket) }
+        let (wake_at, ticket) = *self.by_wake_time.first()?;
+        if wake_at > now { None } else { self.take(ticket) }
     }
 
     pub(crate) fn take_for_txn(&mut self, client: &ClientName, id: TxnId) -> Vec<(Ticket, WaitFor)> {
@@ -98,7 +105,7 @@ impl ParkedRequests {
         self.take_watchers(&WatchKey::Group(group.clone()))
     }
 
-    /// Iterates over each request's deadline and the event that it waits for.
+    /// Iterates over each request's wake-up time and the event that it waits for.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Uptime, WaitFor)> {
         self.by_ticket.values()
     }
@@ -109,8 +116,8 @@ impl ParkedRequests {
     }
 
     fn take(&mut self, ticket: Ticket) -> Option<(Ticket, WaitFor)> {
-        let (deadline, wait_for) = self.by_ticket.remove(&ticket)?;
-        self.by_deadline.remove(&(deadline, ticket));
+        let (wake_at, wait_for) = self.by_ticket.remove(&ticket)?;
+        self.by_wake_time.remove(&(wake_at, ticket));
         let key = wait_for.watch_key();
         if let Some(tickets) = self.by_watch_key.get_mut(&key) {
             tickets.remove(&ticket);

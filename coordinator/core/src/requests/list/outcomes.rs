@@ -54,7 +54,8 @@ impl Step<'_> {
         mut collected: CollectedOutcomes,
     ) -> Result<(PreserverAnswer, Revision), Rejection> {
         let client = self.require_client(name)?;
-        // An outcome may have expired since it was collected, and another response may already have reported that.
+        // Drop the outcomes that expired after an earlier step collected them. If this response listed one, it could
+        // contradict another response that has already reported the outcome as expired.
         collected.retain(|(_, outcome)| self.state().outcome(name, outcome.txn_id).is_some());
         collected.sort_by_key(|(finish_order, outcome)| Reverse((*finish_order, outcome.txn_id)));
         let outcomes = collected.into_iter().map(|(_, outcome)| outcome).collect();

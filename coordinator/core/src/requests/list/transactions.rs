@@ -81,7 +81,7 @@ impl Step<'_> {
         let size = page.size();
         let visible_patterns = filter.visible_patterns(visible);
         let mut position = page.parse_token(decode_position)?;
-        // Such a token belongs to a listing with another filter.
+        // If the filter excludes the client in the token, the token came from a listing with another filter.
         if position.as_ref().is_some_and(|(client, _)| !filter.matches_client(client)) {
             return Err(invalid_page_token());
         }
@@ -121,32 +121,36 @@ impl Step<'_> {
             return Some((client.clone(), next));
         }
 
-        // Move on to the next client.
         let previous_client = position.map(|(client, _)| client);
-        let client = match &filter.client {
+        let client = self.next_client(filter, visible, previous_client)?;
+        let id = self.next_id(filter, only_id, &client, None)?;
+        Some((client, id))
+    }
+
+    /// Returns the first client after `previous` that matches the filter and that the caller may see.
+    fn next_client(&self, filter: &TxnFilter, visible: &NameSet, previous: Option<&ClientName>) -> Option<ClientName> {
+        if let Some(only_client) = &filter.client {
             // The filter names one client, so there is no next client after it.
-            Some(client) => {
-                if previous_client.is_some() || !filter.matches_client(client) || !visible.covers(client.as_str()) {
-                    return None;
-                }
-                client
+            if previous.is_some() || !filter.matches_client(only_client) || !visible.covers(only_client.as_str()) {
+                return None;
             }
-            None => {
-                let prefix = filter.client_prefix.as_deref().unwrap_or_default();
-                let first_client_in = |range: NameRange<'_>| {
-                    let name = if filter.selects_finished() {
-                        self.state().first_client_with_outcomes(range)
-                    } else {
-                        self.state().first_client_with_unfinished(range)
-                    };
-                    name.into_iter()
-                };
-                let from = start_bound(prefix, previous_client.map(ClientName::as_str));
-                visible_names(visible, from, first_client_in).next().filter(|name| name.as_str().starts_with(prefix))?
-            }
+            return Some(only_client.clone());
+        }
+
+        // Skip the clients that have no transaction of the selected kind.
+        let first_client_in = |range: NameRange<'_>| {
+            let name = if filter.selects_finished() {
+                self.state().first_client_with_outcomes(range)
+            } else {
+                self.state().first_client_with_unfinished(range)
+            };
+            name.into_iter()
         };
-        let id = self.next_id(filter, only_id, client, None)?;
-        Some((client.clone(), id))
+        let prefix = filter.client_prefix.as_deref().unwrap_or_default();
+        let from = start_bound(prefix, previous.map(ClientName::as_str));
+        let next = visible_names(visible, from, first_client_in).next()?;
+        // Names are sorted, so the first one without the prefix ends the listing.
+        next.as_str().starts_with(prefix).then(|| next.clone())
     }
 
     /// Returns the client's next transaction id to scan. `after` is `None` at the start of the client.

@@ -1,10 +1,6 @@
 //! `resolve`: an operator forces the outcome of an undecided transaction.
 //!
 //! It needs no epoch. As with a client's commit or abort, repeating a decision succeeds and reversing one is rejected.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown. `check_accepted` rejects a client that is
-//! read-only because it was restored from a backup.
 
 use ratified_protocol::{
     ClientName, Code, EndReason, OperatorActionKind, Outcome, ParticipantName, TxnId, TxnState, deciding_sink,
@@ -31,6 +27,7 @@ impl Step<'_> {
         if_state: Option<TxnState>,
         request: &OperatorRequest,
     ) -> TxnResult {
+        // If the transaction already has this outcome, return it. If it has the opposite or is unknown, `?` rejects.
         if let Some(mut response) = self.replay_decision(name, id, outcome)? {
             if request.is_dry_run {
                 response.success = Success::Ok;
@@ -38,10 +35,12 @@ impl Step<'_> {
             }
             return Ok(response);
         }
+        // A client that was restored from a backup is read-only until an operator accepts it.
         self.check_accepted(name)?;
         let plan = self.plan_resolve(name, id, outcome, if_state)?;
         let decide = |state: &mut State| state.decide(name, id, outcome, EndReason::Operator);
         let Some(preview) = self.apply_or_preview(request, plan, decide)? else {
+            // This is not a dry run, so the decision has been applied.
             return self.decision_response(name, id);
         };
         let mut response = self.txn_response(name, id, Success::Ok)?;

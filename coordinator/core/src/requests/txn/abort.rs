@@ -1,7 +1,4 @@
 //! `abort`: decides that an OPEN or PREPARED transaction is aborted. A repeated abort gets the earlier outcome.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{AbortRequest, ClientName, EndReason, Outcome, TxnId};
 
@@ -9,6 +6,7 @@ use crate::requests::context::{Step, TxnResult};
 
 impl Step<'_> {
     pub(super) fn abort(&mut self, name: &ClientName, id: TxnId, request: AbortRequest) -> TxnResult {
+        // If the transaction is already aborted, return that outcome. If it is committed or unknown, `?` rejects.
         // This comes before the epoch check, so that a retry gets its outcome even after the caller was fenced.
         if let Some(response) = self.replay_decision(name, id, Outcome::Aborted)? {
             return Ok(response);

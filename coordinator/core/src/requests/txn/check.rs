@@ -3,9 +3,6 @@
 //! A check-back asks a group of producers for the outcome of a transaction that one of them prepared. The group
 //! receives it through `requests/poll_checks.rs`. COMMIT and ABORT decide the transaction. After UNKNOWN, the
 //! coordinator repeats the check-back later, with the next number.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{
     CheckRequest, ClientName, Code, EndReason, Outcome, ParticipantName, TxnId, TxnState, Verdict,
@@ -24,6 +21,7 @@ impl Step<'_> {
             Verdict::Abort => Outcome::Aborted,
             Verdict::Unknown => return self.record_unknown_response(name, id, request),
         };
+        // If the transaction already has this outcome, return it. If it has the opposite or is unknown, `?` rejects.
         if let Some(response) = self.replay_decision(name, id, outcome)? {
             return Ok(response);
         }

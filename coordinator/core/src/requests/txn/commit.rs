@@ -2,9 +2,6 @@
 //!
 //! The transaction is then COMMITTING until each participant, such as a sink, has applied the decision and acknowledged
 //! it (`ack.rs`). Without participants, it is COMMITTED at once.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, Code, CommitRequest, EndReason, Outcome, Payload, TxnId, TxnState};
 
@@ -15,6 +12,7 @@ use crate::{
 
 impl Step<'_> {
     pub(super) fn commit(&mut self, name: &ClientName, id: TxnId, request: &CommitRequest) -> TxnResult {
+        // If the transaction is already committed, return that outcome. If it is aborted or unknown, `?` rejects.
         // This comes before the epoch check, so that a retry gets its outcome even after the caller was fenced.
         if let Some(response) = self.replay_decision(name, id, Outcome::Committed)? {
             return Ok(response);

@@ -1,9 +1,6 @@
 //! `keep-alive`: restarts the timeout of an OPEN transaction. It has no effect on a PREPARED one.
 //!
 //! The new deadline is kept in memory only, because a restart gives every transaction a full timeout anyway.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, EpochRequest, Outcome, TxnId, TxnState};
 
@@ -14,7 +11,8 @@ use crate::{
 
 impl Step<'_> {
     pub(super) fn keep_alive(&mut self, name: &ClientName, id: TxnId, request: EpochRequest) -> TxnResult {
-        // A late keep-alive succeeds if the transaction has committed, and is rejected if it has aborted.
+        // A delayed keep-alive may arrive after the decision. If the transaction has committed, the request succeeds
+        // and changes nothing. If it has aborted or is unknown, `?` returns a rejection. `None` means undecided.
         if let Some(response) = self.replay_decision(name, id, Outcome::Committed)? {
             return Ok(TxnResponse { success: Success::Ok, ..response });
         }

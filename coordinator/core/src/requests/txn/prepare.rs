@@ -2,9 +2,6 @@
 //!
 //! A PREPARED transaction survives a change of its client's epoch. The coordinator holds it until it is decided
 //! (Pulsar's PIP-31), and it times out only if the request sets `preparedTimeoutMs`.
-//!
-//! `replay_decision` returns the existing outcome if the transaction is already decided that way. It rejects the
-//! request if the transaction has the opposite outcome, or is unknown.
 
 use ratified_protocol::{ClientName, Code, Outcome, PrepareRequest, TxnId, TxnState};
 
@@ -15,7 +12,8 @@ use crate::{
 
 impl Step<'_> {
     pub(super) fn prepare(&mut self, name: &ClientName, id: TxnId, request: &PrepareRequest) -> TxnResult {
-        // A late prepare succeeds if the transaction has committed, and is rejected if it has aborted.
+        // A delayed prepare may arrive after the decision. If the transaction has committed, the request succeeds
+        // and changes nothing. If it has aborted or is unknown, `?` returns a rejection. `None` means undecided.
         if let Some(response) = self.replay_decision(name, id, Outcome::Committed)? {
             return Ok(TxnResponse { success: Success::Ok, ..response });
         }
