@@ -8,7 +8,8 @@
 //! 4. `expiry.rs` removes it when it is too old, or when the client has too many newer ones.
 //!
 //! PIP-255 keeps the newest N outcomes of both kinds together. Here N (`persist_count`) applies to commits and aborts
-//! separately. Otherwise the aborts of a crash-looping job would evict the commit that its checkpoint still lists.
+//! separately. Otherwise a client that crashes in a loop would, with its many aborts, evict a commit that it still
+//! has to retry when it restores its last checkpoint.
 //!
 //! An outcome is *terminal* once every participant has acknowledged it. Its *termination* number is its position in the
 //! order in which transactions finished. *Expiry* removes outcomes by age, and *eviction* by count. A *revision*

@@ -171,7 +171,8 @@ impl Recovery {
             let mut is_payload_shared = false;
             if let Some(last) = record.last_committed {
                 let key = (name.clone(), last.txn_id);
-                // If the last commit is unfinished, its transaction needs the same payload record.
+                // If the last commit is unfinished, `load_transactions` needs the same payload, so leave it in the map.
+                // Otherwise take it out, because `check_no_orphans` rejects any payload that remains there.
                 is_payload_shared = self.transactions.contains_key(&key);
                 last_payload =
                     if is_payload_shared { self.payloads.get(&key).cloned() } else { self.payloads.remove(&key) };

@@ -178,7 +178,8 @@ struct MergedSequence {
 impl MergedSequence {
     fn add_partition(&mut self, mut records: Vec<NumberedRecord>) {
         records.sort_unstable();
-        // A record can have an earlier time than its predecessor. The running maximum keeps it after that predecessor.
+        // A record can have an earlier time than its predecessor. Sorting by the running maximum keeps it after that
+        // predecessor. For example, records with the times 5, 3 and 8 are sorted as if they had 5, 5 and 8.
         let mut latest = Uptime::default();
         for record in records {
             latest = latest.max(record.time);

@@ -36,12 +36,12 @@ impl State {
         if client.record.forgotten {
             self.tombstone_count += 1;
         }
+        let replaced_commit = old_last_commit.filter(|old| client.last_committed_id() != Some(*old));
         // A replaced commit that is still unfinished keeps its records until it finishes.
-        let replaced_commit =
-            old_last_commit.filter(|id| client.last_committed_id() != Some(*id) && !client.unfinished.contains_key(id));
+        let commit_to_clean_up = replaced_commit.filter(|old| !client.unfinished.contains_key(old));
         self.mark_dirty(Key::Client(name.clone()), true);
         self.mark_client_changed(name);
-        if let Some(id) = replaced_commit {
+        if let Some(id) = commit_to_clean_up {
             if old_payload_bytes.is_some() {
                 self.mark_dirty(Key::Payload(name.clone(), id), true);
                 // Responses about the old commit lose their payload, so they must wait until this step is durable.

@@ -44,7 +44,8 @@ impl State {
             self.tombstone_count += 1;
         }
         let mut client = Client::from_record(record);
-        // The stored `newest_txn_id` can lag, because `begin` does not write it. Each loaded id therefore raises it.
+        // The stored `newest_txn_id` can lag, because `begin` does not write the client's record. It is therefore
+        // raised to each id that is loaded: the last commit here, and the outcomes and transactions later.
         client.record.newest_txn_id = client.record.newest_txn_id.max(client.last_committed_id());
         if !is_payload_shared {
             self.payload_bytes += last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
@@ -61,6 +62,7 @@ impl State {
         let is_awaiting_accept = client.is_awaiting_accept();
         // The preserver takes commits and aborts separately, each in the order in which they finished.
         let is_commit = |record: &OutcomeRecord| record.outcome == Outcome::Committed;
+        // `false` sorts before `true`, so the commits come first.
         outcomes.sort_unstable_by_key(|(_, record)| (!is_commit(record), record.termination));
         let commit_count = outcomes.partition_point(|(_, record)| is_commit(record));
         let (committed, aborted) = outcomes.split_at(commit_count);
