@@ -169,7 +169,8 @@ impl<'a> Reader<'a> {
 
     /// Reads one binary value and appends it to `text`.
     fn render_value(&mut self, text: &mut String) -> Option<()> {
-        // `Some(x)` is rendered as `x`. These tags add no text, so their number needs a limit of its own.
+        // `Some(x)` is rendered as `x`. So skip up to 8 `SOME` tags; a ninth is rejected below as unknown.
+        // They need a limit of their own, because they add no text and `MAX_TEXT_BYTES` does not bound them.
         let some_tags = self.0.iter().take(8).take_while(|byte| **byte == tag::SOME).count();
         self.take(some_tags as u64)?;
         let [value_tag] = self.array()?;
@@ -199,7 +200,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Renders the values up to the next `END` tag between `open` and `close`. The two `separators` alternate, because
-    /// a map is stored as key, value, key, value.
+    /// a map is stored as key, value, key, value. A map uses a colon and then a comma, which gives `{a: 1, b: 2}`.
     fn render_elements(&mut self, text: &mut String, [open, close]: [char; 2], separators: [&str; 2]) -> Option<()> {
         text.push(open);
         for separator in std::iter::once("").chain(separators.into_iter().cycle()) {

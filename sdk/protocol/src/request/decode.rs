@@ -70,7 +70,8 @@ pub fn decode_body<T: RequestBody>(body: &[u8]) -> Result<T, Problem> {
         return Err(Problem::new(Code::InvalidArgument, "body: must be a JSON object"));
     }
     let mut json = serde_json::Deserializer::from_slice(body);
-    // Tracking the path doubles the cost of parsing, and errors are rare. Only a body that fails is parsed with it.
+    // An error must name the faulty field, but tracking field paths doubles the cost of parsing. So the first parse
+    // does not track them. Only if it fails is the body parsed again from its start, with tracking.
     let request = T::deserialize(&mut json).or_else(|_| {
         json = serde_json::Deserializer::from_slice(body);
         serde_path_to_error::deserialize(&mut json).map_err(|e| malformed(&e))

@@ -251,13 +251,26 @@ impl Endpoints {
             routing.partitions.insert(client.clone(), partition);
         }
 
-        // A node that reports no other owner is the owner. Remember it, since other nodes may be unable to reach it.
-        let is_owner = client.is_some() && response.owner.is_none() && self.configured.len() > 1;
-        if is_owner && routing.owners.get(&partition).is_none_or(|known| !Arc::ptr_eq(known, responder)) {
-            routing.owners.insert(partition, responder.clone());
+        if let Some(owner_url) = response.owner.as_deref() {
+            // The responder has forwarded the request.
+            self.record_reported_owner(&mut routing, partition, owner_url, responder);
+        } else if client.is_some() && self.configured.len() > 1 {
+            // The responder is the owner itself. Remember it, since other nodes may be unable to reach it.
+            let is_recorded = routing.owners.get(&partition).is_some_and(|known| Arc::ptr_eq(known, responder));
+            if !is_recorded {
+                routing.owners.insert(partition, responder.clone());
+            }
         }
+    }
 
-        let Some(owner_url) = response.owner.as_deref() else { return };
+    /// Records the owner of `partition` that `responder` has reported, unless its URL is unsafe or is being avoided.
+    fn record_reported_owner(
+        &self,
+        routing: &mut RoutingState,
+        partition: u16,
+        owner_url: &reqwest::Url,
+        responder: &Endpoint,
+    ) {
         let would_expose_token = self.settings.has_credential && !is_https_or_loopback(owner_url);
         if would_expose_token || !responder.may_redirect_to(owner_url) {
             return;

@@ -1,5 +1,5 @@
 //! The retry loop for all requests to the coordinator, including commits. It retries a request until the coordinator
-//! responds or the request's deadline passes. Callers such as `client/end_txn.rs` only interpret the final result.
+//! responds or the request's deadline passes. Callers such as `client/final_response.rs` interpret the result.
 //!
 //! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
 //! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay.
@@ -146,8 +146,8 @@ impl CoordinatorApi {
             if !outcome.is_endpoint_failure() {
                 return Ok(outcome);
             }
-            // If one URL is down and another leads to a server that is not the coordinator, the call must be retried
-            // for the sake of the first. So a rejection never replaces a retryable failure.
+            // Keep the latest failure, with one exception. Suppose that URL A is down, and URL B leads to a server that
+            // is not the coordinator and rejects the request. A may come back, so its retryable failure is kept.
             let is_rejection = matches!(outcome, AttemptOutcome::RejectedBeforeProcessing(_));
             let has_retryable_failure = matches!(failure, Some(AttemptOutcome::NoValidResponse { .. }));
             if !(is_rejection && has_retryable_failure) {

@@ -103,6 +103,48 @@ impl State {
         Some(header)
     }
 
+    /// Forgets the known store if `observed` is an accepted restore of it, so that `observed` can take its place.
+    fn forget_if_restored(&mut self, observed: &StoreIdentity, accepted_from: &[StoreId]) {
+        if let Some(source) = self.known.take_if(|known| is_restore_source(known, observed, accepted_from)) {
+            self.restored_from.insert(source.cluster_id());
+            self.unconfirmed_loads.clear();
+        }
+    }
+
+    /// Empties `other_expected`. Each store in it must be the source of an accepted restore, or `observed` itself.
+    fn check_other_expected(&mut self, observed: &StoreIdentity, accepted_from: &[StoreId]) -> Result<(), ApiError> {
+        let other_expected = std::mem::take(&mut self.other_expected);
+        let (sources, remaining): (Vec<_>, Vec<_>) =
+            other_expected.into_iter().partition(|store| is_restore_source(store, observed, accepted_from));
+        self.restored_from.extend(sources.iter().map(StoreIdentity::cluster_id));
+        match remaining.into_iter().find(|expected| expected.is_invalid_successor(observed)) {
+            Some(expected) => Err(self.record_mismatch(expected, observed.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if `observed` is another store than the known one, or has been rolled back.
+    fn check_against_known(
+        &mut self,
+        expectation: &StoreExpectation,
+        observed: &StoreIdentity,
+    ) -> Result<(), ApiError> {
+        // A lower load count is a rollback only if we knew the higher one when we sent the request. For example, a slow
+        // response from load 5 may arrive after a response from load 6, and is still valid.
+        if let Some(known_when_sent) = expectation.known.as_deref()
+            && !self.restored_from.contains(&known_when_sent.cluster_id())
+            && known_when_sent.is_invalid_successor(observed)
+        {
+            return Err(self.record_mismatch(known_when_sent.clone(), observed.clone()));
+        }
+        // No delay explains another cluster id, or another nonce for the same count. So these are also compared with
+        // what is known by now.
+        if let Some(known) = self.known.as_deref().filter(|known| known.conflicts_with(observed)).cloned() {
+            return Err(self.record_mismatch(known, observed.clone()));
+        }
+        Ok(())
+    }
+
     fn merge(&mut self, store: &StoreIdentity) {
         match &mut self.known {
             // The usual case. It avoids the copy that `make_mut` makes while requests in flight hold a snapshot.
@@ -119,6 +161,12 @@ impl State {
         }
         ApiError::StoreChanged { known, met: observed }
     }
+}
+
+/// Returns whether `observed` was restored from `store`. `accepted_from` lists the sources of `observed`'s restores.
+fn is_restore_source(store: &StoreIdentity, observed: &StoreIdentity, accepted_from: &[StoreId]) -> bool {
+    let cluster_id = store.cluster_id();
+    cluster_id != observed.cluster_id() && accepted_from.iter().any(|source| source.cluster_id() == cluster_id)
 }
 
 impl StoreTracker {
@@ -151,37 +199,10 @@ impl StoreTracker {
         accepted_from: &[StoreId],
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
-
-        // After an accepted restore, the observed store replaces the one that it was restored from.
-        let is_predecessor = |store: &StoreIdentity| {
-            let cluster_id = store.cluster_id();
-            cluster_id != observed.cluster_id() && accepted_from.iter().any(|source| source.cluster_id() == cluster_id)
-        };
-        if let Some(predecessor) = state.known.take_if(|known| is_predecessor(known)) {
-            state.restored_from.insert(predecessor.cluster_id());
-            state.unconfirmed_loads.clear();
-        }
         state.has_observed_response = true;
-        // Each other expected store must be either the source of an accepted restore, or the observed store itself.
-        let other_expected = std::mem::take(&mut state.other_expected);
-        let (predecessors, remaining): (Vec<_>, Vec<_>) = other_expected.into_iter().partition(is_predecessor);
-        state.restored_from.extend(predecessors.iter().map(StoreIdentity::cluster_id));
-        if let Some(expected) = remaining.into_iter().find(|expected| expected.is_invalid_successor(observed)) {
-            return Err(state.record_mismatch(expected, observed.clone()));
-        }
-
-        // Load counts are compared with the snapshot, not with the current state. A response from before a restart may
-        // arrive after one from the new load, and its lower count is then legitimate.
-        if let Some(known_when_sent) = expectation.known.as_deref()
-            && !state.restored_from.contains(&known_when_sent.cluster_id())
-            && known_when_sent.is_invalid_successor(observed)
-        {
-            return Err(state.record_mismatch(known_when_sent.clone(), observed.clone()));
-        }
-        // Another cluster id, or another nonce for the same count, is never legitimate.
-        if let Some(known) = state.known.as_deref().filter(|known| known.conflicts_with(observed)).cloned() {
-            return Err(state.record_mismatch(known, observed.clone()));
-        }
+        state.forget_if_restored(observed, accepted_from);
+        state.check_other_expected(observed, accepted_from)?;
+        state.check_against_known(expectation, observed)?;
 
         // The coordinator has checked the load in the request's header only if that load's partition has responded.
         let is_confirmed = |load: &KnownStore| expectation.has_header_for(load) && observed.includes_partition_of(load);

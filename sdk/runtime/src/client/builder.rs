@@ -1,10 +1,10 @@
 //! Configures and opens a [`Client`]. Each process that opens a client name is a *copy* of that client.
 //!
 //! `open` validates the options, locks the pending file, and takes a new epoch, which fences all other copies. It then
-//! checks that the coordinator has lost no commit (`journal.rs`), and starts the background tasks.
+//! checks that the coordinator has lost no commit (`loss_check.rs`), and starts the background tasks.
 //!
-//! The *pending file* is the client's local record of its unfinished ids and its last commit, and `Journal` wraps it. A
-//! *standby* is a copy that waits for the active one to stop. The coordinator's *store* is its database.
+//! The *pending file* is the client's local record of its unfinished ids and its last commit. A *standby* is a copy
+//! that waits for the active one to stop. The coordinator's *store* is its database.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -13,8 +13,10 @@ use uuid::Uuid;
 
 use super::{
     Client, TxnError,
-    journal::Journal,
+    fatal_errors::map_fatal_error,
     keep_alive::{background_runtime, send_keep_alives},
+    loss_check,
+    pending_file::PendingFile,
     release::ReleaseReason,
     shared::Shared,
     standby::{Candidate, send_heartbeats},
@@ -24,7 +26,7 @@ use crate::{
     commit::{Timing, complete_unfinished},
     error::ApiError,
     ids::this_process,
-    warnings::reported,
+    warnings::reported as with_stderr_warnings,
 };
 
 /// The options of a [`Client`]. It needs a coordinator and a pending directory.
@@ -149,21 +151,25 @@ impl ClientBuilder {
         let background = background_runtime()
             .map_err(|error| TxnError::setup(format!("cannot start the keep-alive thread: {error}")))?;
 
-        let mut journal = Journal::open(&dir, &name).await?;
+        let mut pending_file = PendingFile::open(&dir, &name).await?;
         let opened = if self.is_standby {
-            reported(open_as_standby(&api, &name, &journal, self.timing)).await?
+            with_stderr_warnings(open_as_standby(&api, &name, &pending_file, self.timing)).await?
         } else {
-            reported(send_open(&api, &name, &journal, None)).await.map_err(|error| journal.map_api_error(error))?
+            let sent = with_stderr_warnings(send_open(&api, &name, &pending_file, None)).await;
+            sent.map_err(|error| map_fatal_error(&pending_file, error))?
         };
-        let resumed = reported(journal.resume(&opened, api.known_store(), &accepted_losses)).await;
+        let check = loss_check::check_and_update(&mut pending_file, &opened, api.known_store(), &accepted_losses);
+        let checked = with_stderr_warnings(check).await;
         // Record the loss at the coordinator, so that a copy with another pending directory stops too. `release_client`
         // does so by writing the lost id to the client's `owner` field, which the next `open` returns.
-        if let Err(TxnError::CommitsLost { newest, .. }) = resumed {
-            let released = reported(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch)).await;
-            released.map_err(|error| journal.map_api_error(error))?;
+        if let Err(TxnError::CommitsLost { newest, .. }) = checked {
+            let released =
+                with_stderr_warnings(ReleaseReason::CommitsLost(newest).release_client(&api, &name, opened.epoch))
+                    .await;
+            released.map_err(|error| map_fatal_error(&pending_file, error))?;
         }
-        resumed?;
-        let client = Arc::new(Shared::new(name, api.clone(), journal, timeout, opened));
+        checked?;
+        let client = Arc::new(Shared::new(name, api.clone(), pending_file, timeout, opened));
         if self.is_standby {
             client.spawn_on(&background, send_heartbeats(Arc::downgrade(&client), api.clone(), self.timing));
         }
@@ -184,13 +190,13 @@ fn accepted_losses_from_env() -> Result<Vec<TxnId>, TxnError> {
 async fn open_as_standby(
     api: &CoordinatorApi,
     name: &ClientName,
-    journal: &Journal,
+    pending_file: &PendingFile,
     timing: Timing,
 ) -> Result<OpenAnswer, TxnError> {
     let mut candidate = Candidate::new(api, name, timing);
     loop {
-        let epoch = candidate.wait_until_free(journal).await?;
-        match send_open(api, name, journal, Some(epoch)).await {
+        let epoch = candidate.wait_until_free(pending_file).await?;
+        match send_open(api, name, pending_file, Some(epoch)).await {
             Ok(opened) => {
                 candidate.log_takeover();
                 return Ok(opened);
@@ -199,7 +205,7 @@ async fn open_as_standby(
             Err(error) if error.code() == Some(Code::Fenced) || matches!(error, ApiError::Unanswered { .. }) => {
                 tokio::time::sleep(timing.poll()).await;
             }
-            Err(error) => return Err(journal.map_api_error(error)),
+            Err(error) => return Err(map_fatal_error(pending_file, error)),
         }
     }
 }
@@ -209,14 +215,14 @@ async fn open_as_standby(
 async fn send_open(
     api: &CoordinatorApi,
     name: &ClientName,
-    journal: &Journal,
+    pending_file: &PendingFile,
     if_epoch: Option<Epoch>,
 ) -> Result<OpenAnswer, ApiError> {
     // The incarnation is an idempotency key, so that a retry of this request does not take yet another epoch.
     let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()).if_epoch(if_epoch));
     request.owner = this_process().try_into().ok();
     // Only a first run may create the client. Later, an unknown client means that the coordinator has lost its store.
-    match journal.recorded_store() {
+    match pending_file.recorded_store() {
         Some(store) => api.expect_store(&store)?,
         None => request.create = true,
     }

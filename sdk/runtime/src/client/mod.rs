@@ -2,25 +2,27 @@
 //!
 //! A client is a stable name, like Kafka's `transactional.id`. Each process that opens the name is a *copy* of it.
 //!
-//! 1. `open` loads the pending file, the local log of unfinished ids. It then takes a new epoch at the coordinator,
+//! 1. `open` loads the pending file, the local record of unfinished ids. It then takes a new epoch at the coordinator,
 //!    which fences every other copy (`builder.rs`). A standby first waits until the name is free (`standby.rs`,
 //!    `release.rs`).
-//! 2. `begin` syncs a new id to the pending file (`journal.rs`). It then begins the transaction at the coordinator,
+//! 2. `begin` syncs a new id to the pending file (`pending_file/`). It then begins the transaction at the coordinator,
 //!    with the client as its participant: the party that must acknowledge the outcome (`txn.rs`).
 //! 3. While the program stages its work, a thread keeps the transaction from timing out (`keep_alive.rs`).
-//! 4. `commit` sends the decision (`end_txn.rs`), and `api/retry.rs` retries it until the outcome is known or the
-//!    deadline passes. The coordinator keeps the payload until step 5.
-//! 5. `finish` removes the id, and acknowledges the outcome (`end_txn.rs`).
+//! 4. `commit` sends the decision. `api/retry.rs` retries it until the outcome is known or the deadline passes, and
+//!    `final_response.rs` interprets the result. The coordinator keeps the payload until step 5.
+//! 5. `finish` removes the id, and acknowledges the outcome (`final_response.rs`).
 //!
 //! After a crash or an error, `recover` looks up every id that is pending locally or unfinished at the coordinator,
 //! unless the program still holds that transaction (`recovery.rs`, `shared.rs`).
 
 mod builder;
-mod end_txn;
 mod error;
-mod journal;
+mod fatal_errors;
+mod final_response;
 mod keep_alive;
+mod loss_check;
 mod payload;
+mod pending_file;
 mod recovery;
 mod release;
 mod shared;
@@ -38,7 +40,7 @@ pub use self::{
     txn::{AbortedTxn, CommittedTxn, LastCommit, OpenTxn, PreparedTxn, Recovered},
 };
 use self::{release::ReleaseReason, shared::Shared};
-use crate::warnings::reported;
+use crate::warnings::reported as with_stderr_warnings;
 
 /// Commits transactions under a stable name, and finds their outcomes after a crash.
 ///
@@ -119,7 +121,7 @@ impl Client {
     /// [`TxnError::OutcomeLost`] after a restore, [`TxnError::Fenced`] if a fenced copy has nothing to discard, or the
     /// coordinator is unavailable. All transactions stay pending.
     pub async fn recover(&self) -> Result<Vec<Recovered>, TxnError> {
-        reported(recovery::recover(&self.0)).await
+        with_stderr_warnings(recovery::recover(&self.0)).await
     }
 
     /// Takes the ids of the staged work that you find, and returns those that are aborted. A fenced copy leaves such
@@ -132,7 +134,7 @@ impl Client {
     /// As for [`outcome`](Self::outcome).
     pub fn discardable(&self, staged: impl IntoIterator<Item = TxnId>) -> BoxFuture<'_, Result<Vec<TxnId>, TxnError>> {
         // A future that held the caller's iterator might not be `Send`.
-        Box::pin(reported(recovery::discardable(self, Vec::from_iter(staged))))
+        Box::pin(with_stderr_warnings(recovery::discardable(self, Vec::from_iter(staged))))
     }
 
     /// Lets a [standby](ClientBuilder::standby) take over at once. This fences the client's clones, and aborts their
@@ -141,8 +143,9 @@ impl Client {
     /// # Errors
     /// The coordinator is unavailable.
     pub async fn close(self) -> Result<(), TxnError> {
-        let closed = reported(ReleaseReason::Closed.release_client(&self.0.api(), self.name(), self.0.epoch)).await;
-        closed.map_err(|error| self.0.journal.map_api_error(error))
+        let closed =
+            with_stderr_warnings(ReleaseReason::Closed.release_client(&self.0.api(), self.name(), self.0.epoch)).await;
+        closed.map_err(|error| self.0.map_fatal_error(error))
     }
 
     /// Begins a transaction. Its id is on disk before this returns.
@@ -150,7 +153,7 @@ impl Client {
     /// # Errors
     /// The client is fenced, the pending directory cannot be written, or the coordinator is unavailable.
     pub async fn begin(&self) -> Result<OpenTxn, TxnError> {
-        reported(OpenTxn::begin(self.0.lease_new()?)).await
+        with_stderr_warnings(OpenTxn::begin(self.0.lease_new()?)).await
     }
 
     /// Repeats a commit that was cancelled or ended in [`TxnError::OutcomeUnknown`], in this process or a later one.
@@ -159,7 +162,7 @@ impl Client {
     /// As for [`OpenTxn::commit`]. A restart aborts an unprepared transaction whose commit had not reached the
     /// coordinator.
     pub async fn retry_commit(&self, id: TxnId) -> Result<CommittedTxn, TxnError> {
-        match reported(recovery::resolve(self.0.lease_dropped(id)?)).await? {
+        match with_stderr_warnings(recovery::resolve(self.0.lease_dropped(id)?)).await? {
             Some(Recovered::Committed(txn)) => Ok(txn),
             Some(Recovered::Prepared(txn)) => txn.commit().await,
             Some(Recovered::Aborted(txn)) => Err(TxnError::Aborted { id, reason: txn.reason() }),
@@ -179,7 +182,7 @@ impl Client {
     /// # Errors
     /// The coordinator is unavailable, or has lost the client.
     pub async fn outcome(&self, id: TxnId) -> Result<TxnOutcome, TxnError> {
-        match reported(self.0.api().get(self.name(), id, None)).await {
+        match with_stderr_warnings(self.0.api().get(self.name(), id, None)).await {
             Ok(txn) => Ok(match recovery::known_state(&txn)?.outcome() {
                 Some(Outcome::Committed) => TxnOutcome::Committed,
                 Some(Outcome::Aborted) => TxnOutcome::Aborted,
@@ -198,7 +201,7 @@ impl Client {
     /// The coordinator is unavailable, or the pending directory cannot be written.
     pub async fn forget(&self, id: TxnId) -> Result<(), TxnError> {
         match self.0.lease_dropped(id) {
-            Ok(lease) => reported(recovery::forget_if_lost(lease)).await,
+            Ok(lease) => with_stderr_warnings(recovery::forget_if_lost(lease)).await,
             // The id is finished, unknown or held by another task.
             Err(_) => Ok(()),
         }

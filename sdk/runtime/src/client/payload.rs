@@ -5,7 +5,7 @@ use ratified_protocol::{MAX_PAYLOAD_BYTES, Payload};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::TxnError;
-use crate::{connector::author::json_line, error::Cause, value::from_own_json};
+use crate::{connector::author::json_line, error::Cause, value::from_own_json as parse_json};
 
 /// Encodes `value` as JSON. Rejects NaN and infinities, which JSON cannot represent.
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnError> {
@@ -16,11 +16,13 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, TxnErr
     Ok(line)
 }
 
+/// Decodes the JSON that [`encode`] has written.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TxnError> {
-    from_own_json(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
+    parse_json(bytes).map_err(|error| TxnError::Payload(Cause::new(error)))
 }
 
-pub(super) fn check_size(bytes: Vec<u8>) -> Result<Payload, TxnError> {
+/// Wraps `bytes` as a payload. Fails if they exceed [`MAX_PAYLOAD_BYTES`].
+pub(super) fn payload_within_limit(bytes: Vec<u8>) -> Result<Payload, TxnError> {
     if bytes.len() > MAX_PAYLOAD_BYTES {
         return Err(TxnError::PayloadTooLarge { bytes: bytes.len() });
     }

@@ -8,7 +8,7 @@
 //!
 //! A `Lease` is the exclusive right to act on one transaction. A *copy* is any process that opens the same client name.
 //!
-//! `client.journal` is the local file of unfinished (*pending*) ids. An id *predates a restore* if it was pending when
+//! The *pending file* is the local record of unfinished ids. An id *predates a restore* if it was unfinished when
 //! the coordinator was restored from a backup, which may lack its commit. An outcome *expires* when the coordinator
 //! stops retaining it, some time after the transaction has finished.
 
@@ -18,7 +18,7 @@ use ratified_protocol::{Code, Outcome, Txn, TxnId, TxnState};
 
 use super::{
     AbortedTxn, Client, CommittedTxn, PreparedTxn, Recovered, TxnError, TxnOutcome,
-    end_txn::{abort, send_commit},
+    final_response::{abort, send_commit},
     shared::{Lease, Shared},
 };
 
@@ -35,12 +35,12 @@ pub(super) async fn recover(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnE
 
 /// Resolves every dropped transaction. An error drops all leases again, so the next call finds the same transactions.
 async fn resolve_all(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> {
-    client.journal.check_not_fenced()?;
+    client.check_not_fenced()?;
     let mut recovered = Vec::new();
     for lease in client.lease_all_dropped() {
         match resolve(lease).await {
             // Only a finished transaction expires, so another copy has published or discarded its work.
-            Err(TxnError::OutcomeLost { id }) if !client.journal.predates_restore(id) => {
+            Err(TxnError::OutcomeLost { id }) if !client.pending_file.predates_restore(id) => {
                 tracing::info!(client = %client.name, txn_id = %id, "dropping a pending id that another copy has finished");
                 // The error has dropped the lease, so it must be taken again.
                 if let Ok(lease) = client.lease_dropped(id) {
@@ -77,7 +77,7 @@ pub(super) async fn discardable(client: &Client, staged: Vec<TxnId>) -> Result<V
     for id in staged {
         match client.outcome(id).await? {
             // A restored coordinator may report an abort for a transaction that was committed after the backup.
-            TxnOutcome::Aborted if !client.0.journal.predates_restore(id) => aborted.push(id),
+            TxnOutcome::Aborted if !client.0.pending_file.predates_restore(id) => aborted.push(id),
             TxnOutcome::Expired => expired.push(id),
             TxnOutcome::Aborted | TxnOutcome::Committed | TxnOutcome::Undecided | TxnOutcome::NotBegun => {}
         }
@@ -110,7 +110,7 @@ async fn look_up(lease: &Lease) -> Result<Option<Txn>, TxnError> {
         None => None,
     };
     // After a restore, only a commit can be trusted. Any other state may hide a commit that the backup lacks.
-    if client.journal.predates_restore(lease.id) && outcome != Some(Outcome::Committed) {
+    if client.pending_file.predates_restore(lease.id) && outcome != Some(Outcome::Committed) {
         return Err(TxnError::OutcomeLost { id: lease.id });
     }
     Ok(found)
@@ -156,7 +156,7 @@ pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
 
 /// Removes the id from the pending file, without a request to the coordinator.
 async fn remove(lease: Lease) -> Result<(), TxnError> {
-    lease.client.journal.remove(lease.id).await?;
+    lease.client.pending_file.remove_id(lease.id).await?;
     lease.mark_finished();
     Ok(())
 }

@@ -3,19 +3,19 @@
 //! Each unfinished transaction is either held through one [`Lease`], or is in the `dropped` map. Dropping a lease moves
 //! its transaction to the map, and recovery takes it out again. So two tasks never act on the same transaction.
 //!
-//! *Dropped* thus means that no task holds the transaction, not that it was aborted. `Journal` wraps the *pending
-//! file*, the local record of the unfinished ids and the last commit, from which a later process recovers.
+//! *Dropped* thus means that no task holds the transaction, not that it was aborted. The `PendingFile` is the
+//! local record of the unfinished ids and the last commit, from which a later process recovers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use ratified_protocol::{ClientName, Code, Epoch, OpenAnswer, Payload, TimeoutMs, TxnId};
 use tokio::runtime::Handle;
 
-use super::{LastCommit, TxnError, journal::Journal};
+use super::{LastCommit, TxnError, fatal_errors, pending_file::PendingFile};
 use crate::{
     api::CoordinatorApi,
     commit::{OwnedTask, decide::newest_of},
@@ -29,8 +29,10 @@ pub(super) struct Shared {
     pub(super) epoch: Epoch,
     /// The timeout of each new transaction.
     pub(super) timeout: TimeoutMs,
-    pub(super) journal: Journal,
+    pub(super) pending_file: PendingFile,
     api: CoordinatorApi,
+    /// The error of the first call that was fenced.
+    fenced: OnceLock<TxnError>,
     state: Mutex<State>,
     open_ids: Mutex<BTreeSet<TxnId>>,
     /// The keep-alive and heartbeat tasks, which are cancelled on drop.
@@ -58,22 +60,24 @@ impl Shared {
     pub(super) fn new(
         name: ClientName,
         api: CoordinatorApi,
-        journal: Journal,
+        pending_file: PendingFile,
         timeout: TimeoutMs,
         opened: OpenAnswer,
     ) -> Self {
         // Every transaction that an earlier process has left starts as dropped, so that `recover` returns it.
-        let unfinished = journal.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
+        let unfinished = pending_file.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
         let dropped: BTreeMap<_, _> = unfinished.map(|id| (id, None)).collect();
         // New ids must exceed every earlier one, even if the clock has gone back or the coordinator has lost commits.
-        let ids = IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(journal.recorded_commit()));
+        let ids =
+            IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(pending_file.recorded_commit()));
         let last_commit = opened.last_committed.map(|last| LastCommit::new(last.txn_id, last.payload));
         Self {
             name,
             epoch: opened.epoch,
             timeout,
-            journal,
+            pending_file,
             api,
+            fenced: OnceLock::new(),
             state: Mutex::new(State { ids, dropped, last_commit }),
             open_ids: Mutex::default(),
             tasks: Mutex::default(),
@@ -143,12 +147,28 @@ impl Shared {
         let latest_id = || self.state().last_commit.as_ref().map_or(id, LastCommit::id);
         // The commit has happened, so a failure to write the file must not be reported as a failed commit. The error is
         // not lost: the file keeps it, and returns it from the next write.
-        let _ = self.journal.record_latest_commit(latest_id).await;
+        let _ = self.pending_file.record_latest_commit(latest_id).await;
+    }
+
+    /// Translates the errors that concern the whole client: a lost store, and fencing, which is also remembered.
+    pub(super) fn map_fatal_error(&self, error: ApiError) -> TxnError {
+        match fatal_errors::map_fatal_error(&self.pending_file, error) {
+            fenced @ TxnError::Fenced { .. } => self.fenced.get_or_init(|| fenced).clone(),
+            other => other,
+        }
+    }
+
+    /// Fails once any call has been fenced.
+    pub(super) fn check_not_fenced(&self) -> Result<(), TxnError> {
+        match self.fenced.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Translates the error of a call on transaction `id`. Errors of the whole client, such as fencing, come first.
     pub(super) fn map_api_error(&self, id: TxnId, error: ApiError) -> TxnError {
-        let error = self.journal.map_api_error(error);
+        let error = self.map_fatal_error(error);
         let TxnError::Coordinator(ApiError::Refused(problem)) = &error else { return error };
         match problem.code.known() {
             Some(Code::OutcomeAborted) => {

@@ -7,15 +7,18 @@
 //!    That request is conditional on the epoch that was polled, so only one standby succeeds.
 //!
 //! `Signs` is the failure detector that jobs use too. It compares each poll's `Reading` with the earlier ones, and
-//! `is_free` once nothing new has appeared for the timeout. `Journal` is this copy's local file, in which it remembers
-//! the coordinator's store (its database) and the last commit, in order to notice if they are lost.
+//! `is_free` once nothing new has appeared for the timeout. In its local `PendingFile`, a standby remembers the
+//! coordinator's store (its database) and the last commit, in order to notice if they are lost.
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
 use ratified_protocol::{BeginRequest, ClientItem, ClientName, Epoch, EpochRequest, Escaped, TxnState};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{TxnError, journal::Journal, release::ReleaseReason, shared::Shared};
+use super::{
+    TxnError, fatal_errors::map_fatal_error, loss_check::record_standby_poll, pending_file::PendingFile,
+    release::ReleaseReason, shared::Shared,
+};
 use crate::{
     api::{CoordinatorApi, TxnQuery},
     backoff::jittered,
@@ -45,7 +48,7 @@ impl<'a> Candidate<'a> {
     }
 
     /// Waits until the client is free, and returns its epoch. An unknown client has epoch 0.
-    pub(super) async fn wait_until_free(&mut self, journal: &Journal) -> Result<Epoch, TxnError> {
+    pub(super) async fn wait_until_free(&mut self, pending_file: &PendingFile) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
             // The coordinator may be restored from a backup while this copy waits, which changes its store's identity.
@@ -63,7 +66,8 @@ impl<'a> Candidate<'a> {
                     if item.unaccepted || is_released || signs.is_free(Instant::now()) {
                         return Ok(item.epoch);
                     }
-                    journal.record_observation(api.known_store(), item.last_committed.map(|last| last.txn_id)).await?;
+                    let last_commit = item.last_committed.map(|last| last.txn_id);
+                    record_standby_poll(pending_file, api.known_store(), last_commit).await?;
                     let owner = item.owner.as_deref().unwrap_or("another copy");
                     self.log(format!("this copy waits as a standby for {}", Escaped(owner)));
                 }
@@ -71,7 +75,7 @@ impl<'a> Candidate<'a> {
                     signs.read_failed();
                     self.log("this standby cannot reach the coordinator; retrying".to_owned());
                 }
-                Err(error) => return Err(journal.map_api_error(error)),
+                Err(error) => return Err(map_fatal_error(pending_file, error)),
             }
             sleep(jittered(self.timing.poll() * 2 / 3)).await;
         }
@@ -135,7 +139,7 @@ pub(super) async fn send_heartbeats(client: Weak<Shared>, api: CoordinatorApi, t
         let Some(id) = client.upgrade().and_then(|client| client.new_id().ok()) else { return };
         let begun = api.with_deadline(next_heartbeat_at).begin(&name, id, &request).await;
         // The error is `None` if the client has been dropped.
-        match begun.map_err(|error| client.upgrade().map(|client| client.journal.map_api_error(error))) {
+        match begun.map_err(|error| client.upgrade().map(|client| client.map_fatal_error(error))) {
             Ok(_) => has_failed = false,
             Err(Some(TxnError::Coordinator(error))) => {
                 if !has_failed {

@@ -6,8 +6,8 @@
 //!
 //! To *stage* work is to write it durably but invisibly. To *publish* it is to make it visible, after the commit.
 //! `finish` then acknowledges the outcome to the coordinator, and removes the id from the local *pending file* of
-//! unfinished transactions (`client.journal`). The *payload* is the program's own data, which the coordinator stores
-//! with the transaction and returns during recovery.
+//! unfinished transactions. The *payload* is the program's own data, which the coordinator stores with the transaction
+//! and returns during recovery.
 
 use std::fmt;
 
@@ -18,12 +18,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     TxnError,
-    end_txn::{abort, commit, finish},
+    final_response::{abort, commit, finish},
     keep_alive::KeepAliveGuard,
-    payload::{check_size, decode, encode, or_empty},
+    payload::{decode, encode, or_empty, payload_within_limit},
     shared::Lease,
 };
-use crate::{error::ApiError, warnings::reported};
+use crate::{error::ApiError, warnings::reported as with_stderr_warnings};
 
 /// An unfinished transaction. See [`Client::recover`](super::Client::recover).
 #[derive(Debug)]
@@ -105,7 +105,8 @@ impl OpenTxn {
     /// Syncs the id to the pending file, and only then begins the transaction at the coordinator.
     pub(super) async fn begin(lease: Lease) -> Result<Self, TxnError> {
         let client = lease.client.clone();
-        if let Err(error) = client.journal.begin(lease.id, client.api().known_store()).await {
+        if let Err(error) = client.pending_file.add_id(lease.id, client.api().known_store()).await {
+            // No request has been sent, so there is nothing to recover.
             lease.mark_finished();
             return Err(error);
         }
@@ -118,18 +119,30 @@ impl OpenTxn {
             ..BeginRequest::default()
         };
         if let Err(error) = client.api().begin(&client.name, lease.id, &request).await {
-            // Nothing was staged, so the id is removed. If the coordinator has never seen it, a later lookup could
-            // report it as expired.
-            client.journal.remove(lease.id).await?;
-            let error = lease.map_api_error(error);
-            // Without a response, the request may have taken effect, so the id is left to `recover`. After a restart,
-            // the coordinator lists the transaction if it exists.
-            if !matches!(error, TxnError::Coordinator(ApiError::Unanswered { .. })) {
-                lease.mark_finished();
-            }
-            return Err(error);
+            return Err(Self::clean_up_failed_begin(lease, error).await);
         }
         Ok(Self { _keep_alive: KeepAliveGuard::new(client, lease.id), lease })
+    }
+
+    /// Cleans up after the begin request has failed with `error`, and returns the error for the program.
+    async fn clean_up_failed_begin(lease: Lease, error: ApiError) -> TxnError {
+        // On disk: always remove the id. The program never got it, and so has staged no work under it. If we kept an id
+        // that the coordinator has never seen, a much later lookup could report it as expired. If the transaction did
+        // begin, the next process still finds it, because the coordinator lists it as unfinished.
+        if let Err(file_error) = lease.client.pending_file.remove_id(lease.id).await {
+            return file_error;
+        }
+
+        // In memory: keep the id only if the transaction may exist, so that `recover` in this process can abort it.
+        let error = lease.map_api_error(error);
+        let may_have_begun = matches!(error, TxnError::Coordinator(ApiError::Unanswered { .. }));
+        if may_have_begun {
+            // Dropping an unfinished lease hands its id to `recover`.
+            drop(lease);
+        } else {
+            lease.mark_finished();
+        }
+        error
     }
 
     /// Returns the transaction's id. Name its staged work after this, so that a restart can find it.
@@ -151,7 +164,7 @@ impl OpenTxn {
     /// # Errors
     /// As for `commit`.
     pub async fn commit_bytes(self, payload: impl Into<Vec<u8>>) -> Result<CommittedTxn, TxnError> {
-        commit(self.lease, check_size(payload.into())?).await
+        commit(self.lease, payload_within_limit(payload.into())?).await
     }
 
     /// Stores the payload, and leaves the decision for later. The staged work must be durable first.
@@ -168,9 +181,9 @@ impl OpenTxn {
     /// As for `prepare`.
     pub async fn prepare_bytes(self, payload: impl Into<Vec<u8>>) -> Result<PreparedTxn, TxnError> {
         let client = &self.lease.client;
-        let payload = Some(check_size(payload.into())?);
+        let payload = Some(payload_within_limit(payload.into())?);
         let request = PrepareRequest { epoch: Some(client.epoch), payload, ..PrepareRequest::default() };
-        let prepared = reported(client.api().prepare(&client.name, self.lease.id, &request)).await;
+        let prepared = with_stderr_warnings(client.api().prepare(&client.name, self.lease.id, &request)).await;
         prepared.map_err(|error| self.lease.map_api_error(error))?;
         Ok(PreparedTxn::new(self.lease, request.payload))
     }

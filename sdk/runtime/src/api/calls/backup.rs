@@ -23,7 +23,7 @@ use crate::{
             send::{self, CallerHeaders},
         },
     },
-    disk::{FileError, at, sync_dir},
+    disk::{FileError, at as failed_to, sync_dir},
     error::{ApiError, Cause},
 };
 
@@ -140,8 +140,7 @@ impl TemporaryFile {
         // A backup contains the jobs' payloads, so only its owner may read it.
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        // `at` adds the failed action and the path to an I/O error.
-        let file = options.open(&path).map_err(at("make", &path))?;
+        let file = options.open(&path).map_err(failed_to("make", &path))?;
         Ok(Self { destination: destination.to_owned(), path, file: Some(file) })
     }
 
@@ -164,7 +163,7 @@ impl TemporaryFile {
         let Some(mut file) = self.file.take() else { return Ok(()) };
         let path = self.path.clone();
         let written = run_blocking(move || {
-            file.write_all(&bytes).map_err(at("write", &path))?;
+            file.write_all(&bytes).map_err(failed_to("write", &path))?;
             Ok(file)
         });
         self.file = Some(written.await?);
@@ -176,8 +175,8 @@ impl TemporaryFile {
         let destination = self.destination.clone();
         let path = self.path.clone();
         run_blocking(move || {
-            file.sync_all().map_err(at("sync", &path))?;
-            fs::rename(&path, &destination).map_err(at("rename to", &destination))?;
+            file.sync_all().map_err(failed_to("sync", &path))?;
+            fs::rename(&path, &destination).map_err(failed_to("rename to", &destination))?;
             // The parent of a bare file name is the empty path.
             let directory = destination.parent().filter(|parent| !parent.as_os_str().is_empty());
             sync_dir(directory.unwrap_or(Path::new(".")))

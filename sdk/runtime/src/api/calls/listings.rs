@@ -1,8 +1,10 @@
-//! Read-only calls that list clients and transactions, or read the preserver: the coordinator's table of the outcomes
-//! of finished transactions.
+//! Read-only calls that list clients and transactions. A *client* is a named writer, like Kafka's `transactional.id`.
 //!
-//! A *client* is a named writer, like Kafka's `transactional.id`. Each `is_matching` checks that a response belongs to
-//! its request, which is otherwise retried.
+//! The last two calls read the *preserver*, the table in which the coordinator retains the outcomes of finished
+//! transactions.
+//!
+//! Each call passes a closure, `is_matching`, which checks that the response is about the requested client or
+//! transaction. If it is not, `send` discards the response and retries the request.
 
 use std::time::Duration;
 

@@ -1,18 +1,17 @@
-//! The requests with which a [`Client`](super::Client) ends a transaction: commit or abort, and then the
-//! acknowledgement, which reports that the program has published or discarded the transaction's work.
+//! Interprets the final response to a [`Client`](super::Client)'s commit, abort or acknowledgement. The acknowledgement
+//! reports that the program has published or discarded the transaction's work.
 //!
-//! This file has no retry loop. Each `client.api()` call below is retried in `api/retry.rs`, until the coordinator
-//! responds or the client's deadline passes. This file interprets the final result, such as a commit whose outcome is
-//! still unknown.
+//! The retries are in `api/retry.rs`: each `client.api()` call below returns only when the coordinator has responded or
+//! the client's deadline has passed.
 //!
 //! Each function takes the transaction's `Lease`, the exclusive right within this process to act on it. An error drops
-//! the lease, which leaves the transaction to `Client::recover`. `client.journal` is the local file of unfinished
-//! (*pending*) ids. `reported` only makes a call's warnings go to stderr if the program has no log subscriber.
+//! the lease, which leaves the transaction to `Client::recover`. The *pending file* is the local record of unfinished
+//! ids.
 
 use ratified_protocol::{Code, CommitRequest, EpochRequest, Outcome, Payload};
 
 use super::{AbortedTxn, CommittedTxn, TxnError, shared::Lease};
-use crate::warnings::reported;
+use crate::warnings::reported as with_stderr_warnings;
 
 pub(super) async fn commit(mut lease: Lease, payload: Payload) -> Result<CommittedTxn, TxnError> {
     send_commit(&mut lease, payload.clone()).await?;
@@ -25,7 +24,7 @@ pub(super) async fn send_commit(lease: &mut Lease, payload: Payload) -> Result<(
     lease.in_doubt_commit = Some(payload.clone());
     let client = &lease.client;
     let request = CommitRequest { epoch: Some(client.epoch), checkpoint_id: None, payload: Some(payload) };
-    let result = match reported(client.api().commit(&client.name, lease.id, &request, None)).await {
+    let result = match with_stderr_warnings(client.api().commit(&client.name, lease.id, &request, None)).await {
         Ok(_) => Ok(()),
         // The coordinator forgets a transaction that has begun only if its store is rolled back.
         Err(error) if error.code() == Some(Code::TxnNotFound) => Err(TxnError::Aborted { id: lease.id, reason: None }),
@@ -42,7 +41,7 @@ pub(super) async fn send_commit(lease: &mut Lease, payload: Payload) -> Result<(
 pub(super) async fn abort(lease: Lease) -> Result<AbortedTxn, TxnError> {
     let client = &lease.client;
     let request = EpochRequest { epoch: Some(client.epoch) };
-    let aborted = reported(client.api().abort(&client.name, lease.id, &request, None)).await;
+    let aborted = with_stderr_warnings(client.api().abort(&client.name, lease.id, &request, None)).await;
     let txn = aborted.map_err(|error| lease.map_api_error(error))?;
     Ok(AbortedTxn::new(lease, Some(&txn)))
 }
@@ -53,10 +52,11 @@ pub(super) async fn abort(lease: Lease) -> Result<AbortedTxn, TxnError> {
 /// crash between the two steps loses nothing: the coordinator lists the transaction until it is acknowledged.
 pub(super) async fn finish(lease: Lease, outcome: Option<Outcome>) -> Result<(), TxnError> {
     let client = &lease.client;
-    client.journal.remove(lease.id).await?;
+    client.pending_file.remove_id(lease.id).await?;
     // Only a finished transaction expires, so `OutcomeExpired` counts as success.
     if let Some(outcome) = outcome
-        && let Err(error) = reported(client.api().ack(&client.name, lease.id, &(&client.name).into(), outcome)).await
+        && let Err(error) =
+            with_stderr_warnings(client.api().ack(&client.name, lease.id, &(&client.name).into(), outcome)).await
         && error.code() != Some(Code::OutcomeExpired)
     {
         return Err(lease.map_api_error(error));
