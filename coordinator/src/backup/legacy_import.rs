@@ -50,8 +50,8 @@ pub fn import_legacy(
     // Only the load history and the batch number may differ from the original.
     // `Meta::Batch(0)` is encoded only to get the key of that record.
     let exempt_keys = [history.key, codec::encode_meta(&Meta::Batch(0))?.key];
-    let differs = |key: &&Vec<u8>| !exempt_keys.contains(key) && records.get(*key) != written.get(*key);
-    if let Some(key) = records.keys().chain(written.keys()).find(differs) {
+    let mut compared_keys = records.keys().chain(written.keys()).filter(|&key| !exempt_keys.contains(key));
+    if let Some(key) = compared_keys.find(|&key| records.get(key) != written.get(key)) {
         return Err(StoreError::damaged(codec::describe_key(key), "the converted record differs from the original"));
     }
     // Free the original records before the check builds the whole state in memory.

@@ -29,7 +29,8 @@ pub(super) async fn compact_history(context: Arc<NodeContext>) {
         return;
     }
     loop {
-        // Keep one interval of history, because a partition that is loading reads at a recent revision.
+        // Take the revision before the sleep, so that the last interval of history survives the compaction. A
+        // partition that is loading reads at a recent revision, and needs that history.
         let revision = context.gateway.highest_revision();
         sleep(interval).await;
         let is_responsible = matches!(context.partition_table.route(Partition::FIRST), PartitionRoute::Serving(_));
@@ -94,7 +95,7 @@ impl MemberStatuses {
     }
 
     fn quota_problem(&self, quota: u64) -> Option<String> {
-        // This tests for 90% of the quota, with divisions so that it cannot overflow.
+        // The test is `total >= quota * 9 / 10` with both sides divided by 9, so that it cannot overflow.
         let (endpoint, _) = self.largest().filter(|(_, size)| size.total / 9 >= quota / 10)?;
         Some(format!(
             "the database file of etcd member {endpoint} has reached 90% of etcd_quota_bytes ({quota}), so new \

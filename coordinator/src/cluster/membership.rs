@@ -38,8 +38,9 @@ impl Membership {
     /// # Errors
     /// etcd did not respond, or rejected a request. The next call retries.
     pub(super) async fn renew(&mut self, context: &NodeContext, member: Member) -> Result<(), PollError> {
-        // Renewals may reach etcd while its responses are lost. This node could then serve nothing, yet further
-        // renewals would keep its lease alive and prevent a takeover.
+        // Abandon a lease whose renewals have gone unconfirmed for a whole TTL. They may still reach etcd, with only
+        // the responses lost. They would then keep the lease alive, and prevent a takeover although this node
+        // cannot serve.
         if self.lease.is_some_and(|(_, renewed_at)| renewed_at.elapsed() >= context.lease_ttl()) {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
             self.forget_lease();

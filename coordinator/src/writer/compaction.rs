@@ -57,20 +57,33 @@ impl Compaction {
     /// Returns how many bytes a batch with `batch_bytes` of its own changes should copy; `None` if no round is due.
     /// `Some(0)` still makes the pipeline copy one page.
     pub(super) fn bytes_to_copy(&self, batch_bytes: u64) -> Option<u64> {
+        match self.round {
+            Some(round) => Some(self.share_of_round(round, batch_bytes)),
+            None if self.is_round_due() => Some(0),
+            None => None,
+        }
+    }
+
+    fn is_round_due(&self) -> bool {
         let log_bytes = self.status.log_bytes();
         let slack = self.status.slack_bytes();
-        let Some(round) = self.round else {
-            let threshold = self.live_bytes.saturating_mul(3).saturating_add(slack / 2);
-            let frees_more_than_it_copies = self.status.old_bytes() > self.live_bytes;
-            // A store without slack needs no compaction by the writer.
-            return (slack > 0 && log_bytes > threshold && frees_more_than_it_copies).then_some(0);
-        };
-        // Spread the remaining copies evenly over the new changes that still fit before the log reaches its limit.
-        let max_log_bytes = self.live_bytes.saturating_mul(4).saturating_add(slack);
+        let threshold = self.live_bytes.saturating_mul(3).saturating_add(slack / 2);
+        // `old_bytes` is the part of the log that the store could delete after a round.
+        let frees_more_than_it_copies = self.status.old_bytes() > self.live_bytes;
+        // A store without slack needs no compaction by the writer.
+        slack > 0 && log_bytes > threshold && frees_more_than_it_copies
+    }
+
+    /// Spreads the remaining copies evenly over the new changes that still fit before the log reaches its limit.
+    ///
+    /// For example, with 10 MB left to copy and headroom for 5 MB of new changes, a batch of 1 kB copies 2 kB.
+    fn share_of_round(&self, round: Round, batch_bytes: u64) -> u64 {
+        let log_bytes = self.status.log_bytes();
+        let max_log_bytes = self.live_bytes.saturating_mul(4).saturating_add(self.status.slack_bytes());
         let left_to_copy = self.live_bytes.saturating_sub(round.copied_bytes);
         let headroom = max_log_bytes.saturating_sub(log_bytes).saturating_sub(left_to_copy).max(1);
         let share = u128::from(batch_bytes) * u128::from(left_to_copy) / u128::from(headroom);
-        Some(u64::try_from(share).unwrap_or(u64::MAX))
+        u64::try_from(share).unwrap_or(u64::MAX)
     }
 
     /// Begins a round with the batch of this number, and returns the meta records that the batch must copy. Returns

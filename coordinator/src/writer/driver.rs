@@ -52,7 +52,8 @@ pub(crate) enum WriterExit {
 
 /// What a thread does after its turn, without the writer's lock.
 pub(super) enum NextAction {
-    /// Sleep until there is work, for at most this duration. Requests count as work only if the batch has capacity.
+    /// Sleep until there is work, for at most this duration. The first field is the space left in the batch. If there
+    /// is none, new requests could not be applied, so they do not end the sleep.
     Sleep(BatchCapacity, Duration),
     /// Run the job. Meanwhile the other thread applies new requests.
     Sync(StoreJob),
@@ -207,7 +208,11 @@ impl Writer {
         let is_serving = self.phase == Phase::Serving;
         // If the queue is at least as long as the batch, the other thread is getting no CPU time. This thread then
         // applies the queued requests itself instead of waiting for it.
-        if is_serving && (self.inbox.len() >= self.pipeline.staged_steps() || self.linger_delay().is_some()) {
+        if is_serving && self.inbox.len() >= self.pipeline.staged_steps() {
+            return self.serve();
+        }
+        // A batch that waits for more requests must not be written yet.
+        if is_serving && self.linger_delay().is_some() {
             return self.serve();
         }
         match self.start_job(&[])? {

@@ -32,6 +32,13 @@ struct Ring {
     changes: VecDeque<(WallTime, Transition)>,
 }
 
+/// A change in the ring, with the number by which cursors refer to it.
+struct NumberedChange<'a> {
+    number: u64,
+    time: WallTime,
+    change: &'a Transition,
+}
+
 /// Selects changes from the feed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventFilter {
@@ -103,36 +110,42 @@ impl Events {
     /// Returns the matching changes without waiting, and the number of the last change that it scanned.
     fn read(&self, current_load: u64, filter: &EventFilter) -> (Feed<EventItem>, u64) {
         let ring = self.lock();
-        // This is also the number of the last evicted change.
-        let evicted = ring.newest - ring.changes.len() as u64;
+        // Changes are numbered from 1. If 20 have been evicted, the oldest one in the ring has the number 21.
+        let last_evicted = ring.newest - ring.changes.len() as u64;
+        let numbered = ring.changes.iter().enumerate().map(|(index, (time, change))| NumberedChange {
+            number: last_evicted + 1 + index as u64,
+            time: *time,
+            change,
+        });
         let prefix = filter.client_prefix.as_str();
-        let matches_filter = |(_, (_, change)): &(usize, &(WallTime, Transition))| {
-            let client = change.client.as_str();
+        let matches_filter = |entry: &NumberedChange<'_>| {
+            let client = entry.change.client.as_str();
             client.starts_with(prefix) && filter.visible.covers(client)
         };
-        let indexed = ring.changes.iter().enumerate();
+
         let (page, gap): (Vec<_>, _) = match filter.after {
             None => {
-                let mut newest: Vec<_> = indexed.rev().filter(matches_filter).take(filter.size).collect();
+                let mut newest: Vec<_> = numbered.rev().filter(matches_filter).take(filter.size).collect();
                 newest.reverse();
                 (newest, false)
             }
             Some((cursor_load, after)) => {
                 // A cursor from another load, or beyond the newest change, may have missed anything. Start over.
                 let is_valid_cursor = cursor_load == current_load && after <= ring.newest;
-                let already_seen = if is_valid_cursor { after.saturating_sub(evicted) } else { 0 };
-                let unseen = indexed.skip(usize::try_from(already_seen).unwrap_or(usize::MAX));
-                let gap = !is_valid_cursor || after < evicted;
+                let already_seen = if is_valid_cursor { after.saturating_sub(last_evicted) } else { 0 };
+                let unseen = numbered.skip(usize::try_from(already_seen).unwrap_or(usize::MAX));
+                let gap = !is_valid_cursor || after < last_evicted;
                 (unseen.filter(matches_filter).take(filter.size).collect(), gap)
             }
         };
+
         // After a full page, the next one must start right after its last change.
         let stopped_at_size = filter.after.is_some() && page.len() == filter.size;
         let scanned_to = match page.last() {
-            Some((index, _)) if stopped_at_size => evicted + 1 + *index as u64,
+            Some(last) if stopped_at_size => last.number,
             _ => ring.newest,
         };
-        let items = page.into_iter().map(|(_, (time, change))| event_item(*time, change)).collect();
+        let items = page.into_iter().map(|entry| event_item(entry.time, entry.change)).collect();
         let mut feed = Feed::new(items, format!("{current_load}.{scanned_to}"), gap);
         feed.visible = filter.visible.visible_patterns(prefix);
         (feed, scanned_to)

@@ -3,6 +3,9 @@
 //! Each client's requests form a *flow*, and keep their order. A request gets a virtual start time: the time at which
 //! the flow's previous request finishes, or the current virtual time if that is later. It finishes at its start plus
 //! its cost. The earliest start is served first. An idle flow earns no credit that it could spend on a burst later.
+//!
+//! For example, client A queues three requests of cost 1, which start at 0, 1 and 2. Client B then queues one, which
+//! starts at 0. They are served in the order A, B, A, A.
 
 use std::collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry};
 

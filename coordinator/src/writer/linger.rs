@@ -41,8 +41,9 @@ impl Linger {
     pub(super) fn on_batch_synced(&mut self, took: Duration, now: Instant) {
         let responded = std::mem::take(&mut self.in_flight_callers);
         if responded >= MIN_CALLERS {
-            // More than half: callers whose calls the SDK combines into shared requests come back in two halves, and
-            // the second half should join too. Fewer than all: some wait for another response before they send again.
+            // Wait for more than half, because the SDK combines concurrent calls into shared requests, so its callers
+            // return in two groups, and both should join the batch. Do not wait for all, because some callers need
+            // another response before they send again.
             self.expected_callers = responded * 3 / 5;
             self.deadline = now.checked_add(took.min(MAX_DELAY));
         }

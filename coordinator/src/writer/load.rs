@@ -183,7 +183,8 @@ fn read_store(
             // Meta records sort before all other keys, so the load number is known before the first page is full.
             let load_number = stored.load_number(assigned_load);
             let records = std::mem::replace(&mut page, Vec::with_capacity(PAGE_RECORDS));
-            // Sending fails only if the recovery thread has failed.
+            // Sending fails only if the recovery thread has failed. This error merely stops the read: the thread's
+            // own error is reported below.
             let sent = page_sender.send(RecordPage { load_number, records });
             sent.map_err(|_| StoreError::damaged("records", "they contradict each other"))
         });
@@ -203,9 +204,10 @@ fn read_store(
 fn recover_pages(limits: Limits, pages: &mpsc::Receiver<RecordPage>) -> Result<Option<Recovery>, RecoveryError> {
     let mut recovery = None;
     for page in pages {
-        let recovery = recovery.get_or_insert_with(|| Recovery::new(limits, page.load_number));
+        // The first page creates the recovery, which needs the load number.
+        let started = recovery.get_or_insert_with(|| Recovery::new(limits, page.load_number));
         for record in page.records {
-            recovery.add(record)?;
+            started.add(record)?;
         }
     }
     Ok(recovery)

@@ -4,8 +4,11 @@
 //! Meanwhile the other thread applies new requests. A batch never passes between threads, so a lone request does not
 //! wait for a thread switch.
 //!
-//! A *turn* is one call of the writer under its lock, and returns the thread's next action. The *inbox* is the queue of
-//! requests, on which an idle thread sleeps.
+//! The thread that is not syncing also times the sync. If that exceeds `storage_timeout_ms`, it ends the writer with an
+//! error, which the blocked thread cannot do itself.
+//!
+//! Each thread repeats two steps. It runs a *turn*, one call of the writer under its lock. It then releases the lock
+//! and takes the [`NextAction`] that the turn returned: sync a batch, sleep on the request queue (the inbox), or exit.
 
 use std::{
     any::Any,
@@ -50,7 +53,7 @@ impl WriterThreads {
             let exit_sender = exit_sender.clone();
             let spawned = thread::Builder::new().name(name.to_owned()).spawn(move || thread_shared.run(&exit_sender));
             if let Err(error) = spawned {
-                // Stop the first thread too: alone, it could not notice that its own sync hangs.
+                // Stop a thread that has already started. Without a second one, nothing would time its syncs.
                 shared.inbox.close(Code::StorageUnavailable);
                 return Err(error);
             }
@@ -86,8 +89,9 @@ impl Shared {
         let mut next = self.with_writer(Writer::run_turn)?;
         loop {
             next = match next {
-                NextAction::Sleep(capacity, timeout) => {
-                    self.inbox.sleep(capacity, timeout);
+                NextAction::Sleep(batch_capacity, timeout) => {
+                    // If the batch has no capacity left, a new request could not be applied, so it wakes no thread.
+                    self.inbox.sleep(batch_capacity, timeout);
                     self.with_writer(Writer::run_turn)?
                 }
                 NextAction::Sync(job) => self.run_job(job)?,
@@ -100,7 +104,8 @@ impl Shared {
         }
     }
 
-    /// Leaves the inbox to the other thread, and runs the job without the writer's lock.
+    /// Syncs a batch or checks ownership of the store, without the writer's lock, and then reports the result in a
+    /// turn. The other thread handles the inbox meanwhile.
     fn run_job(&self, job: StoreJob) -> Option<NextAction> {
         self.inbox.hand_off();
         let store_and_result = job.run();

@@ -94,13 +94,7 @@ impl Member {
     /// login.
     pub(super) async fn request(&self, path: &str, body: Bytes) -> Result<Reply, RequestError> {
         let Some(login) = &self.transport.options.login else {
-            return self.post(path, body, None).await.map_err(|error| match error.cause.classify() {
-                ErrorClass::Login => RequestError::credentials(format!(
-                    "{} requires authentication ({}); set etcd_user and etcd_password_file",
-                    self.endpoint, error.cause
-                )),
-                _ => error,
-            });
+            return self.request_without_login(path, body).await;
         };
         let mut is_retry = false;
         loop {
@@ -123,6 +117,17 @@ impl Member {
             }
             is_retry = true;
         }
+    }
+
+    /// Sends a request when no etcd user is configured. If etcd demands one, the error names the settings.
+    async fn request_without_login(&self, path: &str, body: Bytes) -> Result<Reply, RequestError> {
+        self.post(path, body, None).await.map_err(|error| match error.cause.classify() {
+            ErrorClass::Login => RequestError::credentials(format!(
+                "{} requires authentication ({}); set etcd_user and etcd_password_file",
+                self.endpoint, error.cause
+            )),
+            _ => error,
+        })
     }
 
     pub(super) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, RequestError> {

@@ -56,7 +56,8 @@ pub(super) fn load(
     let log_dir = root.open_dir(LOG).map_err(file_error("open", &dir.join(LOG)))?;
     let (mut replayed, last) = ReplayedLog::read(dir, identity, &segments)?;
 
-    // Visiting the records takes about as long as copying the last segment, so do both at once if there is space.
+    // Steps 3 and 4 take about equally long. If the disk has space, a second thread therefore writes step 4's copy
+    // early, under a temporary name, while this thread visits the records. Otherwise `early_copy` is `None`.
     let (visited, early_copy) = thread::scope(|scope| {
         let copier = last.has_space_for_early_copy(&log_dir).then(|| scope.spawn(|| last.write_copy(&log_dir)));
         let visited = replayed.visit_records(visit);
@@ -64,6 +65,7 @@ pub(super) fn load(
         (visited, early_copy)
     });
     if let Err(error) = visited.and_then(|()| locked_dir.check_not_replaced()) {
+        // A rejected store is left as it was found.
         let _ = log_dir.remove(COPY);
         return Err(error);
     }
@@ -231,6 +233,7 @@ impl ReplayedLog {
                     let _ = request_sender.send((path.as_path(), SegmentBuffer::allocate(&identity, path)));
                 }
             };
+            // Stay one segment ahead. `contents` yields the segments' bytes in the order in which they were requested.
             prefetch(0);
             for (index, ((first_batch, path), content)) in segments.iter().zip(contents).enumerate() {
                 prefetch(index + 1);

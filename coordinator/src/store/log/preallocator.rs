@@ -106,21 +106,22 @@ impl Drop for Preallocator {
 
 impl Shared {
     fn run(&self) {
-        // Segments whose deletion has failed stay here, ahead of the newer ones.
-        let mut obsolete = Vec::new();
+        // The log queues segments in `state.obsolete`. The thread moves them to this list, so that it can delete them
+        // without the lock. A segment whose deletion fails stays here, and is retried when the log queues another.
+        let mut to_delete = Vec::new();
         loop {
             let mut state = self.lock();
             while !state.is_stopping && state.requested_bytes.is_none() && state.obsolete.is_empty() {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
             let has_more_to_delete = !state.obsolete.is_empty();
-            obsolete.append(&mut state.obsolete);
+            to_delete.append(&mut state.obsolete);
             let requested_bytes = state.requested_bytes;
             let is_stopping = state.is_stopping;
             drop(state);
             // Delete first: the allocation may need the space.
             if has_more_to_delete {
-                remove_oldest_first(&self.dir, &mut obsolete);
+                remove_oldest_first(&self.dir, &mut to_delete);
             }
             if is_stopping {
                 return;
@@ -172,7 +173,7 @@ impl Shared {
     }
 }
 
-/// Deletes segments, oldest first, and takes them off the list. Stops at the first failure: if an older segment outlived
+/// Deletes segments, oldest first, and takes them off the list. Stops at a failure: if an older segment outlived
 /// a newer one, the log would have a gap, and the records that the newer one deleted would reappear.
 fn remove_oldest_first(dir: &Dir, obsolete: &mut Vec<String>) {
     let mut removed = 0;

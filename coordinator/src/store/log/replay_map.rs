@@ -81,6 +81,20 @@ struct ShardQueue<'a> {
 }
 
 impl<'a> ShardQueue<'a> {
+    /// Starts a thread that applies the queued changes to `shard`, until the queue is dropped.
+    fn spawn<'scope>(scope: &'scope thread::Scope<'scope, '_>, shard: &'scope mut Shard) -> Self
+    where
+        'a: 'scope,
+    {
+        let (sender, pages) = mpsc::sync_channel::<Vec<Change<'a>>>(QUEUED_PAGES);
+        scope.spawn(move || {
+            for change in pages.into_iter().flatten() {
+                apply_change(shard, change);
+            }
+        });
+        Self { page: Vec::with_capacity(PAGE_CHANGES), sender }
+    }
+
     fn push(&mut self, change: Change<'a>) {
         self.page.push(change);
         if self.page.len() == PAGE_CHANGES {
@@ -101,11 +115,8 @@ impl ReplayMap {
     pub(super) fn apply<'a, T>(&mut self, read: impl FnOnce(&mut dyn FnMut(&'a [u8], Option<&'a [u8]>)) -> T) -> T {
         let Self { even, odd } = self;
         thread::scope(move |scope| {
-            let [mut even_queue, mut odd_queue] = [even, odd].map(|shard| {
-                let (sender, pages) = mpsc::sync_channel::<Vec<Change<'a>>>(QUEUED_PAGES);
-                scope.spawn(move || pages.into_iter().flatten().for_each(|change| apply_change(shard, change)));
-                ShardQueue { page: Vec::with_capacity(PAGE_CHANGES), sender }
-            });
+            let mut even_queue = ShardQueue::spawn(scope, even);
+            let mut odd_queue = ShardQueue::spawn(scope, odd);
             let result = read(&mut |key, value| {
                 let queue = if is_even(key) { &mut even_queue } else { &mut odd_queue };
                 queue.push((key, value));

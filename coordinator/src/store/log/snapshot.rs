@@ -91,8 +91,9 @@ impl LogSnapshot {
         for segment in &self.segments {
             let damaged = |offset, problem| StoreError::damaged(format!("{} at byte {offset}", segment.name), problem);
             let bytes = segment.read(throttle)?;
-            // The oldest segment's header gives the starting position.
-            if position == Position::default() {
+            // The position is unset until the oldest segment's header supplies the point at which the log starts.
+            let is_position_unset = position == Position::default();
+            if is_position_unset {
                 let header = format::decode_header(hash_key, *cluster_id, &bytes);
                 let header = header.map_err(|problem| damaged(0, problem.to_string()))?;
                 position = Position {

@@ -87,7 +87,8 @@ impl Connection {
                 let cancelling = cancel(&session.client, self.options.tls().ok().flatten());
                 let _best_effort = timeout(CANCEL_TIMEOUT, cancelling).await;
             }
-            Ok(result??)
+            let response = result?;
+            response.map_err(AttemptError::from)
         })
     }
 }

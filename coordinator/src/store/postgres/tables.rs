@@ -208,7 +208,8 @@ impl Tables {
             Ok(_) | Err(AttemptError::NoTables) => {}
             Err(error) => return Err(error),
         }
-        // The statement's conditions did not hold. A takeover or lost writes make this check fail.
+        // The statement inserted nothing, so find out why. After a takeover or lost writes, `check_ownership` fails.
+        // If it succeeds, either the log has a foreign batch, or the append and the check reached different servers.
         match self.check_ownership(ownership)? {
             Some(found) if found.batch > end.batch => Err(self.damaged(found.batch, "ratifyd did not write it").into()),
             _ => Err(AttemptError::Temporary("two statements reached servers with different data".to_owned())),
@@ -247,6 +248,7 @@ impl Tables {
                 };
                 let changes = decode(encoded).ok_or_else(|| self.damaged(*batch, "the checksum does not match"))?;
                 visit(*batch, encoded.len(), changes)?;
+                // The page is used up, so the outer loop reads the next one.
                 if rows.peek().is_none() {
                     break;
                 }

@@ -59,7 +59,8 @@ impl ClusterPin {
         match member.request(path, body).await {
             Ok(reply) => self.check(member, reply.cluster_id).map(|()| reply.body),
             Err(RequestError { cause, .. }) => {
-                // An error carries no cluster ID. The caller will not retry a final one, so check where it came from.
+                // An error carries no cluster ID, so it may come from another cluster. Rule that out before returning
+                // an error that the caller will not retry.
                 let is_retryable = matches!(cause.classify(), ErrorClass::Again | ErrorClass::Login);
                 if !is_retryable {
                     self.verify(member).await?;
@@ -78,6 +79,7 @@ impl ClusterPin {
     /// Compares the cluster ID that a response carried with the pinned one. Pins it if none is pinned yet.
     fn check(&self, member: &Member, found: Option<u64>) -> Result<(), EtcdError> {
         let Some(found) = found else { return Ok(()) };
+        // The exchange pins `found` if nothing is pinned (0). Otherwise it fails, and returns the pinned ID.
         match self.0.compare_exchange(0, found, Ordering::SeqCst, Ordering::SeqCst) {
             Err(pinned) if pinned != found => Err(EtcdError::Unanswered(format!(
                 "{} belongs to another etcd cluster (cluster_id {found:x}, expected {pinned:x}) and is skipped; rejoin \

@@ -154,9 +154,10 @@ impl Gateway {
     /// [`reset_highest_revision`](Self::reset_highest_revision) is called.
     pub async fn drive<M: Machine>(&self, machine: M, timeout: Duration) -> Result<M::Done, MachineError> {
         let started = Instant::now();
+        // The driver wraps the machine. It decides when to retry, when to give up, and when to check for a rollback.
         let mut driver = Driver::new(machine, timeout);
         // This call's entries in `rollback_checks` and `stalls`. Dropping a guard removes its entry.
-        let mut rollback_check = None;
+        let mut rollback_check: Option<blockers::BlockerGuard<'_>> = None;
         let mut stall = None;
         let mut last_progress = started;
         loop {
@@ -189,17 +190,7 @@ impl Gateway {
             let next = driver
                 .handle_response(started.elapsed(), response)
                 .inspect_err(|error| self.record_error(cursor, error))?;
-            // The driver is *confirming* while it checks whether an old revision means a rollback or only a stale read.
-            if driver.is_confirming() {
-                if rollback_check.is_none() {
-                    rollback_check = Some(self.rollback_checks.add(ROLLBACK_CHECK_MESSAGE.to_owned()));
-                }
-            } else if rollback_check.is_some() {
-                // The check has ended without an error, so the old revision came from a stale read.
-                rollback_check = None;
-                self.stale_read_count.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!("discarded a stale read from etcd; no data was lost");
-            }
+            self.track_rollback_check(driver.is_confirming(), &mut rollback_check);
 
             match next {
                 NextAction::Done(done) => return Ok(done),
@@ -211,6 +202,20 @@ impl Gateway {
                     tokio::time::sleep(pause).await;
                 }
             }
+        }
+    }
+
+    /// Keeps one call's entry in `rollback_checks` for as long as that call `is_checking` whether an old revision means
+    /// a rollback or only a stale read.
+    fn track_rollback_check<'a>(&'a self, is_checking: bool, entry: &mut Option<blockers::BlockerGuard<'a>>) {
+        let was_checking = entry.is_some();
+        if is_checking && !was_checking {
+            *entry = Some(self.rollback_checks.add(ROLLBACK_CHECK_MESSAGE.to_owned()));
+        } else if was_checking && !is_checking {
+            // A rollback would have ended the call with an error, so the old revision came from a stale read.
+            *entry = None;
+            self.stale_read_count.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!("discarded a stale read from etcd; no data was lost");
         }
     }
 
