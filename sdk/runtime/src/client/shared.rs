@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use super::{LastCommit, TxnError, fatal_errors, pending_file::PendingFile};
 use crate::{
     api::CoordinatorApi,
-    commit::{OwnedTask, decide::newest_of},
+    commit::{OwnedTask, decide::newest_known_id},
     error::ApiError,
     ids::IdSource,
 };
@@ -69,7 +69,7 @@ impl Shared {
         let dropped: BTreeMap<_, _> = unfinished.map(|id| (id, None)).collect();
         // New ids must exceed every earlier one, even if the clock has gone back or the coordinator has lost commits.
         let ids =
-            IdSource::above(dropped.keys().copied().chain(newest_of(&opened)).chain(pending_file.recorded_commit()));
+            IdSource::above(dropped.keys().copied().chain(newest_known_id(&opened)).chain(pending_file.recorded_commit()));
         let last_commit = opened.last_committed.map(|last| LastCommit::new(last.txn_id, last.payload));
         Self {
             name,

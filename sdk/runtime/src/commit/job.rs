@@ -9,7 +9,7 @@ use ratified_protocol::{ClientName, Labels, TxnId};
 use super::{
     authority::Opened,
     claims::{Chain, Lineage, Notes, rivals},
-    decide::{Acked, Course, Findings, MAX_LOOKS, Progress, Rules, ToRaise},
+    decide::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
     direct,
     error::RuntimeError,
     metrics::PendingTimer,
@@ -45,7 +45,7 @@ pub(crate) struct DynJobSink {
 impl DynJobSink {
     pub(super) async fn open(builder: DynSinkBuilder, client: ClientName) -> Result<Self, RuntimeError> {
         let context = OpenContext::connect(builder, &client).await?;
-        Recovery::run(context, Rules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
+        Recovery::run(context, RecoveryRules::LastCommit, |recovery| boxed(Self::recover(recovery, client))).await
     }
 
     async fn recover(mut recovery: Recovery, client: ClientName) -> Result<Self, RuntimeError> {
@@ -134,10 +134,10 @@ impl DynJobSink {
 
     /// Hands a decided transaction to the background task, which calls [`staged::publish`].
     fn enqueue(&mut self, txn: TxnContext, handle: Option<Handle>, encoded: Vec<u8>, position: &[u8]) -> TxnId {
-        self.progress.decided(position);
+        self.progress.record_commit(position);
         self.share_position();
         let txn_id = txn.txn_id;
-        let course = Course::Apply(Acked::NotYet);
+        let course = CommitStep::Apply(Acked::NotYet);
         self.transactions.queue.enqueue([QueuedCommit { txn, handle, encoded, course, timer: PendingTimer::start() }]);
         txn_id
     }
@@ -325,11 +325,11 @@ impl DynJobSink {
 /// Opens and recovers the client. That is repeated if a prepared transaction turns out to be committed, because the
 /// position has then moved.
 async fn open_client(recovery: &mut Recovery, client: &ClientName) -> Result<Opened, RuntimeError> {
-    for _ in 0..MAX_LOOKS {
+    for _ in 0..MAX_RECOVERY_ATTEMPTS {
         let may_create = recovery.context.settings.first_start;
         let mut opened =
-            recovery.open_client(ToRaise { client: client.clone(), slot: Slot::new(0), may_create }).await?;
-        if recovery.recover(std::slice::from_mut(&mut opened), &[], Findings::default()).await? == Finished::Done {
+            recovery.open_client(ClientToOpen { client: client.clone(), slot: Slot::new(0), may_create }).await?;
+        if recovery.recover(std::slice::from_mut(&mut opened), &[], RecoveryInput::default()).await? == Finished::Done {
             return Ok(opened);
         }
     }

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{
     authority::{Condition, client_item},
-    decide::of_client,
+    decide::interpret_client_response,
     error::RuntimeError,
     opener::{ClientOpener, FirstStartProof},
     settings::DynSinkBuilder,
@@ -71,7 +71,7 @@ impl Ownership {
         client: &ClientName,
         request: &OpenRequest,
     ) -> Result<OpenAnswer, RuntimeError> {
-        let opened = of_client(client, coordinator.open(client, request).await);
+        let opened = interpret_client_response(client, coordinator.open(client, request).await);
         let is_unsupported = matches!(&opened, Err(RuntimeError::Coordinator(rejected @ ApiError::Refused(_)))
             if rejected.code() == Some(Code::InvalidArgument));
         let Some(epoch) = request.incarnation.required_epoch().filter(|_| is_unsupported) else { return opened };

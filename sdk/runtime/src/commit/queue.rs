@@ -14,7 +14,7 @@ use tracing::Instrument as _;
 
 use super::{
     claims::{WATCH_PERIOD, watch},
-    decide::{Course, Endings},
+    decide::{CommitStep, UnfinishedCommits},
     error::RuntimeError,
     metrics::{self, PendingTimer},
     session::Session,
@@ -41,7 +41,7 @@ pub(crate) struct QueuedCommit {
     /// The handle as snapshots store it.
     pub(crate) encoded: Vec<u8>,
     /// Its next step.
-    pub(crate) course: Course,
+    pub(crate) course: CommitStep,
     pub(crate) timer: PendingTimer,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct CommitQueue {
 }
 
 struct Queue {
-    commits: Mutex<Endings<Arc<QueuedCommit>>>,
+    commits: Mutex<UnfinishedCommits<Arc<QueuedCommit>>>,
     wake: Notify,
     status: Status,
 }
@@ -110,7 +110,7 @@ impl Queue {
         Self { commits: Mutex::default(), wake: Notify::new(), status }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Endings<Arc<QueuedCommit>>> {
+    fn lock(&self) -> MutexGuard<'_, UnfinishedCommits<Arc<QueuedCommit>>> {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -131,7 +131,7 @@ impl Queue {
 
     fn finished(&self, id: TxnId) {
         let mut queued = self.lock();
-        queued.finished(id);
+        queued.remove(id);
         self.status.update(|progress| {
             progress.queued = queued.count();
             progress.finished = Some(id);
@@ -186,7 +186,7 @@ mod tests {
             txn,
             handle: Some(Handle::new(())),
             encoded: Vec::new(),
-            course: Course::Decide,
+            course: CommitStep::Decide,
             timer: PendingTimer::start(),
         }
     }

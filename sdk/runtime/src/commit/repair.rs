@@ -31,7 +31,7 @@ use uuid::Uuid;
 use super::{
     authority::Condition,
     claims::Liveness,
-    decide::of_client,
+    decide::interpret_client_response,
     error::RuntimeError,
     inspect::{Inspection, Inspector, Published},
     job::DynJobSink,
@@ -214,7 +214,7 @@ impl ClientOpener for Unchanged {
         request: OpenRequest,
         _: FirstStartProof<'_>,
     ) -> Result<OpenAnswer, RuntimeError> {
-        let opened = of_client(client, coordinator.open(client, &request).await)?;
+        let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
         let is_unchanged = opened.last_committed.as_ref().map(|last| last.txn_id) == self.last;
         if is_unchanged { Ok(opened) } else { Err(RuntimeError::Contended { client: client.clone() }) }
     }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::{
     authority::commit_without_output,
     claims::Lineage,
-    decide::{Progress, newest_of, of_ack, of_client},
+    decide::{Progress, interpret_ack, interpret_client_response, newest_known_id},
     error::RuntimeError,
     payload::Envelope,
     settings::DynSinkBuilder,
@@ -33,7 +33,7 @@ pub(crate) async fn reposition(
     let incarnation = Incarnation::new(Uuid::new_v4()).if_epoch(expected.epoch);
     let (owner, generation) = (Some(settings.owner.clone()), settings.generation);
     let request = OpenRequest { incarnation, owner, create: expected.epoch.is_none(), generation };
-    let opened = of_client(client, coordinator.open(client, &request).await)?;
+    let opened = interpret_client_response(client, coordinator.open(client, &request).await)?;
     let last = opened.last_committed.as_ref();
     if last.map(|last| last.txn_id) != expected.last || !opened.unfinished.is_empty() {
         return Err(RuntimeError::Contended { client: client.clone() });
@@ -41,10 +41,10 @@ pub(crate) async fn reposition(
     let mut lineage = Lineage::after_last(last)?;
     lineage.leave_for(&sink.capabilities().described().join(", "));
     let payload = lineage.payload(Envelope::new(Slot::new(0), None, Some(position)))?;
-    let (epoch, txn_id) = (Some(opened.epoch), IdSource::above(newest_of(&opened)).draw()?);
+    let (epoch, txn_id) = (Some(opened.epoch), IdSource::above(newest_known_id(&opened)).draw()?);
     let checkpoint_id = Some(Progress::resumed(last)?.checkpoint());
     let commit = CommitRequest { epoch, checkpoint_id, payload: Some(payload) };
     commit_without_output(coordinator, client, txn_id, commit).await?;
-    of_ack(coordinator.ack(client, txn_id, &client.into(), Outcome::Committed).await)?;
+    interpret_ack(coordinator.ack(client, txn_id, &client.into(), Outcome::Committed).await)?;
     Ok(Revision { epoch, last: Some(txn_id) })
 }

@@ -11,7 +11,7 @@
 use ratified_protocol::{Outcome, Payload};
 
 use super::{
-    decide::Course, error::RuntimeError, policy::Point, queue::QueuedCommit, session::Session,
+    decide::CommitStep, error::RuntimeError, policy::Point, queue::QueuedCommit, session::Session,
     transaction::Transactions,
 };
 use crate::{backoff::RetryLimit, connector::TxnContext, pending::PendingLog};
@@ -39,22 +39,22 @@ pub(super) async fn publish(
     let mut course = commit.course;
     loop {
         course = match course {
-            Course::Decide => {
+            CommitStep::Decide => {
                 let decided =
                     session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
-                Course::decided(&decided.state)
+                CommitStep::after_decision(&decided.state)
             }
-            Course::Apply(_) => {
+            CommitStep::Apply(_) => {
                 session.observer.pass(Point::Decided);
                 let _ = session.publish(RetryLimit::Unlimited, txn, handle).await?;
                 session.observer.pass(Point::Applied);
-                course.applied()
+                course.after_apply()
             }
-            Course::Acknowledge => {
+            CommitStep::Acknowledge => {
                 session.authority.ack(RetryLimit::Unlimited, txn, Outcome::Committed).await?;
-                Course::Done
+                CommitStep::Done
             }
-            Course::Done => {
+            CommitStep::Done => {
                 session.observer.pass(Point::Acked);
                 return Ok(pending.remove(txn.txn_id).await?);
             }

@@ -20,7 +20,7 @@ pub(crate) use self::{
 };
 use super::{
     claims::{Foreign, RecordStore, Records, WriterClaim},
-    decide::ToRaise,
+    decide::ClientToOpen,
     error::RuntimeError,
     inspect::Inspection,
     recover::OpenContext,
@@ -73,7 +73,7 @@ pub(crate) trait Authority: Fencing {
     fn coordinator(&self) -> Option<&CoordinatorApi>;
 
     /// Takes the client's next epoch, after which no earlier owner can decide a commit.
-    async fn open(&self, context: &OpenContext, client: ToRaise) -> Result<Opened, RuntimeError>;
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError>;
 
     /// Records a new id before the sink sees it, if this authority keeps undecided transactions.
     async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError>;

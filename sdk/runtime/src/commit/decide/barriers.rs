@@ -35,7 +35,7 @@ impl<T> Barriers<T> {
     /// # Errors
     /// [`RuntimeError::AfterFinal`] after the final barrier, and [`RuntimeError::TooManyPrepared`] while `max_prepared`
     /// transactions are waiting for their checkpoints.
-    pub fn may_write(&self) -> Result<(), RuntimeError> {
+    pub fn check_write(&self) -> Result<(), RuntimeError> {
         if self.is_final {
             return Err(RuntimeError::AfterFinal);
         }
@@ -51,7 +51,7 @@ impl<T> Barriers<T> {
     /// # Errors
     /// [`RuntimeError::BarrierOutOfOrder`] unless its checkpoint is newer than the last one, and
     /// [`RuntimeError::AfterFinal`] after the final barrier.
-    pub fn may_draw(&self, barrier: Barrier) -> Result<(), RuntimeError> {
+    pub fn check_barrier(&self, barrier: Barrier) -> Result<(), RuntimeError> {
         if let Some(last) = self.newest
             && barrier.checkpoint <= last
         {
@@ -64,7 +64,7 @@ impl<T> Barriers<T> {
     }
 
     /// Records that the transaction `id` is prepared for `checkpoint`.
-    pub fn prepared(&mut self, id: TxnId, checkpoint: CheckpointId, commit: T) {
+    pub fn record_prepared(&mut self, id: TxnId, checkpoint: CheckpointId, commit: T) {
         self.prepared.insert(id, (checkpoint, commit));
     }
 
@@ -75,7 +75,7 @@ impl<T> Barriers<T> {
     }
 
     /// Records that the sink has processed `barrier`.
-    pub fn drawn(&mut self, barrier: Barrier) {
+    pub fn record_barrier(&mut self, barrier: Barrier) {
         self.newest = Some(barrier.checkpoint);
         self.is_final = barrier.kind == BarrierKind::Final;
     }
@@ -83,7 +83,7 @@ impl<T> Barriers<T> {
     /// Removes and returns the transactions that `checkpoint` covers, oldest first. The caller must commit them.
     ///
     /// A late or repeated notification returns nothing. The next notification makes up for a lost one.
-    pub fn completed(&mut self, checkpoint: CheckpointId) -> Vec<T> {
+    pub fn take_covered(&mut self, checkpoint: CheckpointId) -> Vec<T> {
         let (covered, later): (BTreeMap<_, _>, _) = std::mem::take(&mut self.prepared)
             .into_iter()
             .partition(|(_, (prepared_for, _))| *prepared_for <= checkpoint);
@@ -103,8 +103,8 @@ mod tests {
     fn three_prepared() -> Barriers<u8> {
         let mut barriers = Barriers::restored(None, 3);
         for number in 1..=3 {
-            barriers.prepared(id(number), CheckpointId::new(u64::from(number)), number);
-            barriers.drawn(Barrier::checkpoint(CheckpointId::new(u64::from(number))));
+            barriers.record_prepared(id(number), CheckpointId::new(u64::from(number)), number);
+            barriers.record_barrier(Barrier::checkpoint(CheckpointId::new(u64::from(number))));
         }
         barriers
     }
@@ -112,28 +112,31 @@ mod tests {
     #[test]
     fn a_completed_checkpoint_returns_its_own_and_earlier_transactions_once_oldest_first() {
         let mut barriers = three_prepared();
-        assert_eq!(barriers.completed(CheckpointId::new(2)), [1, 2]);
+        assert_eq!(barriers.take_covered(CheckpointId::new(2)), [1, 2]);
         assert!(barriers.uncovered().eq([&3]), "a snapshot must still list transaction 3");
-        assert_eq!(barriers.completed(CheckpointId::new(2)), [0; 0]);
-        assert_eq!(barriers.completed(CheckpointId::new(1)), [0; 0], "a late notification covers nothing");
-        assert_eq!(barriers.completed(CheckpointId::new(9)), [3]);
+        assert_eq!(barriers.take_covered(CheckpointId::new(2)), [0; 0]);
+        assert_eq!(barriers.take_covered(CheckpointId::new(1)), [0; 0], "a late notification covers nothing");
+        assert_eq!(barriers.take_covered(CheckpointId::new(9)), [3]);
     }
 
     #[test]
     fn writes_fail_at_max_prepared_until_a_checkpoint_completes() {
         let mut barriers = three_prepared();
-        assert!(matches!(barriers.may_write(), Err(RuntimeError::TooManyPrepared { prepared: 3 })));
-        barriers.completed(CheckpointId::new(1));
-        assert!(barriers.may_write().is_ok());
+        assert!(matches!(barriers.check_write(), Err(RuntimeError::TooManyPrepared { prepared: 3 })));
+        barriers.take_covered(CheckpointId::new(1));
+        assert!(barriers.check_write().is_ok());
     }
 
     #[test]
     fn barriers_must_increase_and_nothing_may_follow_the_final_one() {
         let mut barriers = Barriers::<u8>::restored(Some(CheckpointId::new(4)), 3);
-        let error = barriers.may_draw(Barrier::checkpoint(CheckpointId::new(4))).unwrap_err();
+        let error = barriers.check_barrier(Barrier::checkpoint(CheckpointId::new(4))).unwrap_err();
         assert_eq!(error.to_string(), "checkpoint 4 is not newer than 4");
-        barriers.drawn(Barrier::last(CheckpointId::new(5)));
-        assert!(matches!(barriers.may_write(), Err(RuntimeError::AfterFinal)));
-        assert!(matches!(barriers.may_draw(Barrier::checkpoint(CheckpointId::new(6))), Err(RuntimeError::AfterFinal)));
+        barriers.record_barrier(Barrier::last(CheckpointId::new(5)));
+        assert!(matches!(barriers.check_write(), Err(RuntimeError::AfterFinal)));
+        assert!(matches!(
+            barriers.check_barrier(Barrier::checkpoint(CheckpointId::new(6))),
+            Err(RuntimeError::AfterFinal)
+        ));
     }
 }

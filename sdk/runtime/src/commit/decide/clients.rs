@@ -5,7 +5,7 @@
 
 use ratified_protocol::{CheckpointId, ClientItem, ClientName, IdError, OpenAnswer, Txn, TxnId, TxnState};
 
-use super::{Found, Labelled, Share};
+use super::{ClientProgress, PreparedTxnOrigin, SnapshotShare};
 use crate::{
     commit::policy::{SinkName, Worker},
     connector::Slot,
@@ -16,7 +16,7 @@ pub const RUN_LABEL: &str = "run";
 
 /// A client to open. Opening raises its epoch, which fences its previous owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ToRaise {
+pub struct ClientToOpen {
     /// The client's name.
     pub client: ClientName,
     /// The worker index in that name.
@@ -27,7 +27,7 @@ pub struct ToRaise {
 
 /// Returns a listed client with its slot. Returns `None` if it belongs to another sink, or if it is forgotten, which
 /// means that only its tombstone is left.
-pub fn of_sink(name: &SinkName, item: ClientItem) -> Option<(Slot, ClientItem)> {
+pub fn filter_sink_client(name: &SinkName, item: ClientItem) -> Option<(Slot, ClientItem)> {
     let slot = name.slot_of(&item.client_name)?;
     (!item.forgotten).then_some((slot, item))
 }
@@ -40,32 +40,32 @@ pub fn of_sink(name: &SinkName, item: ClientItem) -> Option<(Slot, ClientItem)> 
 ///
 /// # Errors
 /// Never fails for a parsed sink name, whose length limit allows for any slot.
-pub fn to_raise(
+pub fn clients_to_open(
     name: &SinkName,
     worker: Worker,
     known: &[(Slot, ClientItem)],
     is_first_start: bool,
-) -> Result<Vec<ToRaise>, IdError> {
+) -> Result<Vec<ClientToOpen>, IdError> {
     let own = name.client(worker.slot())?;
     let others = || known.iter().filter(|(_, item)| item.client_name != own);
     let may_create = is_first_start || others().next().is_some();
-    let mut to_open = vec![ToRaise { client: own.clone(), slot: worker.slot(), may_create }];
+    let mut to_open = vec![ClientToOpen { client: own.clone(), slot: worker.slot(), may_create }];
     for (slot, item) in others() {
         if worker.owns(*slot) {
-            to_open.push(ToRaise { client: item.client_name.clone(), slot: *slot, may_create: false });
+            to_open.push(ClientToOpen { client: item.client_name.clone(), slot: *slot, may_create: false });
         }
     }
     Ok(to_open)
 }
 
-impl Share {
+impl SnapshotShare {
     /// Returns whether `worker` has all snapshots of a restored checkpoint, or only some.
     pub const fn of(worker: Worker) -> Self {
         if worker.is_alone() { Self::Whole } else { Self::Part }
     }
 }
 
-impl Labelled {
+impl PreparedTxnOrigin {
     /// Extracts the client and run of a prepared transaction. Returns `None` if it belongs to another sink.
     pub fn of(name: &SinkName, txn: Txn) -> Option<Self> {
         name.slot_of(&txn.client_name)?;
@@ -74,7 +74,7 @@ impl Labelled {
     }
 }
 
-impl Found {
+impl ClientProgress {
     /// Extracts the last commit from an entry in the coordinator's list of clients.
     pub fn of(item: &ClientItem) -> Self {
         Self {
@@ -86,13 +86,13 @@ impl Found {
 }
 
 /// Returns the greatest transaction id that the coordinator has seen for the opened client. New ids must be greater.
-pub fn newest_of(opened: &OpenAnswer) -> Option<TxnId> {
+pub fn newest_known_id(opened: &OpenAnswer) -> Option<TxnId> {
     opened.newest_txn_id.max(opened.evicted_through)
 }
 
 /// Returns the id, state and checkpoint of each transaction. A transaction in a state that this release does not know
 /// is omitted, so recovery leaves it alone.
-pub fn unfinished_of(txns: &[Txn]) -> Vec<(TxnId, TxnState, Option<CheckpointId>)> {
+pub fn unfinished_states(txns: &[Txn]) -> Vec<(TxnId, TxnState, Option<CheckpointId>)> {
     txns.iter().filter_map(|txn| Some((txn.txn_id, txn.state.known()?, txn.checkpoint_id))).collect()
 }
 
@@ -109,8 +109,8 @@ mod tests {
     /// Returns the name and `may_create` of each client that worker 1 of 2 opens.
     fn opened_clients(known: &[&str], is_first_start: bool) -> Vec<(String, bool)> {
         let name: SinkName = "job".parse().unwrap();
-        let known: Vec<_> = known.iter().filter_map(|client| of_sink(&name, item(client))).collect();
-        let to_open = to_raise(&name, Worker::new(1, 2).unwrap(), &known, is_first_start).unwrap();
+        let known: Vec<_> = known.iter().filter_map(|client| filter_sink_client(&name, item(client))).collect();
+        let to_open = clients_to_open(&name, Worker::new(1, 2).unwrap(), &known, is_first_start).unwrap();
         to_open.into_iter().map(|entry| (entry.client.to_string(), entry.may_create)).collect()
     }
 
@@ -137,22 +137,22 @@ mod tests {
     #[test]
     fn a_forgotten_client_is_ignored() {
         let name = "job".parse().unwrap();
-        assert!(of_sink(&name, item("job.0")).is_some());
+        assert!(filter_sink_client(&name, item("job.0")).is_some());
         let mut forgotten = item("job.0");
         forgotten.forgotten = true;
-        assert!(of_sink(&name, forgotten).is_none());
+        assert!(filter_sink_client(&name, forgotten).is_none());
     }
 
     #[test]
     fn the_newest_id_covers_both_begun_and_evicted_transactions() {
         let id = |last| TxnId::from_bytes([0, 0, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, last]).ok();
         let mut opened = OpenAnswer::new(Epoch::FIRST);
-        assert_eq!(newest_of(&opened), None);
+        assert_eq!(newest_known_id(&opened), None);
         opened.evicted_through = id(1);
-        assert_eq!(newest_of(&opened), id(1));
+        assert_eq!(newest_known_id(&opened), id(1));
         opened.newest_txn_id = id(2);
-        assert_eq!(newest_of(&opened), id(2));
+        assert_eq!(newest_known_id(&opened), id(2));
         opened.evicted_through = id(3);
-        assert_eq!(newest_of(&opened), id(3));
+        assert_eq!(newest_known_id(&opened), id(3));
     }
 }

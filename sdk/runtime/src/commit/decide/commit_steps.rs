@@ -9,7 +9,7 @@ use ratified_protocol::{MaybeKnown, TxnId, TxnState};
 
 /// The next step for a transaction that must be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Course {
+pub enum CommitStep {
     /// Send the commit request to the coordinator.
     Decide,
     /// Publish the output in the sink. This must not happen before the decision.
@@ -29,16 +29,16 @@ pub enum Acked {
     NotYet,
 }
 
-impl Course {
+impl CommitStep {
     /// Returns the step after the decision, given the transaction's state in the coordinator's response.
     ///
     /// Even an acknowledged commit is applied again, because the destination may have been restored from a backup.
-    pub fn decided(state: &MaybeKnown<TxnState>) -> Self {
+    pub fn after_decision(state: &MaybeKnown<TxnState>) -> Self {
         Self::Apply(if state.is_terminal() { Acked::Before } else { Acked::NotYet })
     }
 
     /// Returns the step after the sink has published the output.
-    pub const fn applied(self) -> Self {
+    pub const fn after_apply(self) -> Self {
         match self {
             Self::Apply(Acked::Before) => Self::Done,
             _ => Self::Acknowledge,
@@ -48,15 +48,15 @@ impl Course {
 
 /// The unfinished commits, ordered by transaction id and so by age. `T` is the caller's data for one commit.
 #[derive(Debug, Clone)]
-pub struct Endings<T>(BTreeMap<TxnId, T>);
+pub struct UnfinishedCommits<T>(BTreeMap<TxnId, T>);
 
-impl<T> Default for Endings<T> {
+impl<T> Default for UnfinishedCommits<T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<T> Endings<T> {
+impl<T> UnfinishedCommits<T> {
     /// Adds the commit of the transaction `id`.
     pub fn enqueue(&mut self, id: TxnId, commit: T) {
         self.0.insert(id, commit);
@@ -68,7 +68,7 @@ impl<T> Endings<T> {
     }
 
     /// Removes a commit that has completed all its steps.
-    pub fn finished(&mut self, id: TxnId) {
+    pub fn remove(&mut self, id: TxnId) {
         self.0.remove(&id);
     }
 
@@ -89,23 +89,23 @@ mod tests {
 
     #[test]
     fn a_decided_commit_is_always_applied_and_is_acknowledged_only_once() {
-        let step = Course::decided(&TxnState::Committing.into());
-        assert_eq!(step, Course::Apply(Acked::NotYet));
-        assert_eq!(step.applied(), Course::Acknowledge);
-        let step = Course::decided(&TxnState::Committed.into());
-        assert_eq!(step, Course::Apply(Acked::Before));
-        assert_eq!(step.applied(), Course::Done);
+        let step = CommitStep::after_decision(&TxnState::Committing.into());
+        assert_eq!(step, CommitStep::Apply(Acked::NotYet));
+        assert_eq!(step.after_apply(), CommitStep::Acknowledge);
+        let step = CommitStep::after_decision(&TxnState::Committed.into());
+        assert_eq!(step, CommitStep::Apply(Acked::Before));
+        assert_eq!(step.after_apply(), CommitStep::Done);
     }
 
     #[test]
     fn the_oldest_commit_stays_first_until_it_is_finished() {
         let id = |last| TxnId::from_bytes([0, 0, 0, 0, 0, 0, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, last]).unwrap();
-        let mut commits = Endings::default();
+        let mut commits = UnfinishedCommits::default();
         for number in [2, 1, 3] {
             commits.enqueue(id(number), number);
         }
         assert_eq!((commits.first(), commits.count()), (Some(&1), 3));
-        commits.finished(id(1));
+        commits.remove(id(1));
         assert!(commits.unfinished().eq([&2, &3]));
         assert_eq!((commits.first(), commits.count()), (Some(&2), 2));
     }

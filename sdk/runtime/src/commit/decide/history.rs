@@ -5,18 +5,18 @@
 
 use ratified_protocol::CheckpointId;
 
-use super::{Findings, Key, Rules};
+use super::{RecoveryInput, RecoveryRules, TxnRef};
 use crate::commit::{error::RuntimeError, policy::SinkName};
 
 /// Rejects a checkpoint of another sink, or one from before a rewind. Its number may be the highest, but the
 /// destination may lack its output. `named` has each transaction in the restored snapshots, with its checkpoint.
 pub(crate) fn check_history(
-    rules: &Rules,
+    rules: &RecoveryRules,
     name: &SinkName,
-    named: &[(Key, CheckpointId)],
-    findings: &Findings,
+    named: &[(TxnRef, CheckpointId)],
+    findings: &RecoveryInput,
 ) -> Result<(), RuntimeError> {
-    let Rules::Engine { restored: Some(restored), accept_rewind: false, .. } = *rules else { return Ok(()) };
+    let RecoveryRules::Engine { restored: Some(restored), accept_rewind: false, .. } = *rules else { return Ok(()) };
     for ((id, client), checkpoint) in named {
         // Within one history, a client's later transaction has a later checkpoint. Only a rewind breaks that order.
         let is_rewound = findings.clients.iter().filter(|listed| listed.client == *client).any(|listed| {

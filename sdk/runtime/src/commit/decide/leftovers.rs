@@ -10,7 +10,7 @@ use crate::commit::policy::UnnamedPolicy;
 
 /// The action for a transaction's staged data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Staged {
+pub enum StagedDataAction {
     /// The transaction is aborted, so remove its data.
     Remove,
     /// The transaction is waiting for its decision, or for the sink to publish it.
@@ -22,18 +22,18 @@ pub enum Staged {
 
 /// Chooses the action for staged data. `state` is the transaction's state at the coordinator, or `None` if the
 /// coordinator does not know it.
-pub fn staged(state: Option<&MaybeKnown<TxnState>>) -> Staged {
+pub fn staged_data_action(state: Option<&MaybeKnown<TxnState>>) -> StagedDataAction {
     match state {
-        Some(state) if state.outcome() == Some(Outcome::Aborted) => Staged::Remove,
-        Some(MaybeKnown::Known(TxnState::Prepared | TxnState::Committing)) => Staged::Keep,
-        _ => Staged::Unaccounted,
+        Some(state) if state.outcome() == Some(Outcome::Aborted) => StagedDataAction::Remove,
+        Some(MaybeKnown::Known(TxnState::Prepared | TxnState::Committing)) => StagedDataAction::Keep,
+        _ => StagedDataAction::Unaccounted,
     }
 }
 
 /// The action for a transaction that `open` left alone. It is chosen when the first checkpoint completes. By then every
 /// worker has opened, so a transaction that is still prepared is in no worker's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unclaimed {
+pub enum UnclaimedTxnAction {
     /// Do nothing: another worker or an operator has decided the transaction.
     Ended,
     /// Stop with an error that names the transaction.
@@ -46,12 +46,12 @@ pub enum Unclaimed {
 
 /// Chooses the action for a transaction that `open` left alone. `state` is its current state at the coordinator, or
 /// `None` if the coordinator does not know it.
-pub fn unclaimed(policy: UnnamedPolicy, state: Option<&MaybeKnown<TxnState>>) -> Unclaimed {
+pub fn unclaimed_txn_action(policy: UnnamedPolicy, state: Option<&MaybeKnown<TxnState>>) -> UnclaimedTxnAction {
     match (state, policy) {
-        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Fail) => Unclaimed::Fail,
-        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Commit) => Unclaimed::Commit,
-        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::LeaveAlone) => Unclaimed::LeaveAlone,
-        _ => Unclaimed::Ended,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Fail) => UnclaimedTxnAction::Fail,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::Commit) => UnclaimedTxnAction::Commit,
+        (Some(MaybeKnown::Known(TxnState::Prepared)), UnnamedPolicy::LeaveAlone) => UnclaimedTxnAction::LeaveAlone,
+        _ => UnclaimedTxnAction::Ended,
     }
 }
 
@@ -63,27 +63,31 @@ mod tests {
     #[test]
     fn staged_data_is_removed_only_if_its_transaction_is_known_to_be_aborted() {
         for (state, expected) in [
-            (Some(Aborting), Staged::Remove),
-            (Some(Aborted), Staged::Remove),
-            (Some(Prepared), Staged::Keep),
-            (Some(Committing), Staged::Keep),
-            (Some(Committed), Staged::Unaccounted),
-            (Some(Open), Staged::Unaccounted),
-            (None, Staged::Unaccounted),
+            (Some(Aborting), StagedDataAction::Remove),
+            (Some(Aborted), StagedDataAction::Remove),
+            (Some(Prepared), StagedDataAction::Keep),
+            (Some(Committing), StagedDataAction::Keep),
+            (Some(Committed), StagedDataAction::Unaccounted),
+            (Some(Open), StagedDataAction::Unaccounted),
+            (None, StagedDataAction::Unaccounted),
         ] {
-            assert_eq!(staged(state.map(MaybeKnown::from).as_ref()), expected, "{state:?}");
+            assert_eq!(staged_data_action(state.map(MaybeKnown::from).as_ref()), expected, "{state:?}");
         }
     }
 
     #[test]
     fn the_policy_applies_only_to_a_transaction_that_is_still_prepared() {
-        let prepared = |policy| unclaimed(policy, Some(&Prepared.into()));
-        assert_eq!(prepared(UnnamedPolicy::Fail), Unclaimed::Fail);
-        assert_eq!(prepared(UnnamedPolicy::Commit), Unclaimed::Commit);
-        assert_eq!(prepared(UnnamedPolicy::LeaveAlone), Unclaimed::LeaveAlone);
+        let prepared = |policy| unclaimed_txn_action(policy, Some(&Prepared.into()));
+        assert_eq!(prepared(UnnamedPolicy::Fail), UnclaimedTxnAction::Fail);
+        assert_eq!(prepared(UnnamedPolicy::Commit), UnclaimedTxnAction::Commit);
+        assert_eq!(prepared(UnnamedPolicy::LeaveAlone), UnclaimedTxnAction::LeaveAlone);
         for state in [Some(Committing), Some(Committed), Some(Aborting), None] {
             let reported = state.map(MaybeKnown::from);
-            assert_eq!(unclaimed(UnnamedPolicy::Fail, reported.as_ref()), Unclaimed::Ended, "{state:?}");
+            assert_eq!(
+                unclaimed_txn_action(UnnamedPolicy::Fail, reported.as_ref()),
+                UnclaimedTxnAction::Ended,
+                "{state:?}"
+            );
         }
     }
 }

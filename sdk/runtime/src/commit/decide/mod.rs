@@ -29,14 +29,17 @@ mod responses;
 pub(crate) use self::history::check_history;
 pub use self::{
     barriers::Barriers,
-    clients::{RUN_LABEL, ToRaise, newest_of, of_sink, to_raise, unfinished_of},
-    commit_steps::{Acked, Course, Endings},
+    clients::{ClientToOpen, RUN_LABEL, clients_to_open, filter_sink_client, newest_known_id, unfinished_states},
+    commit_steps::{Acked, CommitStep, UnfinishedCommits},
     direct::{Settlement, settlement},
-    leftovers::{Staged, Unclaimed, staged, unclaimed},
+    leftovers::{StagedDataAction, UnclaimedTxnAction, staged_data_action, unclaimed_txn_action},
     open::{
-        Command, Findings, Found, Key, Labelled, MAX_LOOKS, OwnedClient, Rules, Share, check_restore, check_sink,
-        given_up, plan,
+        ClientProgress, MAX_RECOVERY_ATTEMPTS, OwnedClient, PreparedTxnOrigin, RecoveryInput, RecoveryRules,
+        RecoveryStep, SnapshotShare, TxnRef, check_restore, check_sink, plan, skippable_loss,
     },
     progress::Progress,
-    responses::{KeptAlive, of_abort, of_ack, of_client, of_keep_alive, of_look_up, of_txn},
+    responses::{
+        KeepAliveResult, interpret_abort, interpret_ack, interpret_client_response, interpret_keep_alive,
+        interpret_lookup, interpret_txn_response,
+    },
 };

@@ -19,14 +19,14 @@ use crate::commit::{
 
 /// The limit on recovery attempts in one `open`. Recovery starts again if a transaction that it was about to abort
 /// turns out to be committed.
-pub const MAX_LOOKS: u32 = 10;
+pub const MAX_RECOVERY_ATTEMPTS: u32 = 10;
 
 /// Identifies a transaction. The id comes first, so that keys sort in commit order across all clients.
-pub type Key = (TxnId, ClientName);
+pub type TxnRef = (TxnId, ClientName);
 
 /// How many of the restored checkpoint's snapshots this worker has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Share {
+pub enum SnapshotShare {
     /// All of them, because it is the only worker.
     Whole,
     /// Only some. Another worker's snapshot may list a transaction that this worker finds.
@@ -35,15 +35,15 @@ pub enum Share {
 
 /// The point from which the caller resumes, and its recovery settings.
 #[derive(Debug, Clone)]
-pub enum Rules {
+pub enum RecoveryRules {
     /// A stream engine restores a checkpoint.
     Engine {
         /// The restored checkpoint, or `None` if the engine starts without one.
         restored: Option<CheckpointId>,
         /// The transactions that this worker's restored snapshots list.
-        named: BTreeSet<Key>,
+        named: BTreeSet<TxnRef>,
         /// Whether other workers have snapshots too.
-        share: Share,
+        share: SnapshotShare,
         /// The policy for a prepared transaction of the restored checkpoint that no snapshot lists.
         unnamed: UnnamedPolicy,
         /// Identifies one submission of the engine's job across its restarts.
@@ -56,8 +56,8 @@ pub enum Rules {
     LastCommit,
 }
 
-impl Rules {
-    fn is_named(&self, key: &Key) -> bool {
+impl RecoveryRules {
+    fn is_named(&self, key: &TxnRef) -> bool {
         matches!(self, Self::Engine { named, .. } if named.contains(key))
     }
 
@@ -72,7 +72,7 @@ impl Rules {
 
 /// The last commit of one of the sink's clients, which may belong to any worker.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub struct ClientProgress {
     /// The client's name.
     pub client: ClientName,
     /// The id of its last committed transaction.
@@ -83,7 +83,7 @@ pub struct Found {
 
 /// A prepared transaction of any client of the sink.
 #[derive(Debug, Clone)]
-pub struct Labelled {
+pub struct PreparedTxnOrigin {
     /// The client that began it.
     pub client: ClientName,
     /// The submission of the engine's job that began it, from the transaction's `run` label.
@@ -107,29 +107,29 @@ pub struct OwnedClient {
 
 /// The state that `open` has read from the coordinator and the sink.
 #[derive(Debug, Clone, Default)]
-pub struct Findings {
+pub struct RecoveryInput {
     /// Every client of the sink.
-    pub clients: Vec<Found>,
+    pub clients: Vec<ClientProgress>,
     /// The prepared transactions of those clients. They are read only if an engine starts without a checkpoint.
-    pub prepared: Vec<Labelled>,
+    pub prepared: Vec<PreparedTxnOrigin>,
     /// The clients that this worker has taken over, its own first.
     pub owned: Vec<OwnedClient>,
 }
 
 /// One step of the recovery plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub enum RecoveryStep {
     /// Commit the transaction at the coordinator, and then continue as for [`Self::Apply`].
-    Commit(Key),
+    Commit(TxnRef),
     /// The transaction is already committed at the coordinator. Publish it in the sink, and acknowledge.
-    Apply(Key),
+    Apply(TxnRef),
     /// The transaction is already aborted at the coordinator. Remove its staged data, and acknowledge.
-    Remove(Key),
+    Remove(TxnRef),
     /// Abort the transaction at the coordinator, and then continue as for [`Self::Remove`]. If it turns out to be
     /// committed, recovery starts again.
-    Abort(Key),
+    Abort(TxnRef),
     /// Leave the transaction prepared. The worker that restored its snapshot commits it.
-    LeaveAlone(Key),
+    LeaveAlone(TxnRef),
 }
 
 /// Rejects a restored checkpoint that is older than the sink's output, which the engine would write again. This must
@@ -137,12 +137,12 @@ pub enum Command {
 ///
 /// # Errors
 /// [`RuntimeError::Rewound`] names the first client that is ahead of the checkpoint.
-pub fn check_restore(rules: &Rules, findings: &Findings) -> Result<(), RuntimeError> {
-    let Rules::Engine { restored, run, accept_rewind: false, .. } = rules else { return Ok(()) };
+pub fn check_restore(rules: &RecoveryRules, findings: &RecoveryInput) -> Result<(), RuntimeError> {
+    let RecoveryRules::Engine { restored, run, accept_rewind: false, .. } = rules else { return Ok(()) };
     let reject = |client: &ClientName, committed| {
         Err(RuntimeError::Rewound { restored: *restored, client: client.clone(), committed })
     };
-    for Found { client, committed, .. } in &findings.clients {
+    for ClientProgress { client, committed, .. } in &findings.clients {
         match (restored, committed) {
             (Some(restored), Some(Some(committed))) if committed > restored => {
                 return reject(client, Some(*committed));
@@ -154,7 +154,7 @@ pub fn check_restore(rules: &Rules, findings: &Findings) -> Result<(), RuntimeEr
     }
     // A job that fails before its first completed checkpoint restarts without one, and finds its own prepared
     // transactions. That is safe. Those of another run may belong to a completed checkpoint.
-    let is_of_another_run = |txn: &&Labelled| run.is_none() || txn.run != *run;
+    let is_of_another_run = |txn: &&PreparedTxnOrigin| run.is_none() || txn.run != *run;
     match findings.prepared.iter().find(is_of_another_run) {
         Some(txn) if restored.is_none() => reject(&txn.client, None),
         _ => Ok(()),
@@ -168,7 +168,7 @@ pub fn check_restore(rules: &Rules, findings: &Findings) -> Result<(), RuntimeEr
 ///
 /// # Errors
 /// [`RuntimeError::SinkAhead`] lists the transactions.
-pub fn check_sink(rules: &Rules, findings: &Findings, is_first_start: bool) -> Result<(), RuntimeError> {
+pub fn check_sink(rules: &RecoveryRules, findings: &RecoveryInput, is_first_start: bool) -> Result<(), RuntimeError> {
     for owned in &findings.owned {
         let newest_known = owned.newest.max(rules.newest_named(&owned.client));
         let will_be_aborted: BTreeSet<_> = owned
@@ -202,7 +202,7 @@ pub fn check_sink(rules: &Rules, findings: &Findings, is_first_start: bool) -> R
 ///
 /// # Errors
 /// [`RuntimeError::Unnamed`] if the only worker finds unnamed transactions and the policy is to fail.
-pub fn plan(rules: &Rules, findings: &Findings) -> Result<Vec<Command>, RuntimeError> {
+pub fn plan(rules: &RecoveryRules, findings: &RecoveryInput) -> Result<Vec<RecoveryStep>, RuntimeError> {
     let mut commits = BTreeMap::new();
     let mut after_commits = Vec::new();
     let mut unnamed = Vec::new();
@@ -212,15 +212,15 @@ pub fn plan(rules: &Rules, findings: &Findings) -> Result<Vec<Command>, RuntimeE
             let key = (*id, owned.client.clone());
             match state {
                 TxnState::Committing => {
-                    commits.insert(key.clone(), Command::Apply(key));
+                    commits.insert(key.clone(), RecoveryStep::Apply(key));
                 }
-                TxnState::Aborting => after_commits.push(Command::Remove(key)),
+                TxnState::Aborting => after_commits.push(RecoveryStep::Remove(key)),
                 TxnState::Prepared => match resolve_prepared(rules, &key, *checkpoint) {
                     Resolution::Commit => {
-                        commits.insert(key.clone(), Command::Commit(key));
+                        commits.insert(key.clone(), RecoveryStep::Commit(key));
                     }
-                    Resolution::Abort => prepared.push(Command::Abort(key)),
-                    Resolution::LeaveAlone => prepared.push(Command::LeaveAlone(key)),
+                    Resolution::Abort => prepared.push(RecoveryStep::Abort(key)),
+                    Resolution::LeaveAlone => prepared.push(RecoveryStep::LeaveAlone(key)),
                     Resolution::Fail => unnamed.push((owned.client.clone(), *id)),
                 },
                 _ => {}
@@ -228,13 +228,13 @@ pub fn plan(rules: &Rules, findings: &Findings) -> Result<Vec<Command>, RuntimeE
         }
         after_commits.extend(prepared.into_iter().rev());
     }
-    if let Rules::Engine { restored, named, .. } = rules {
+    if let RecoveryRules::Engine { restored, named, .. } = rules {
         if !unnamed.is_empty() {
             return Err(RuntimeError::Unnamed { restored: *restored, txns: unnamed });
         }
         // Every named transaction gets a commit request, even if it belongs to another worker's client or is already
         // finished. The response confirms its outcome.
-        commits.extend(named.iter().map(|key| (key.clone(), Command::Commit(key.clone()))));
+        commits.extend(named.iter().map(|key| (key.clone(), RecoveryStep::Commit(key.clone()))));
     }
     Ok(commits.into_values().chain(after_commits).collect())
 }
@@ -250,9 +250,11 @@ enum Resolution {
 }
 
 /// Chooses how recovery treats a transaction that was prepared for `checkpoint`.
-fn resolve_prepared(rules: &Rules, key: &Key, checkpoint: Option<CheckpointId>) -> Resolution {
+fn resolve_prepared(rules: &RecoveryRules, key: &TxnRef, checkpoint: Option<CheckpointId>) -> Resolution {
     // Without a restored checkpoint, the transaction's input is read again.
-    let Rules::Engine { restored: Some(restored), share, unnamed, .. } = rules else { return Resolution::Abort };
+    let RecoveryRules::Engine { restored: Some(restored), share, unnamed, .. } = rules else {
+        return Resolution::Abort;
+    };
     if rules.is_named(key) {
         return Resolution::Commit;
     }
@@ -262,16 +264,16 @@ fn resolve_prepared(rules: &Rules, key: &Key, checkpoint: Option<CheckpointId>) 
     }
     match (unnamed, share) {
         // With several workers, the one that has its snapshot may be opening at this moment.
-        (_, Share::Part) | (UnnamedPolicy::LeaveAlone, _) => Resolution::LeaveAlone,
-        (UnnamedPolicy::Fail, Share::Whole) => Resolution::Fail,
-        (UnnamedPolicy::Commit, Share::Whole) => Resolution::Commit,
+        (_, SnapshotShare::Part) | (UnnamedPolicy::LeaveAlone, _) => Resolution::LeaveAlone,
+        (UnnamedPolicy::Fail, SnapshotShare::Whole) => Resolution::Fail,
+        (UnnamedPolicy::Commit, SnapshotShare::Whole) => Resolution::Commit,
     }
 }
 
 /// Decides whether recovery may skip the transaction `id`, whose commit failed with `error`. Returns the kind of loss
 /// if it may, and `None` if the error must stop the job. `last_committed` is the last commit of the same client.
-pub fn given_up(
-    rules: &Rules,
+pub fn skippable_loss(
+    rules: &RecoveryRules,
     policies: &BTreeMap<Lost, LostPolicy>,
     error: &RuntimeError,
     id: TxnId,
@@ -282,10 +284,10 @@ pub fn given_up(
     may_skip(rules, policy, lost, id, last_committed).then_some(lost)
 }
 
-fn may_skip(rules: &Rules, policy: LostPolicy, lost: Lost, id: TxnId, last_committed: Option<TxnId>) -> bool {
+fn may_skip(rules: &RecoveryRules, policy: LostPolicy, lost: Lost, id: TxnId, last_committed: Option<TxnId>) -> bool {
     // An accepted rewind restores an old snapshot, whose outcomes may have expired since later commits were made.
     let is_superseded = last_committed.is_some_and(|last| id < last);
-    let accepts_rewind = matches!(rules, Rules::Engine { accept_rewind: true, .. });
+    let accepts_rewind = matches!(rules, RecoveryRules::Engine { accept_rewind: true, .. });
     policy == LostPolicy::Skip || (accepts_rewind && lost == Lost::Expired && is_superseded)
 }
 

@@ -57,7 +57,7 @@ impl Progress {
     }
 
     /// Records that the next commit is decided, with `position` as its source position.
-    pub fn decided(&mut self, position: &[u8]) {
+    pub fn record_commit(&mut self, position: &[u8]) {
         self.next_checkpoint = self.next_checkpoint.saturating_add(1);
         self.position = Some(position.to_vec());
     }
@@ -101,7 +101,7 @@ mod tests {
         let mut progress = Progress::resumed(None).unwrap();
         assert_eq!((progress.position(), progress.checkpoint().as_u64()), (None, 1));
         let payload = progress.payload(SLOT, Some(b"h".to_vec()), b"at 3").unwrap();
-        progress.decided(b"at 3");
+        progress.record_commit(b"at 3");
         assert_eq!((progress.position(), progress.checkpoint().as_u64()), (Some(&b"at 3"[..]), 2));
         let resumed = Progress::resumed(Some(&last(payload))).unwrap();
         assert_eq!((resumed.position(), resumed.checkpoint().as_u64()), (Some(&b"at 3"[..]), 8));
@@ -111,7 +111,7 @@ mod tests {
     fn without_output_a_position_is_stored_once() {
         let mut progress = Progress::resumed(None).unwrap();
         assert!(progress.payload(SLOT, None, b"at 3").unwrap().is_some());
-        progress.decided(b"at 3");
+        progress.record_commit(b"at 3");
         assert_eq!(progress.payload(SLOT, None, b"at 3").unwrap(), None);
         assert!(
             progress.payload(SLOT, Some(Vec::new()), b"at 3").unwrap().is_some(),

@@ -10,7 +10,7 @@ use crate::{commit::error::RuntimeError, error::ApiError};
 ///
 /// # Errors
 /// The request's error, converted to a [`RuntimeError`] about the client.
-pub fn of_client<T>(client: &ClientName, response: Result<T, ApiError>) -> Result<T, RuntimeError> {
+pub fn interpret_client_response<T>(client: &ClientName, response: Result<T, ApiError>) -> Result<T, RuntimeError> {
     response.map_err(|error| RuntimeError::about_client(client, error))
 }
 
@@ -18,7 +18,11 @@ pub fn of_client<T>(client: &ClientName, response: Result<T, ApiError>) -> Resul
 ///
 /// # Errors
 /// The request's error, converted to a [`RuntimeError`] about the transaction.
-pub fn of_txn<T>(client: &ClientName, id: TxnId, response: Result<T, ApiError>) -> Result<T, RuntimeError> {
+pub fn interpret_txn_response<T>(
+    client: &ClientName,
+    id: TxnId,
+    response: Result<T, ApiError>,
+) -> Result<T, RuntimeError> {
     response.map_err(|error| RuntimeError::about_txn(client, id, error))
 }
 
@@ -27,10 +31,14 @@ pub fn of_txn<T>(client: &ClientName, id: TxnId, response: Result<T, ApiError>) 
 ///
 /// # Errors
 /// Any other error of the request.
-pub fn of_abort(client: &ClientName, id: TxnId, response: Result<Txn, ApiError>) -> Result<Option<Txn>, RuntimeError> {
+pub fn interpret_abort(
+    client: &ClientName,
+    id: TxnId,
+    response: Result<Txn, ApiError>,
+) -> Result<Option<Txn>, RuntimeError> {
     match response {
         Err(error) if error.code() == Some(Code::OutcomeCommitted) => Ok(None),
-        response => of_txn(client, id, response).map(Some),
+        response => interpret_txn_response(client, id, response).map(Some),
     }
 }
 
@@ -39,7 +47,7 @@ pub fn of_abort(client: &ClientName, id: TxnId, response: Result<Txn, ApiError>)
 ///
 /// # Errors
 /// Any other error of the request.
-pub fn of_ack<T>(response: Result<T, ApiError>) -> Result<(), RuntimeError> {
+pub fn interpret_ack<T>(response: Result<T, ApiError>) -> Result<(), RuntimeError> {
     match response {
         Ok(_) => Ok(()),
         Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(()),
@@ -51,34 +59,34 @@ pub fn of_ack<T>(response: Result<T, ApiError>) -> Result<(), RuntimeError> {
 ///
 /// # Errors
 /// Any other error of the request.
-pub fn of_look_up(client: &ClientName, response: Result<Txn, ApiError>) -> Result<Option<Txn>, RuntimeError> {
+pub fn interpret_lookup(client: &ClientName, response: Result<Txn, ApiError>) -> Result<Option<Txn>, RuntimeError> {
     match response {
         Err(error) if matches!(error.code(), Some(Code::TxnNotFound | Code::OutcomeExpired)) => Ok(None),
-        response => of_client(client, response).map(Some),
+        response => interpret_client_response(client, response).map(Some),
     }
 }
 
 /// The result of a keep-alive request, which extends the timeout of an open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeptAlive {
+pub enum KeepAliveResult {
     /// The timeout was extended.
     Renewed,
     /// There was no response. Retry without waiting another period, because the timeout is only three periods long.
-    AskAgain,
+    Retry,
 }
 
 /// Interprets the response to a keep-alive request.
 ///
 /// # Errors
 /// Another process has ended the transaction or fenced its client, so the writer must stop.
-pub fn of_keep_alive<T>(
+pub fn interpret_keep_alive<T>(
     client: &ClientName,
     id: TxnId,
     response: Result<T, ApiError>,
-) -> Result<KeptAlive, RuntimeError> {
+) -> Result<KeepAliveResult, RuntimeError> {
     match response {
-        Ok(_) => Ok(KeptAlive::Renewed),
-        Err(ApiError::Unanswered { .. }) => Ok(KeptAlive::AskAgain),
+        Ok(_) => Ok(KeepAliveResult::Renewed),
+        Err(ApiError::Unanswered { .. }) => Ok(KeptAlive::Retry),
         Err(error) => Err(RuntimeError::about_txn(client, id, error)),
     }
 }
@@ -101,33 +109,36 @@ mod tests {
     #[test]
     fn an_abort_of_a_committed_transaction_is_not_an_error_but_a_fenced_abort_is() {
         let (client, id) = client_and_id();
-        assert!(matches!(of_abort(&client, id, rejected(Code::OutcomeCommitted)), Ok(None)));
-        let fenced = of_abort(&client, id, rejected(Code::Fenced));
+        assert!(matches!(interpret_abort(&client, id, rejected(Code::OutcomeCommitted)), Ok(None)));
+        let fenced = interpret_abort(&client, id, rejected(Code::Fenced));
         assert!(matches!(fenced, Err(RuntimeError::Fenced { .. })));
     }
 
     #[test]
     fn an_ack_of_an_expired_outcome_succeeds() {
-        assert!(of_ack::<()>(rejected(Code::OutcomeExpired)).is_ok());
-        assert!(matches!(of_ack::<()>(rejected(Code::OutcomeAborted)), Err(RuntimeError::Coordinator(_))));
+        assert!(interpret_ack::<()>(rejected(Code::OutcomeExpired)).is_ok());
+        assert!(matches!(interpret_ack::<()>(rejected(Code::OutcomeAborted)), Err(RuntimeError::Coordinator(_))));
     }
 
     #[test]
     fn a_lookup_of_an_unknown_or_expired_transaction_returns_none() {
         let (client, _) = client_and_id();
         for code in [Code::TxnNotFound, Code::OutcomeExpired] {
-            assert!(matches!(of_look_up(&client, rejected(code)), Ok(None)), "{code}");
+            assert!(matches!(interpret_lookup(&client, rejected(code)), Ok(None)), "{code}");
         }
-        assert!(matches!(of_look_up(&client, rejected(Code::ClientNotFound)), Err(RuntimeError::ClientUnknown { .. })));
+        assert!(matches!(
+            interpret_lookup(&client, rejected(Code::ClientNotFound)),
+            Err(RuntimeError::ClientUnknown { .. })
+        ));
     }
 
     #[test]
     fn a_keep_alive_stops_the_writer_only_if_it_is_rejected() {
         let (client, id) = client_and_id();
         let no_response = ApiError::Unanswered { call: "keep-alive", attempts: 1, cause: Cause::new("lost") };
-        assert_eq!(of_keep_alive(&client, id, Ok(())).unwrap(), KeptAlive::Renewed);
-        assert_eq!(of_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeptAlive::AskAgain);
-        let aborted = of_keep_alive::<()>(&client, id, rejected(Code::OutcomeAborted));
+        assert_eq!(interpret_keep_alive(&client, id, Ok(())).unwrap(), KeepAliveResult::Renewed);
+        assert_eq!(interpret_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeptAlive::Retry);
+        let aborted = interpret_keep_alive::<()>(&client, id, rejected(Code::OutcomeAborted));
         assert!(matches!(aborted, Err(RuntimeError::TxnAborted { .. })));
     }
 }

@@ -20,7 +20,7 @@ pub use self::snapshot::{Snapshot, SnapshotElement};
 use self::{open::WorkerOpen, unnamed::Unnamed};
 use super::{
     claims::{Chain, Lineage},
-    decide::{Barriers, Course, RUN_LABEL, Rules, Share},
+    decide::{Barriers, CommitStep, RUN_LABEL, RecoveryRules, SnapshotShare},
     error::RuntimeError,
     metrics::PendingTimer,
     policy::{Barrier, Lost, LostPolicy, Mode, Point, SinkName, UnnamedPolicy, Worker},
@@ -152,7 +152,7 @@ impl DynEngineSink {
     }
 
     pub(crate) fn may_write(&self) -> Result<(), RuntimeError> {
-        self.barriers.may_write()
+        self.barriers.check_write()
     }
 
     /// Ends a call with an error that stops the runtime.
@@ -169,7 +169,7 @@ impl DynEngineSink {
     }
 
     async fn prepare(&mut self, barrier: Barrier) -> Result<Snapshot, RuntimeError> {
-        self.barriers.may_draw(barrier)?;
+        self.barriers.check_barrier(barrier)?;
         if let Some(sealed) = self.transactions.seal(Some(barrier.checkpoint)).await? {
             match self.mode {
                 Mode::ExactlyOnce => self.prepare_sealed(sealed, barrier.checkpoint).await?,
@@ -182,7 +182,7 @@ impl DynEngineSink {
                 }
             }
         }
-        self.barriers.drawn(barrier);
+        self.barriers.record_barrier(barrier);
         self.snapshot()
     }
 
@@ -198,8 +198,8 @@ impl DynEngineSink {
         self.transactions.keep_sealed();
         self.transactions.session.observer.pass(Point::Prepared);
         let handle = Some(handle);
-        let commit = QueuedCommit { txn, handle, encoded, course: Course::Decide, timer: PendingTimer::start() };
-        self.barriers.prepared(commit.txn.txn_id, checkpoint, commit);
+        let commit = QueuedCommit { txn, handle, encoded, course: CommitStep::Decide, timer: PendingTimer::start() };
+        self.barriers.record_prepared(commit.txn.txn_id, checkpoint, commit);
         Ok(())
     }
 
@@ -227,7 +227,7 @@ impl DynEngineSink {
 
     pub(crate) fn checkpoint_completed(&mut self, checkpoint: CheckpointId) -> Result<(), RuntimeError> {
         self.transactions.session.status.check()?;
-        self.transactions.queue.enqueue(self.barriers.completed(checkpoint));
+        self.transactions.queue.enqueue(self.barriers.take_covered(checkpoint));
         if let Some(unnamed) = &mut self.unnamed {
             unnamed.completed();
         }
@@ -248,11 +248,11 @@ impl DynEngineSink {
     }
 }
 
-fn rules(driver: &EngineDriven, restored: Option<CheckpointId>, named: &[SnapshotElement]) -> Rules {
-    Rules::Engine {
+fn rules(driver: &EngineDriven, restored: Option<CheckpointId>, named: &[SnapshotElement]) -> RecoveryRules {
+    RecoveryRules::Engine {
         restored,
         named: named.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
-        share: Share::of(driver.worker),
+        share: SnapshotShare::of(driver.worker),
         unnamed: driver.unnamed,
         run: driver.run.as_ref().map(ToString::to_string),
         accept_rewind: driver.accept_rewind,

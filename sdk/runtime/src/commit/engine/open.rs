@@ -8,7 +8,8 @@ use crate::{
     commit::{
         authority::{Opened, list_transactions, whole},
         decide::{
-            Findings, Found, Labelled, MAX_LOOKS, Rules, ToRaise, check_history, check_restore, of_sink, to_raise,
+            ClientProgress, ClientToOpen, MAX_RECOVERY_ATTEMPTS, PreparedTxnOrigin, RecoveryInput, RecoveryRules,
+            check_history, check_restore, clients_to_open, filter_sink_client,
         },
         error::RuntimeError,
         policy::{SinkName, Worker},
@@ -39,7 +40,7 @@ impl WorkerOpen<'_> {
         let client = self.name.client(self.worker.slot())?;
         self.check_before_fencing(&client).await?;
         self.reopen_known_store(&client).await?;
-        for _ in 0..MAX_LOOKS {
+        for _ in 0..MAX_RECOVERY_ATTEMPTS {
             if let Some(own) = self.open_once().await.map_err(|error| self.recovery.finisher.explain(error))? {
                 return Ok(own);
             }
@@ -75,7 +76,7 @@ impl WorkerOpen<'_> {
         if !is_noted && self.coordinator.known_store().is_none() {
             return Ok(());
         }
-        let own = ToRaise { client: client.clone(), slot: self.worker.slot(), may_create: false };
+        let own = ClientToOpen { client: client.clone(), slot: self.worker.slot(), may_create: false };
         match self.recovery.open_client(own).await {
             Err(RuntimeError::ClientUnknown { .. }) => Ok(()),
             opened => opened.map(drop),
@@ -86,7 +87,7 @@ impl WorkerOpen<'_> {
     async fn open_once(&mut self) -> Result<Option<Opened>, RuntimeError> {
         let listed = clients_of(&self.coordinator, self.name).await?;
         let mut clients = Vec::new();
-        for client in to_raise(self.name, self.worker, &listed, self.recovery.context.settings.first_start)? {
+        for client in clients_to_open(self.name, self.worker, &listed, self.recovery.context.settings.first_start)? {
             clients.push(self.recovery.open_client(client).await?);
         }
         // With the epochs raised, this second listing misses no transaction of an earlier owner.
@@ -98,16 +99,16 @@ impl WorkerOpen<'_> {
     }
 
     /// The progress of all clients of the sink.
-    async fn survey(&self, coordinator: &CoordinatorApi) -> Result<Findings, RuntimeError> {
+    async fn survey(&self, coordinator: &CoordinatorApi) -> Result<RecoveryInput, RuntimeError> {
         let clients = clients_of(coordinator, self.name).await?;
-        let mut findings = Findings::default();
-        findings.clients.extend(clients.iter().map(|(_, item)| Found::of(item)));
-        let has_no_checkpoint = matches!(self.recovery.rules, Rules::Engine { restored: None, .. });
+        let mut findings = RecoveryInput::default();
+        findings.clients.extend(clients.iter().map(|(_, item)| ClientProgress::of(item)));
+        let has_no_checkpoint = matches!(self.recovery.rules, RecoveryRules::Engine { restored: None, .. });
         if has_no_checkpoint && clients.iter().any(|(_, item)| item.count(TxnState::Prepared) > 0) {
             let client_prefix = Some(self.name.prefix());
             let query = TxnQuery { state: Some(TxnState::Prepared), client_prefix, ..TxnQuery::default() };
             let prepared = list_transactions(coordinator, query).await?;
-            findings.prepared.extend(prepared.into_iter().filter_map(|txn| Labelled::of(self.name, txn)));
+            findings.prepared.extend(prepared.into_iter().filter_map(|txn| PreparedTxnOrigin::of(self.name, txn)));
         }
         Ok(findings)
     }
@@ -119,7 +120,7 @@ async fn clients_of(coordinator: &CoordinatorApi, name: &SinkName) -> Result<Vec
     let mut clients = Vec::new();
     loop {
         let page = whole("clients", coordinator.clients(&query).await?)?;
-        clients.extend(page.items.into_iter().filter_map(|item| of_sink(name, item)));
+        clients.extend(page.items.into_iter().filter_map(|item| filter_sink_client(name, item)));
         query.page_token = page.next_page_token;
         if query.page_token.is_none() {
             return Ok(clients);

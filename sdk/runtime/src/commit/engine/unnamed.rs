@@ -10,7 +10,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::replay,
-        decide::{Course, Unclaimed, of_txn, unclaimed},
+        decide::{CommitStep, UnclaimedTxnAction, interpret_txn_response, unclaimed_txn_action},
         error::RuntimeError,
         payload::Envelope,
         policy::UnnamedPolicy,
@@ -78,24 +78,24 @@ async fn settle(
     let mut unnamed = Vec::new();
     for txn in left {
         let looked_up = session.authority.require_coordinator()?.get(&txn.client, txn.txn_id, None).await;
-        let found = match of_txn(&txn.client, txn.txn_id, looked_up) {
+        let found = match interpret_txn_response(&txn.client, txn.txn_id, looked_up) {
             Ok(found) => Some(found),
             Err(RuntimeError::TxnExpired { .. } | RuntimeError::TxnNotFound { .. }) => None,
             Err(error) => return Err(error),
         };
-        match unclaimed(policy, found.as_ref().map(|found| &found.state)) {
-            Unclaimed::Ended | Unclaimed::LeaveAlone => continue,
-            Unclaimed::Fail => {
+        match unclaimed_txn_action(policy, found.as_ref().map(|found| &found.state)) {
+            UnclaimedTxnAction::Ended | UnclaimedTxnAction::LeaveAlone => continue,
+            UnclaimedTxnAction::Fail => {
                 unnamed.push((txn.client, txn.txn_id));
                 continue;
             }
-            Unclaimed::Commit => {}
+            UnclaimedTxnAction::Commit => {}
         }
         let lost = || RuntimeError::HandleLost { client: txn.client.clone(), txn_id: txn.txn_id };
         let payload = found.and_then(|found| found.payload).ok_or_else(lost)?;
         let handle = session.decode_handle(&Envelope::from_payload(&payload)?.handle.ok_or_else(lost)?)?;
         let decided = session.authority.commit_prepared(RetryLimit::Unlimited, &txn.client, txn.txn_id, None).await?;
-        if Course::decided(&decided.state).applied() == Course::Acknowledge {
+        if CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge {
             let _ = replay(session, RetryLimit::Unlimited, &txn, &handle, Some(payload)).await?;
             session.authority.ack(RetryLimit::Unlimited, &txn, Outcome::Committed).await?;
         }

@@ -13,7 +13,7 @@ use crate::{
             Action, Chain, EarlierDestination, Evidence, Foreign, Key, Ledger, Lineage, MAX_DESTINATION_BYTES, Records,
             WriterClaim, catch_up, direct, rivals, store_error,
         },
-        decide::Rules,
+        decide::RecoveryRules,
         error::RuntimeError,
         loss::Loss,
         repair::Repair,
@@ -36,11 +36,11 @@ impl DestinationCheck {
     pub(super) async fn claim(
         &mut self,
         context: &OpenContext,
-        rules: &Rules,
+        rules: &RecoveryRules,
         opened: &mut Opened,
     ) -> Result<(), RuntimeError> {
         let OpenContext { session, settings, limit, .. } = context;
-        let ledger = if matches!(rules, Rules::LastCommit) {
+        let ledger = if matches!(rules, RecoveryRules::LastCommit) {
             self.lineage = Lineage::after_last(opened.last_committed.as_ref())?;
             Ledger::load(session, *limit, &self.lineage, &opened.unfinished).await?
         } else {

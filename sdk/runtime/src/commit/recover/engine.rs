@@ -6,12 +6,12 @@ use super::OpenContext;
 use crate::commit::{
     authority::Opened,
     claims::{Chain, Ledger, Lineage, Write, finisher},
-    decide::{Command, Rules},
+    decide::{RecoveryRules, RecoveryStep},
     error::RuntimeError,
 };
 
 /// The ledger of a worker's own client.
-pub(super) fn ledger(context: &OpenContext, rules: &Rules, opened: &Opened) -> Ledger {
+pub(super) fn ledger(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Ledger {
     let may_commit =
         |state: &MaybeKnown<TxnState>| matches!(state.known(), Some(TxnState::Prepared | TxnState::Committing));
     let unfinished = opened.unfinished.iter().filter(|txn| may_commit(&txn.state)).map(|txn| txn.txn_id);
@@ -28,16 +28,16 @@ pub(super) fn ledger(context: &OpenContext, rules: &Rules, opened: &Opened) -> L
 /// own client, that commit becomes the predecessor in `lineage`.
 pub(super) async fn check_client(
     context: &OpenContext,
-    rules: &Rules,
+    rules: &RecoveryRules,
     opened: &Opened,
-    commands: &[Command],
+    commands: &[RecoveryStep],
     lineage: &mut Lineage,
 ) -> Result<(), RuntimeError> {
     let OpenContext { session, limit, .. } = context;
     let client = &opened.owner.client;
     let is_kept = |id: &TxnId| {
         let key = (*id, client.clone());
-        !commands.contains(&Command::Abort(key.clone())) && !commands.contains(&Command::Remove(key))
+        !commands.contains(&RecoveryStep::Abort(key.clone())) && !commands.contains(&RecoveryStep::Remove(key))
     };
     let kept = opened.unfinished.iter().rev().map(|txn| txn.txn_id).find(is_kept);
     let newest = newest_write(context, rules, opened, kept).await?;
@@ -56,9 +56,9 @@ pub(super) async fn check_client(
 }
 
 /// The client's last commit, unless `accept_rewind` waives the check.
-fn required_commit(context: &OpenContext, rules: &Rules, opened: &Opened) -> Option<Write> {
-    let is_waived =
-        matches!(rules, Rules::Engine { accept_rewind: true, .. }) && context.settings.accepted_losses.after.is_none();
+fn required_commit(context: &OpenContext, rules: &RecoveryRules, opened: &Opened) -> Option<Write> {
+    let is_waived = matches!(rules, RecoveryRules::Engine { accept_rewind: true, .. })
+        && context.settings.accepted_losses.after.is_none();
     if is_waived {
         return None;
     }
@@ -68,7 +68,7 @@ fn required_commit(context: &OpenContext, rules: &Rules, opened: &Opened) -> Opt
 /// `kept` is the client's newest transaction that was unfinished and is not aborted.
 async fn newest_write(
     context: &OpenContext,
-    rules: &Rules,
+    rules: &RecoveryRules,
     opened: &Opened,
     kept: Option<TxnId>,
 ) -> Result<Option<Write>, RuntimeError> {

@@ -10,7 +10,7 @@ use crate::{
     commit::{
         authority::Opened,
         claims::{EarlierDestination, replay},
-        decide::{Command, Course, Key, Rules, given_up},
+        decide::{CommitStep, RecoveryRules, RecoveryStep, TxnRef, skippable_loss},
         engine::SnapshotElement,
         error::RuntimeError,
         metrics,
@@ -55,7 +55,7 @@ pub(crate) enum Finished {
 /// What is known about the transactions to finish.
 pub(super) struct Unfinished<'a> {
     pub(super) context: &'a OpenContext,
-    pub(super) rules: &'a Rules,
+    pub(super) rules: &'a RecoveryRules,
     pub(super) clients: &'a [Opened],
     pub(super) named: &'a [SnapshotElement],
     pub(super) last_committed: BTreeMap<ClientName, TxnId>,
@@ -69,16 +69,16 @@ impl Unfinished<'_> {
 }
 
 /// A transaction as its authority has listed it.
-fn listed<'a>(clients: &'a [Opened], (id, client): &Key) -> Option<(&'a Opened, &'a Txn)> {
+fn listed<'a>(clients: &'a [Opened], (id, client): &TxnRef) -> Option<(&'a Opened, &'a Txn)> {
     let opened = clients.iter().find(|opened| opened.owner.client == *client)?;
     Some((opened, opened.unfinished.iter().find(|txn| txn.txn_id == *id)?))
 }
 
-fn in_snapshot<'a>(named: &'a [SnapshotElement], (id, client): &Key) -> Option<&'a SnapshotElement> {
+fn in_snapshot<'a>(named: &'a [SnapshotElement], (id, client): &TxnRef) -> Option<&'a SnapshotElement> {
     named.iter().find(|element| element.txn_id == *id && element.client == *client)
 }
 
-fn context_of(clients: &[Opened], named: &[SnapshotElement], key: &Key) -> Result<TxnContext, RuntimeError> {
+fn context_of(clients: &[Opened], named: &[SnapshotElement], key: &TxnRef) -> Result<TxnContext, RuntimeError> {
     let (id, client) = key;
     if let Some(element) = in_snapshot(named, key) {
         // The transaction of another worker's client keeps the epoch that it was begun with.
@@ -107,12 +107,13 @@ impl Finisher {
     pub(super) async fn finish(
         &mut self,
         all: &Unfinished<'_>,
-        commands: &[Command],
+        commands: &[RecoveryStep],
     ) -> Result<Finished, RuntimeError> {
         let clients = all.clients.iter().map(|opened| opened.owner.client.clone()).collect();
         self.report = OpenReport { clients, ..OpenReport::default() };
         self.left_alone.clear();
-        let is_decided = |command: &&Command| !matches!(command, Command::Abort(_) | Command::LeaveAlone(_));
+        let is_decided =
+            |command: &&RecoveryStep| !matches!(command, RecoveryStep::Abort(_) | RecoveryStep::LeaveAlone(_));
         self.remaining = commands.iter().filter(is_decided).map(|command| reported(key_of(command))).collect();
         for command in commands {
             if self.carry_out(all, command).await? == Finished::ReadAgain {
@@ -138,20 +139,20 @@ impl Finisher {
         RuntimeError::OpenIncomplete { left: self.remaining.iter().cloned().collect(), cause: Box::new(error) }
     }
 
-    async fn carry_out(&mut self, all: &Unfinished<'_>, command: &Command) -> Result<Finished, RuntimeError> {
+    async fn carry_out(&mut self, all: &Unfinished<'_>, command: &RecoveryStep) -> Result<Finished, RuntimeError> {
         let key = key_of(command);
         let txn = context_of(all.clients, all.named, key)?;
         match command {
-            Command::Commit(_) | Command::Apply(_) => self.commit(all, command, &txn).await?,
-            Command::Remove(_) => self.apply_abort(all, key, &txn).await?,
-            Command::Abort(_) => {
+            RecoveryStep::Commit(_) | RecoveryStep::Apply(_) => self.commit(all, command, &txn).await?,
+            RecoveryStep::Remove(_) => self.apply_abort(all, key, &txn).await?,
+            RecoveryStep::Abort(_) => {
                 self.remaining.insert(reported(key));
                 if !all.context.session.authority.abort(all.context.limit, &txn).await? {
                     return Ok(Finished::ReadAgain);
                 }
                 self.apply_abort(all, key, &txn).await?;
             }
-            Command::LeaveAlone(_) => {
+            RecoveryStep::LeaveAlone(_) => {
                 self.report.left_alone.push(reported(key));
                 self.left_alone.push(txn);
             }
@@ -160,12 +161,17 @@ impl Finisher {
         Ok(Finished::Done)
     }
 
-    async fn commit(&mut self, all: &Unfinished<'_>, command: &Command, txn: &TxnContext) -> Result<(), RuntimeError> {
+    async fn commit(
+        &mut self,
+        all: &Unfinished<'_>,
+        command: &RecoveryStep,
+        txn: &TxnContext,
+    ) -> Result<(), RuntimeError> {
         let OpenContext { session, settings, limit, .. } = all.context;
         let key = key_of(command);
         let listed = listed(all.clients, key).map(|(_, txn)| txn);
         let decided = match (command, listed) {
-            (Command::Apply(_), Some(listed)) => listed.clone(),
+            (RecoveryStep::Apply(_), Some(listed)) => listed.clone(),
             _ => match session.authority.commit_prepared(*limit, &txn.client, txn.txn_id, None).await {
                 Ok(decided) => decided,
                 Err(error) => return self.skip_lost(all, txn, error).await,
@@ -198,8 +204,8 @@ impl Finisher {
     ) -> Result<(), RuntimeError> {
         let OpenContext { session, limit, .. } = all.context;
         let handle = session.decode_handle(encoded)?;
-        let needs_ack = Course::decided(&decided.state).applied() == Course::Acknowledge;
-        let how = if matches!(all.rules, Rules::LastCommit) {
+        let needs_ack = CommitStep::after_decision(&decided.state).after_apply() == CommitStep::Acknowledge;
+        let how = if matches!(all.rules, RecoveryRules::LastCommit) {
             session.publish(*limit, txn, &handle).await?
         } else {
             let payload = match &decided.payload {
@@ -228,7 +234,7 @@ impl Finisher {
         let OpenContext { session, settings, limit, .. } = all.context;
         let last = all.last_committed.get(&txn.client).copied();
         let accepted = Lost::from_error(&error).filter(|_| settings.accepted_losses.named.contains(&txn.txn_id));
-        let Some(lost) = accepted.or_else(|| given_up(all.rules, &self.on_lost, &error, txn.txn_id, last)) else {
+        let Some(lost) = accepted.or_else(|| skippable_loss(all.rules, &self.on_lost, &error, txn.txn_id, last)) else {
             return Err(error);
         };
         tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %error, "skipped a lost transaction as configured");
@@ -241,7 +247,7 @@ impl Finisher {
     }
 
     /// Removes the staged data of an aborted transaction, and acknowledges that.
-    async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &Key, txn: &TxnContext) -> Result<(), RuntimeError> {
+    async fn apply_abort(&mut self, all: &Unfinished<'_>, key: &TxnRef, txn: &TxnContext) -> Result<(), RuntimeError> {
         let OpenContext { session, limit, .. } = all.context;
         let listed = listed(all.clients, key);
         if all.context.repair().is_some() {
@@ -278,17 +284,17 @@ async fn stored_handle(
     Envelope::from_payload(&payload.ok_or_else(lost)?)?.handle.ok_or_else(lost)
 }
 
-fn key_of(command: &Command) -> &Key {
+fn key_of(command: &RecoveryStep) -> &TxnRef {
     match command {
-        Command::Commit(key)
-        | Command::Apply(key)
-        | Command::Remove(key)
-        | Command::Abort(key)
-        | Command::LeaveAlone(key) => key,
+        RecoveryStep::Commit(key)
+        | RecoveryStep::Apply(key)
+        | RecoveryStep::Remove(key)
+        | RecoveryStep::Abort(key)
+        | RecoveryStep::LeaveAlone(key) => key,
     }
 }
 
-fn reported((id, client): &Key) -> (ClientName, TxnId) {
+fn reported((id, client): &TxnRef) -> (ClientName, TxnId) {
     (client.clone(), *id)
 }
 

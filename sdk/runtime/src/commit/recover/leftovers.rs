@@ -9,7 +9,7 @@ use super::{OpenContext, OpenReport};
 use crate::{
     commit::{
         authority::Opened,
-        decide::{Staged, staged},
+        decide::{StagedDataAction, staged_data_action},
         engine::SnapshotElement,
         error::RuntimeError,
         metrics,
@@ -112,9 +112,9 @@ impl Leftovers<'_> {
                 continue;
             }
             let state = self.look_up(id).await?.map(|txn| txn.state);
-            match (staged(state.as_ref()), state) {
-                (Staged::Remove, Some(state)) => self.apply_abort(id, &state, None).await?,
-                (Staged::Keep, _) => {}
+            match (staged_data_action(state.as_ref()), state) {
+                (StagedDataAction::Remove, Some(state)) => self.apply_abort(id, &state, None).await?,
+                (StagedDataAction::Keep, _) => {}
                 _ => {
                     unaccounted.insert(id);
                 }

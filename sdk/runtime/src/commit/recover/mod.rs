@@ -26,7 +26,10 @@ use self::{
 use super::{
     authority::Opened,
     claims::{Foreign, WriterClaim},
-    decide::{Command, Findings, Found, OwnedClient, Rules, ToRaise, check_restore, check_sink, plan, unfinished_of},
+    decide::{
+        ClientProgress, ClientToOpen, OwnedClient, RecoveryInput, RecoveryRules, RecoveryStep, check_restore,
+        check_sink, plan, unfinished_states,
+    },
     direct::{direct_payload, settle_earlier},
     engine::SnapshotElement,
     error::RuntimeError,
@@ -36,7 +39,7 @@ use crate::{boxed::boxed, ids::IdSource};
 
 pub(crate) struct Recovery {
     pub(crate) context: OpenContext,
-    pub(crate) rules: Rules,
+    pub(crate) rules: RecoveryRules,
     /// `false` in at-least-once mode, whose commits have no records.
     pub(crate) takes_claim: bool,
     pub(crate) destination: DestinationCheck,
@@ -47,7 +50,7 @@ impl Recovery {
     /// Runs `recover`, and releases the claim if that fails.
     pub(crate) async fn run<T>(
         context: OpenContext,
-        rules: Rules,
+        rules: RecoveryRules,
         recover: impl FnOnce(Self) -> BoxFuture<'static, Result<T, RuntimeError>>,
     ) -> Result<T, RuntimeError> {
         let session = context.session.clone();
@@ -68,7 +71,7 @@ impl Recovery {
     }
 
     /// Takes a client's next epoch.
-    pub(crate) async fn open_client(&self, client: ToRaise) -> Result<Opened, RuntimeError> {
+    pub(crate) async fn open_client(&self, client: ClientToOpen) -> Result<Opened, RuntimeError> {
         self.context.session.authority.open(&self.context, client).await
     }
 
@@ -78,7 +81,7 @@ impl Recovery {
         &mut self,
         clients: &mut [Opened],
         named: &[SnapshotElement],
-        mut findings: Findings,
+        mut findings: RecoveryInput,
     ) -> Result<Finished, RuntimeError> {
         check_restore(&self.rules, &findings)?;
         self.check_unknown_data(clients, &mut findings).await?;
@@ -90,7 +93,7 @@ impl Recovery {
         }
         self.destination.complete_last_commit(&self.context).await?;
 
-        let last_commit = |found: &Found| Some((found.client.clone(), found.last_committed?));
+        let last_commit = |found: &ClientProgress| Some((found.client.clone(), found.last_committed?));
         let last_committed: BTreeMap<ClientName, TxnId> = findings.clients.iter().filter_map(last_commit).collect();
         let unfinished = Unfinished { context: &self.context, rules: &self.rules, clients, named, last_committed };
         if self.finisher.finish(&unfinished, &commands).await? == Finished::ReadAgain {
@@ -101,11 +104,15 @@ impl Recovery {
     }
 
     fn is_job(&self) -> bool {
-        matches!(self.rules, Rules::LastCommit)
+        matches!(self.rules, RecoveryRules::LastCommit)
     }
 
     /// Fails if the sink has transactions that the authority does not know.
-    async fn check_unknown_data(&self, clients: &mut [Opened], findings: &mut Findings) -> Result<(), RuntimeError> {
+    async fn check_unknown_data(
+        &self,
+        clients: &mut [Opened],
+        findings: &mut RecoveryInput,
+    ) -> Result<(), RuntimeError> {
         let settings = &self.context.settings;
         for client in &mut *clients {
             let mut listed = self.list_in_sink(client).await?;
@@ -156,7 +163,7 @@ impl Recovery {
         } else {
             opened.newest
         };
-        let unfinished = unfinished_of(&opened.unfinished);
+        let unfinished = unfinished_states(&opened.unfinished);
         Ok(OwnedClient { client: opened.owner.client.clone(), unfinished, newest, visible, staged })
     }
 
@@ -174,7 +181,7 @@ impl Recovery {
     }
 
     /// Checks that the destination has each client's last commit, now that recovery has published it.
-    async fn check_finished(&mut self, clients: &[Opened], commands: &[Command]) -> Result<(), RuntimeError> {
+    async fn check_finished(&mut self, clients: &[Opened], commands: &[RecoveryStep]) -> Result<(), RuntimeError> {
         if self.is_job() {
             return boxed(self.destination.check_finished_commits(&self.context)).await;
         }

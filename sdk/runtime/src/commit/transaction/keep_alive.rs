@@ -6,7 +6,7 @@ use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, TimeoutMs, Txn
 use tokio::{sync::watch, time::Instant};
 
 use crate::commit::{
-    decide::{KeptAlive, of_keep_alive},
+    decide::{KeepAliveResult, interpret_keep_alive},
     error::RuntimeError,
     queue::OwnedTask,
     session::Session,
@@ -66,9 +66,9 @@ impl Renewal {
             let end = Instant::now() + self.period;
             let response = self.session.authority.keep_alive(end, &self.client, id, self.epoch).await;
             let cause = response.as_ref().err().map(ToString::to_string).unwrap_or_default();
-            match of_keep_alive(&self.client, id, response) {
-                Ok(KeptAlive::Renewed) => return,
-                Ok(KeptAlive::AskAgain) => {
+            match interpret_keep_alive(&self.client, id, response) {
+                Ok(KeepAliveResult::Renewed) => return,
+                Ok(KeptAlive::Retry) => {
                     tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may time out");
                     tokio::time::sleep_until(end).await;
                 }

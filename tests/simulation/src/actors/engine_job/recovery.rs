@@ -24,9 +24,10 @@ use ratified_protocol::{
 use ratified_runtime::{
     Lost, LostPolicy, RuntimeError, Slot,
     runtime::decide::{
-        Command, Course, Findings, Found, Labelled, MAX_LOOKS, OwnedClient, Rules, Staged, ToRaise, check_restore,
-        check_sink, given_up, newest_of, of_abort, of_client, of_look_up, of_sink, plan, staged, to_raise,
-        unfinished_of,
+        ClientProgress, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, OwnedClient, PreparedTxnOrigin, RecoveryInput,
+        RecoveryRules, RecoveryStep, StagedDataAction, check_restore, check_sink, clients_to_open, filter_sink_client,
+        interpret_abort, interpret_client_response, interpret_lookup, newest_known_id, plan, skippable_loss,
+        staged_data_action, unfinished_states,
     },
 };
 
@@ -48,7 +49,7 @@ use crate::{
 /// transactions cannot be committed.
 pub async fn recover(worker: &Rc<Worker>) -> Result<(), Failure> {
     // `MAX_LOOKS` is the SDK's limit on recovery passes.
-    for _ in 0..MAX_LOOKS {
+    for _ in 0..MAX_RECOVERY_ATTEMPTS {
         if run_recovery_pass(worker).await? == RecoveryPass::Done {
             return Ok(());
         }
@@ -77,7 +78,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     let is_first_start = worker.config.is_first_start;
     let known_clients = list_clients(worker).await?;
     // `to_raise` lists the clients whose epochs this worker must raise. Its own client comes first.
-    let mut to_open = to_raise(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
+    let mut to_open = clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
         to_open.truncate(1);
     }
@@ -124,9 +125,9 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
         let names = ClientNames::From(format!("{}.", worker.job.sink_name));
         let request = Request::Clients { names, visible: NameSet::all(), page: Page { size: Some(2), token } };
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-        let response = of_client(&worker.client, result.map_err(CallError::into_api_error))?;
+        let response = interpret_client_response(&worker.client, result.map_err(CallError::into_api_error))?;
         let Answer::Clients(page) = response else { return Ok(clients) };
-        clients.extend(page.items.into_iter().filter_map(|item| of_sink(&worker.sink_name, item)));
+        clients.extend(page.items.into_iter().filter_map(|item| filter_sink_client(&worker.sink_name, item)));
         token = page.next_page_token;
         if token.is_none() {
             return Ok(clients);
@@ -135,9 +136,9 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
 }
 
 /// Opens a client. The coordinator raises its epoch, which fences the previous owner.
-async fn open_client(worker: &Worker, target: ToRaise) -> Result<OpenedClient, Failure> {
+async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClient, Failure> {
     // The incarnation below is this worker's unique id, so a retry of the request does not raise the epoch again.
-    let ToRaise { client, may_create, .. } = target;
+    let ClientToOpen { client, may_create, .. } = target;
     let attempt = worker.config.attempt;
     let body = OpenRequest {
         owner: ShortText::try_from(format!("{}#{attempt}", worker.client)).ok(),
@@ -149,7 +150,7 @@ async fn open_client(worker: &Worker, target: ToRaise) -> Result<OpenedClient, F
     };
     let request = Request::Open { client: client.clone(), body, by: None };
     let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-    match of_client(&client, result.map_err(CallError::into_api_error)) {
+    match interpret_client_response(&client, result.map_err(CallError::into_api_error)) {
         Ok(Answer::Open(response)) => Ok(OpenedClient { client, response: *response }),
         Ok(other) => {
             worker.world.record_violation(|| format!("open of {client} was answered {other:?}"));
@@ -166,24 +167,24 @@ async fn open_client(worker: &Worker, target: ToRaise) -> Result<OpenedClient, F
 
 /// Reads the state of the coordinator and the sink, from which the SDK plans the recovery. This runs after the clients
 /// are opened, so an earlier owner cannot begin a transaction that the read misses.
-async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<Findings, Failure> {
+async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<RecoveryInput, Failure> {
     let clients = list_clients(worker).await?;
     // Without a restored checkpoint, the SDK checks that no other run of the job has left prepared transactions.
     let has_prepared = clients.iter().any(|(_, item)| item.count(TxnState::Prepared) > 0);
-    let has_no_checkpoint = matches!(worker.recovery_rules, Rules::Engine { restored: None, .. });
+    let has_no_checkpoint = matches!(worker.recovery_rules, RecoveryRules::Engine { restored: None, .. });
     let prepared = if has_no_checkpoint && has_prepared { list_prepared_txns(worker).await? } else { Vec::new() };
     let sink = worker.world.sink.borrow();
     let owned = opened_clients
         .iter()
         .map(|OpenedClient { client, response }| OwnedClient {
             client: client.clone(),
-            unfinished: unfinished_of(&response.unfinished),
+            unfinished: unfinished_states(&response.unfinished),
             newest: response.newest_txn_id,
             visible: Some(sink.visible(client)),
             staged: sink.staged(client),
         })
         .collect();
-    Ok(Findings { clients: clients.iter().map(|(_, item)| Found::of(item)).collect(), prepared, owned })
+    Ok(RecoveryInput { clients: clients.iter().map(|(_, item)| ClientProgress::of(item)).collect(), prepared, owned })
 }
 
 /// Returns whether another worker has since opened one of these clients, according to the reference model.
@@ -195,7 +196,7 @@ fn is_fenced(worker: &Worker, opened_clients: &[OpenedClient]) -> bool {
 }
 
 /// Lists the prepared transactions of the job's sink, each with the label of the run that began it.
-async fn list_prepared_txns(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
+async fn list_prepared_txns(worker: &Worker) -> Result<Vec<PreparedTxnOrigin>, Failure> {
     let client_prefix = Some(format!("{}.", worker.job.sink_name));
     let filter = TxnFilter { state: Some(TxnState::Prepared), client_prefix, ..TxnFilter::default() };
     let mut prepared = Vec::new();
@@ -204,9 +205,9 @@ async fn list_prepared_txns(worker: &Worker) -> Result<Vec<Labelled>, Failure> {
         let request =
             Request::Txns { filter: filter.clone(), visible: NameSet::all(), page: Page { size: Some(2), token } };
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-        let response = of_client(&worker.client, result.map_err(CallError::into_api_error))?;
+        let response = interpret_client_response(&worker.client, result.map_err(CallError::into_api_error))?;
         let Answer::Txns(page) = response else { return Ok(prepared) };
-        prepared.extend(page.items.into_iter().filter_map(|txn| Labelled::of(&worker.sink_name, txn)));
+        prepared.extend(page.items.into_iter().filter_map(|txn| PreparedTxnOrigin::of(&worker.sink_name, txn)));
         token = page.next_page_token;
         if token.is_none() {
             return Ok(prepared);
@@ -225,7 +226,7 @@ fn set_epoch_and_newest_id(worker: &Worker, own: &OpenedClient, found: &OwnedCli
     let own_elements = worker.config.elements.iter().filter(|element| element.client == own.client);
     let in_checkpoint = own_elements.map(|element| element.txn_id).max();
     let in_sink = found.visible.iter().flatten().chain(&found.staged).copied().max();
-    let at_coordinator = newest_of(&own.response);
+    let at_coordinator = newest_known_id(&own.response);
     state.newest_txn_id = state.newest_txn_id.max(in_checkpoint).max(in_sink).max(at_coordinator);
 }
 
@@ -233,29 +234,29 @@ fn set_epoch_and_newest_id(worker: &Worker, own: &OpenedClient, found: &OwnedCli
 async fn execute_command(
     worker: &Worker,
     opened_clients: &[OpenedClient],
-    findings: &Findings,
-    command: Command,
+    findings: &RecoveryInput,
+    command: RecoveryStep,
 ) -> Result<RecoveryPass, Failure> {
     let world = &worker.world;
     match command {
-        Command::Commit((id, client)) => commit_restored_txn(worker, findings, (client, id)).await?,
-        Command::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
+        RecoveryStep::Commit((id, client)) => commit_restored_txn(worker, findings, (client, id)).await?,
+        RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
         // The coordinator has decided to commit, but the sink has not acknowledged that.
-        Command::Apply((id, client)) => {
+        RecoveryStep::Apply((id, client)) => {
             world.hit_probe(Probe::FinishedCommitting);
-            worker.finish_commit(&(client, id), Course::decided(&TxnState::Committing.into())).await?;
+            worker.finish_commit(&(client, id), CommitStep::after_decision(&TxnState::Committing.into())).await?;
         }
         // The coordinator has decided to abort, but the sink has not acknowledged that.
-        Command::Remove((id, client)) => {
+        RecoveryStep::Remove((id, client)) => {
             world.hit_probe(Probe::FinishedAborting);
             apply_abort(worker, &(client, id)).await?;
         }
         // Another worker may have restored this prepared transaction, and then commits it.
-        Command::LeaveAlone((id, client)) if !world.has_defect(ModelDefect::AbortsUnnamed) => {
+        RecoveryStep::LeaveAlone((id, client)) if !world.has_defect(ModelDefect::AbortsUnnamed) => {
             world.hit_probe(Probe::LeftPrepared);
             worker.state.borrow_mut().unclaimed.push((client, id));
         }
-        Command::Abort((id, client)) | Command::LeaveAlone((id, client)) => {
+        RecoveryStep::Abort((id, client)) | RecoveryStep::LeaveAlone((id, client)) => {
             world.hit_probe(Probe::AbortedUncheckpointed);
             let opened = opened_clients.iter().find(|opened| opened.client == client);
             let epoch = opened.map_or(Epoch::FIRST, |opened| opened.response.epoch);
@@ -272,7 +273,7 @@ async fn execute_command(
 }
 
 /// Commits a transaction of the restored checkpoint, which may belong to another worker's client.
-async fn commit_restored_txn(worker: &Worker, findings: &Findings, key: TxnKey) -> Result<(), Failure> {
+async fn commit_restored_txn(worker: &Worker, findings: &RecoveryInput, key: TxnKey) -> Result<(), Failure> {
     let (client, _) = &key;
     if *client != worker.client {
         worker.world.hit_probe(Probe::CommittedForOther);
@@ -286,7 +287,7 @@ async fn commit_restored_txn(worker: &Worker, findings: &Findings, key: TxnKey) 
 
 /// Returns whether the job's policy allows it to continue without a transaction that it failed to commit. Skipping
 /// loses records, so only deliberate bugs set such a policy here.
-fn may_skip_lost_txn(worker: &Worker, findings: &Findings, error: &RuntimeError, (client, id): &TxnKey) -> bool {
+fn may_skip_lost_txn(worker: &Worker, findings: &RecoveryInput, error: &RuntimeError, (client, id): &TxnKey) -> bool {
     let mut policies = BTreeMap::new();
     if worker.world.has_defect(ModelDefect::SkipOnAborted) {
         policies.insert(Lost::Aborted, LostPolicy::Skip);
@@ -297,7 +298,7 @@ fn may_skip_lost_txn(worker: &Worker, findings: &Findings, error: &RuntimeError,
     let found = findings.clients.iter().find(|found| found.client == *client);
     let last_committed = found.and_then(|found| found.last_committed);
     // `given_up` returns the kind of loss if the policies allow the skip.
-    given_up(&worker.recovery_rules, &policies, error, *id, last_committed).is_some()
+    skippable_loss(&worker.recovery_rules, &policies, error, *id, last_committed).is_some()
 }
 
 /// Aborts a transaction at the coordinator and in the sink. Returns [`RecoveryPass::Retry`] if it is already committed.
@@ -308,7 +309,7 @@ pub async fn abort_txn(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<Re
     let (client, id) = key;
     let result = worker.world.call_txn((client, *id), abort(epoch), None).await;
     // `of_abort` returns `None` if the abort found the transaction committed.
-    let is_committed = of_abort(client, *id, result)?.is_none();
+    let is_committed = interpret_abort(client, *id, result)?.is_none();
     if is_committed {
         return Ok(RecoveryPass::Retry);
     }
@@ -329,8 +330,8 @@ async fn remove_aborted_rows(worker: &Worker, client: &ClientName) -> Result<(),
     let staged_ids = worker.world.sink.borrow().staged(client);
     for id in staged_ids {
         let result = worker.world.call_txn((client, id), TxnCall::Get, Some(RETRY_TIMEOUT_MS)).await;
-        let txn = of_look_up(client, result)?;
-        if staged(txn.as_ref().map(|txn| &txn.state)) == Staged::Remove {
+        let txn = interpret_lookup(client, result)?;
+        if staged_data_action(txn.as_ref().map(|txn| &txn.state)) == StagedDataAction::Remove {
             worker.world.hit_probe(Probe::StagedCleaned);
             let removed = worker.world.sink.borrow_mut().abort(&(client.clone(), id));
             worker.world.check(removed);

@@ -26,8 +26,8 @@ use ratified_protocol::{BeginRequest, CheckpointId, ClientName, Epoch, EpochRequ
 use ratified_runtime::{
     Barrier, RuntimeError, SinkName, UnnamedPolicy, Worker as WorkerAssignment,
     runtime::decide::{
-        Barriers, Course, Endings, KeptAlive, RUN_LABEL, Rules, Share, Unclaimed, of_ack, of_keep_alive, of_txn,
-        unclaimed,
+        Barriers, CommitStep, KeepAliveResult, RUN_LABEL, RecoveryRules, SnapshotShare, UnclaimedTxnAction,
+        UnfinishedCommits, interpret_ack, interpret_keep_alive, interpret_txn_response, unclaimed_txn_action,
     },
 };
 
@@ -85,7 +85,7 @@ pub struct WorkerState {
     /// The barriers so far, and the prepared transactions that no completed checkpoint covers yet.
     pub barriers: Barriers<Element>,
     /// The transactions that a completed checkpoint covers, until the committer has finished them.
-    commit_queue: Endings<Element>,
+    commit_queue: UnfinishedCommits<Element>,
     /// The prepared transactions that recovery left alone, because another worker may have restored them.
     pub unclaimed: Vec<TxnKey>,
     /// The transaction that receives new records, if one has begun.
@@ -111,7 +111,7 @@ pub struct Worker {
     /// The name of the job's sink.
     pub sink_name: SinkName,
     /// The restored checkpoint and the job's policies, from which the SDK plans the recovery.
-    pub recovery_rules: Rules,
+    pub recovery_rules: RecoveryRules,
     /// Identifies this worker in its `open` requests, so that a retry does not count as a new owner.
     pub incarnation: Incarnation,
     /// The state that the worker's tasks share.
@@ -122,11 +122,11 @@ pub struct Worker {
 /// Builds the input of the SDK's recovery plan. `named` is the transactions that this worker's restored snapshots list.
 /// `unnamed` is the policy for a prepared transaction that no snapshot lists. `share` says whether other workers have
 /// snapshots too, and `run` is the label of the job's own transactions.
-fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> Rules {
-    Rules::Engine {
+fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> RecoveryRules {
+    RecoveryRules::Engine {
         restored: config.restored.map(CheckpointId::new),
         named: config.elements.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
-        share: Share::of(config.assignment),
+        share: SnapshotShare::of(config.assignment),
         unnamed: world.mix.unnamed,
         run: Some(job.sink_name.clone()),
         accept_rewind: false,
@@ -155,7 +155,7 @@ pub fn spawn(world: &Rc<World>, job: &Rc<EngineJob>, config: WorkerConfig) -> Wo
         state: RefCell::new(WorkerState {
             epoch: Epoch::new(0),
             barriers: Barriers::restored(restored, MAX_PREPARED),
-            commit_queue: Endings::default(),
+            commit_queue: UnfinishedCommits::default(),
             unclaimed: Vec::new(),
             open_txn: None,
             newest_txn_id: None,
@@ -230,7 +230,7 @@ impl Worker {
             self.world.park(self.world.now() + 50).await;
             return Ok(());
         };
-        self.state.borrow().barriers.may_write()?;
+        self.state.borrow().barriers.check_write()?;
         let id = self.ensure_open_txn().await?;
         if self.world.draw_fault(self.world.mix.sink_failure) {
             return Err(Failure::Sink);
@@ -277,7 +277,7 @@ impl Worker {
     /// Sends a call on a transaction of the worker's own client, and retries it for up to [`RETRY_TIMEOUT_MS`].
     async fn call_own_txn(&self, id: TxnId, call: TxnCall) -> Result<(), Failure> {
         let result = self.world.call_txn((&self.client, id), call, Some(RETRY_TIMEOUT_MS)).await;
-        of_txn(&self.client, id, result)?;
+        interpret_txn_response(&self.client, id, result)?;
         Ok(())
     }
 
@@ -286,7 +286,7 @@ impl Worker {
     async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &SourcePositions) -> Result<(), Failure> {
         let barrier = Barrier::checkpoint(CheckpointId::new(checkpoint));
         // `may_draw` rejects a barrier that is out of order. `drawn`, below, records that the barrier is processed.
-        self.state.borrow().barriers.may_draw(barrier)?;
+        self.state.borrow().barriers.check_barrier(barrier)?;
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {
             let result = self.flush_and_prepare(checkpoint, id).await;
@@ -295,7 +295,7 @@ impl Worker {
             }
             self.state.borrow_mut().open_txn = None;
         }
-        self.state.borrow_mut().barriers.drawn(barrier);
+        self.state.borrow_mut().barriers.record_barrier(barrier);
         self.check_fatal_error()?;
         self.report(Report::Snapshot(checkpoint, positions.clone(), self.snapshot()));
         Ok(())
@@ -325,7 +325,7 @@ impl Worker {
         // The payload is the transaction's handle: the data that another process needs to finish it.
         self.call_own_txn(id, prepare(epoch, checkpoint, handle_payload(id), timeout_ms)).await?;
         let element = Element { client: self.client.clone(), txn_id: id, checkpoint };
-        self.state.borrow_mut().barriers.prepared(id, CheckpointId::new(checkpoint), element);
+        self.state.borrow_mut().barriers.record_prepared(id, CheckpointId::new(checkpoint), element);
         Ok(())
     }
 
@@ -335,7 +335,7 @@ impl Worker {
         let commit_up_to =
             if self.world.has_defect(ModelDefect::CommitAboveCheckpoint) { u64::MAX } else { checkpoint };
         let mut state = self.state.borrow_mut();
-        let covered = state.barriers.completed(CheckpointId::new(commit_up_to));
+        let covered = state.barriers.take_covered(CheckpointId::new(commit_up_to));
         if covered.len() > 1 {
             self.world.hit_probe(Probe::CommittedSeveral);
         }
@@ -364,12 +364,12 @@ impl Worker {
         let mut orphans = Vec::new();
         for (client, id) in txns {
             let result = self.world.call_txn((&client, id), TxnCall::Get, None).await;
-            let state = match of_txn(&client, id, result) {
+            let state = match interpret_txn_response(&client, id, result) {
                 Ok(txn) => Some(txn.state),
                 Err(RuntimeError::TxnExpired { .. } | RuntimeError::TxnNotFound { .. }) => None,
                 Err(error) => return Err(error.into()),
             };
-            if unclaimed(self.world.mix.unnamed, state.as_ref()) == Unclaimed::Fail {
+            if unclaimed_txn_action(self.world.mix.unnamed, state.as_ref()) == UnclaimedTxnAction::Fail {
                 orphans.push((client, id));
             }
         }
@@ -418,10 +418,10 @@ impl Worker {
                 self.world.park(self.world.now() + 10_000).await;
                 continue;
             };
-            let result = self.finish_commit(&(element.client, element.txn_id), Course::Decide).await;
+            let result = self.finish_commit(&(element.client, element.txn_id), CommitStep::Decide).await;
             let mut state = self.state.borrow_mut();
             match result {
-                Ok(()) => state.commit_queue.finished(element.txn_id),
+                Ok(()) => state.commit_queue.remove(element.txn_id),
                 Err(failure) => state.fatal_error = Some(failure),
             }
         }
@@ -432,22 +432,22 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the coordinator rejects a call, or if the sink has lost the transaction's rows.
-    pub async fn finish_commit(&self, key: &TxnKey, mut next_step: Course) -> Result<(), Failure> {
+    pub async fn finish_commit(&self, key: &TxnKey, mut next_step: CommitStep) -> Result<(), Failure> {
         loop {
             next_step = match next_step {
-                Course::Decide => self.request_commit(key).await?,
-                Course::Apply(_) => {
+                CommitStep::Decide => self.request_commit(key).await?,
+                CommitStep::Apply(_) => {
                     if self.world.has_defect(ModelDefect::AckBeforeSinkCommit) {
                         self.acknowledge(key, Outcome::Committed).await?;
                     }
                     self.commit_in_sink(key).await?;
-                    next_step.applied()
+                    next_step.after_apply()
                 }
-                Course::Acknowledge => {
+                CommitStep::Acknowledge => {
                     self.acknowledge(key, Outcome::Committed).await?;
-                    Course::Done
+                    CommitStep::Done
                 }
-                Course::Done => return Ok(()),
+                CommitStep::Done => return Ok(()),
             };
         }
     }
@@ -456,7 +456,7 @@ impl Worker {
     ///
     /// # Errors
     /// Fails if the coordinator rejects the commit.
-    pub async fn request_commit(&self, key: &TxnKey) -> Result<Course, Failure> {
+    pub async fn request_commit(&self, key: &TxnKey) -> Result<CommitStep, Failure> {
         if self.world.has_defect(ModelDefect::SinkCommitBeforeDecision) {
             self.commit_in_sink(key).await?;
         }
@@ -468,8 +468,8 @@ impl Worker {
             epoch = Some(Epoch::FIRST);
         }
         let result = self.world.call_txn((client, *id), commit(epoch), None).await;
-        let txn = of_txn(client, *id, result)?;
-        Ok(Course::decided(&txn.state))
+        let txn = interpret_txn_response(client, *id, result)?;
+        Ok(CommitStep::after_decision(&txn.state))
     }
 
     /// Makes a transaction's rows visible, and retries until the sink responds. Checks that no row is duplicated.
@@ -509,7 +509,7 @@ impl Worker {
         let (client, id) = key;
         let result = self.world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
         // The message means: the coordinator must accept an acknowledgement of the outcome that it reported.
-        if let Err(error) = of_ack(result) {
+        if let Err(error) = interpret_ack(result) {
             self.world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
             return Err(error.into());
         }
@@ -525,10 +525,10 @@ impl Worker {
             while self.state.borrow().open_txn == Some(id) {
                 let call = TxnCall::KeepAlive(EpochRequest { epoch: Some(epoch) });
                 let result = self.world.call_txn((&self.client, id), call, Some(KEEP_ALIVE_MS)).await;
-                match of_keep_alive(&self.client, id, result) {
-                    Ok(KeptAlive::Renewed) => break,
+                match interpret_keep_alive(&self.client, id, result) {
+                    Ok(KeepAliveResult::Renewed) => break,
                     // The result is unknown. Waiting for another interval could let the transaction time out.
-                    Ok(KeptAlive::AskAgain) => {}
+                    Ok(KeptAlive::Retry) => {}
                     // The main task has prepared or closed the transaction meanwhile, so the rejection is irrelevant.
                     Err(_) if self.state.borrow().open_txn != Some(id) => break,
                     Err(error) => {

@@ -26,7 +26,7 @@ use ratified_core::TxnCall;
 use ratified_protocol::{CommitRequest, Epoch, OpenAnswer, Outcome, Payload, TxnId, TxnState, deciding_sink};
 use ratified_runtime::{
     RuntimeError,
-    runtime::decide::{Settlement, of_txn, settlement},
+    runtime::decide::{Settlement, interpret_txn_response, settlement},
 };
 
 use super::StopReason;
@@ -130,7 +130,7 @@ pub(super) async fn commit(
     }
     let request = CommitRequest { payload: Some(payload), ..request };
     let result = world.call_txn((client, *id), TxnCall::Commit(request), None).await;
-    match of_txn(client, *id, result) {
+    match interpret_txn_response(client, *id, result) {
         Ok(_) => Ok(()),
         Err(RuntimeError::TxnAborted { .. }) => Err(halt_on_conflict(world, key, Probe::DirectUnrecorded)),
         Err(_) => Err(StopReason::Restart),

@@ -31,8 +31,9 @@ use ratified_protocol::{ClientName, CommitRequest, Epoch, OpenAnswer, OpenReques
 use ratified_runtime::{
     RuntimeError, Slot,
     runtime::decide::{
-        Acked, Command, Course, Findings, OwnedClient, Progress, Rules, check_sink, newest_of, of_abort, of_ack,
-        of_client, of_txn, plan, unfinished_of,
+        Acked, CommitStep, OwnedClient, Progress, RecoveryInput, RecoveryRules, RecoveryStep, check_sink,
+        interpret_abort, interpret_ack, interpret_client_response, interpret_txn_response, newest_known_id, plan,
+        unfinished_states,
     },
 };
 
@@ -128,7 +129,7 @@ async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result
     let is_first_start = !job.has_opened.get();
     let opened = open_client(world, job).await?;
     let epoch = opened.epoch;
-    let mut newest_id = newest_of(&opened);
+    let mut newest_id = newest_known_id(&opened);
     if let Some(destination) = &job.destination {
         direct_commit::recover(world, destination, &opened).await?;
     }
@@ -146,7 +147,7 @@ async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result
         position = begin_and_write(world, job, epoch, id, position).await?;
         let key = (job.client.clone(), id);
         let is_committed = commit_with_position(world, job, &key, epoch, &progress, position).await?;
-        progress.decided(&position.to_be_bytes());
+        progress.record_commit(&position.to_be_bytes());
         if is_committed {
             apply_commit(world, job, &key).await?;
         }
@@ -168,26 +169,26 @@ async fn finish_earlier_txns(
 ) -> Result<(), StopReason> {
     let owned = OwnedClient {
         client: job.client.clone(),
-        unfinished: unfinished_of(&opened.unfinished),
+        unfinished: unfinished_states(&opened.unfinished),
         newest: opened.newest_txn_id,
         visible: Some(world.sink.borrow().visible(&job.client)),
         staged: world.sink.borrow().staged(&job.client),
     };
-    let findings = Findings { owned: vec![owned], ..Findings::default() };
+    let findings = RecoveryInput { owned: vec![owned], ..RecoveryInput::default() };
     // These are the recovery rules for a job that resumes from its last commit, and has no engine's checkpoint.
-    let rules = Rules::LastCommit;
+    let rules = RecoveryRules::LastCommit;
     let commands = check_sink(&rules, &findings, is_first_start)
         .and_then(|()| plan(&rules, &findings))
         .map_err(|error| stop_after_failed_recovery(world, job, opened.epoch, &error))?;
     for command in commands {
         match command {
-            Command::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
-            Command::Apply((id, client)) => apply_commit(world, job, &(client, id)).await?,
-            Command::Remove((id, client)) => apply_abort(world, job, &(client, id)).await?,
+            RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
+            RecoveryStep::Apply((id, client)) => apply_commit(world, job, &(client, id)).await?,
+            RecoveryStep::Remove((id, client)) => apply_abort(world, job, &(client, id)).await?,
             // Only a direct commit prepares, so only such a job can find a prepared transaction to abort.
-            Command::Abort((id, client)) if job.destination.is_some() => {
+            RecoveryStep::Abort((id, client)) if job.destination.is_some() => {
                 let result = world.call_txn((&client, id), abort(opened.epoch), None).await;
-                match of_abort(&client, id, result) {
+                match interpret_abort(&client, id, result) {
                     Ok(Some(_)) => apply_abort(world, job, &(client, id)).await?,
                     Ok(None) if world.has_defect(ModelDefect::PositionFromOpen) => {
                         apply_commit(world, job, &(client, id)).await?
@@ -244,7 +245,7 @@ async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<Op
         by: None,
     };
     let result = world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
-    match of_client(&job.client, result.map_err(CallError::into_api_error)) {
+    match interpret_client_response(&job.client, result.map_err(CallError::into_api_error)) {
         Ok(Answer::Open(opened)) => {
             job.has_opened.set(true);
             Ok(*opened)
@@ -325,30 +326,30 @@ async fn commit_with_position(
         return Ok(matches!(response, Some(Answer::Txn(..))));
     }
     let result = world.call_txn((client, *id), TxnCall::Commit(commit), None).await;
-    match of_txn(client, *id, result) {
+    match interpret_txn_response(client, *id, result) {
         Ok(_) => Ok(true),
         Err(_) if world.has_defect(ModelDefect::RejectionIsSuccess) => Ok(false),
         Err(_) => Err(StopReason::Restart),
     }
 }
 
-/// Publishes a committed transaction in the sink, and then acknowledges it. The SDK's `Course` names the next step.
+/// Publishes a committed transaction in the sink, and then acknowledges it. The SDK's `CommitStep` names the next step.
 async fn apply_commit(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
     if world.has_defect(ModelDefect::AckBeforeSinkCommit) {
         acknowledge(world, key, Outcome::Committed).await?;
     }
-    let mut next_step = Course::Apply(Acked::NotYet);
+    let mut next_step = CommitStep::Apply(Acked::NotYet);
     loop {
         next_step = match next_step {
-            Course::Apply(_) => {
+            CommitStep::Apply(_) => {
                 commit_in_sink(world, job, key).await?;
-                next_step.applied()
+                next_step.after_apply()
             }
-            Course::Acknowledge => {
+            CommitStep::Acknowledge => {
                 acknowledge(world, key, Outcome::Committed).await?;
-                Course::Done
+                CommitStep::Done
             }
-            Course::Decide | Course::Done => return Ok(()),
+            CommitStep::Decide | CommitStep::Done => return Ok(()),
         };
     }
 }
@@ -381,7 +382,7 @@ async fn acknowledge(world: &Rc<World>, key: &TxnKey, outcome: Outcome) -> Resul
     let (client, id) = key;
     let result = world.call_txn((client, *id), ack_as_own_sink(client, outcome), None).await;
     // The message means: the coordinator must accept an acknowledgement of the outcome that it reported.
-    if let Err(error) = of_ack(result) {
+    if let Err(error) = interpret_ack(result) {
         world.record_violation(|| format!("an ack of the told outcome is taken: {key:?} {outcome} {error}"));
         return Err(StopReason::Restart);
     }

@@ -29,7 +29,10 @@ use crate::{
     boxed::boxed,
     commit::{
         claims::Chain,
-        decide::{ToRaise, newest_of, of_abort, of_ack, of_client, of_look_up, of_txn},
+        decide::{
+            ClientToOpen, interpret_abort, interpret_ack, interpret_client_response, interpret_lookup,
+            interpret_txn_response, newest_known_id,
+        },
         error::RuntimeError,
         inspect::Inspection,
         opener::prove_first_start,
@@ -86,8 +89,8 @@ impl Authority for Coordinator {
         Some(&self.api)
     }
 
-    async fn open(&self, context: &OpenContext, client: ToRaise) -> Result<Opened, RuntimeError> {
-        let ToRaise { client, slot, may_create } = client;
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
+        let ClientToOpen { client, slot, may_create } = client;
         let settings = &context.settings;
         let pending = context.pending.open(&client).await?;
         let contents = pending.contents();
@@ -110,11 +113,11 @@ impl Authority for Coordinator {
                     Err(error) => return Err(context.session.name_owners(error).await),
                 }
             }
-            None => of_client(&client, api.open(&client, &request).await)?,
+            None => interpret_client_response(&client, api.open(&client, &request).await)?,
         };
         let owner = Owner { client, slot, epoch: response.epoch, pending };
         self.note_store(&owner).await?;
-        let floors = newest_of(&response).into_iter().chain(contents.entries.into_keys()).collect();
+        let floors = newest_known_id(&response).into_iter().chain(contents.entries.into_keys()).collect();
         complete_unfinished(&api, &owner.client, &mut response).await?;
         Ok(Opened {
             owner,
@@ -130,7 +133,7 @@ impl Authority for Coordinator {
     async fn begin(&self, owner: &Owner, id: TxnId, request: &BeginRequest) -> Result<(), RuntimeError> {
         self.note_store(owner).await?;
         owner.pending.begin(id).await?;
-        of_txn(&owner.client, id, self.api.begin(&owner.client, id, request).await).map(drop)
+        interpret_txn_response(&owner.client, id, self.api.begin(&owner.client, id, request).await).map(drop)
     }
 
     async fn keep_alive(&self, end: Instant, client: &ClientName, id: TxnId, epoch: Epoch) -> Result<(), ApiError> {
@@ -149,7 +152,7 @@ impl Authority for Coordinator {
         let claim = session.required_claim()?;
         boxed(Chain::new(session, &claim, RetryLimit::Until(Instant::now() + timeout)).confirm()).await?;
         let response = self.api.commit(&txn.client, txn.txn_id, &commit_request(txn, payload), None).await;
-        of_txn(&txn.client, txn.txn_id, response)?;
+        interpret_txn_response(&txn.client, txn.txn_id, response)?;
         // Until here an abort is safe, because the coordinator rejects it if the commit has won.
         keep_staged();
         Ok(())
@@ -172,7 +175,8 @@ impl Authority for Coordinator {
             payload: Some(payload.clone()),
             ..PrepareRequest::default()
         };
-        of_txn(&txn.client, txn.txn_id, self.api.prepare(&txn.client, txn.txn_id, &request).await).map(drop)
+        interpret_txn_response(&txn.client, txn.txn_id, self.api.prepare(&txn.client, txn.txn_id, &request).await)
+            .map(drop)
     }
 
     async fn commit_prepared(
@@ -183,22 +187,22 @@ impl Authority for Coordinator {
         epoch: Option<Epoch>,
     ) -> Result<Txn, RuntimeError> {
         let request = CommitRequest { epoch, ..CommitRequest::default() };
-        of_txn(client, id, self.api.with_retry_limit(limit).commit(client, id, &request, None).await)
+        interpret_txn_response(client, id, self.api.with_retry_limit(limit).commit(client, id, &request, None).await)
     }
 
     async fn abort(&self, limit: RetryLimit, txn: &TxnContext) -> Result<bool, RuntimeError> {
         let request = EpochRequest { epoch: Some(txn.epoch) };
         let response = self.api.with_retry_limit(limit).abort(&txn.client, txn.txn_id, &request, None).await;
-        Ok(of_abort(&txn.client, txn.txn_id, response)?.is_some())
+        Ok(interpret_abort(&txn.client, txn.txn_id, response)?.is_some())
     }
 
     async fn ack(&self, limit: RetryLimit, txn: &TxnContext, outcome: Outcome) -> Result<(), RuntimeError> {
         let participant = (&txn.client).into();
-        of_ack(self.api.with_retry_limit(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
+        interpret_ack(self.api.with_retry_limit(limit).ack(&txn.client, txn.txn_id, &participant, outcome).await)
     }
 
     async fn look_up(&self, limit: RetryLimit, client: &ClientName, id: TxnId) -> Result<Option<Txn>, RuntimeError> {
-        of_look_up(client, self.api.with_retry_limit(limit).get(client, id, None).await)
+        interpret_lookup(client, self.api.with_retry_limit(limit).get(client, id, None).await)
     }
 
     async fn omitted_payload(&self, limit: RetryLimit, txn: &Txn) -> Result<Option<Payload>, RuntimeError> {

@@ -38,7 +38,7 @@ use crate::{
     backoff::RetryLimit,
     commit::{
         claims::{Chain, WriterClaim},
-        decide::ToRaise,
+        decide::ClientToOpen,
         error::RuntimeError,
         inspect::Inspection,
         recover::OpenContext,
@@ -103,7 +103,7 @@ impl Authority for HeadRecords {
         None
     }
 
-    async fn open(&self, context: &OpenContext, client: ToRaise) -> Result<Opened, RuntimeError> {
+    async fn open(&self, context: &OpenContext, client: ClientToOpen) -> Result<Opened, RuntimeError> {
         Takeover::new(self, context).run(client.client).await
     }
 

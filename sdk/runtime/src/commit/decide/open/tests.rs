@@ -12,7 +12,7 @@ fn client(slot: u8) -> ClientName {
     format!("job.{slot}").parse().unwrap()
 }
 
-fn key(number: u8, slot: u8) -> Key {
+fn key(number: u8, slot: u8) -> TxnRef {
     (id(number), client(slot))
 }
 
@@ -21,27 +21,27 @@ fn checkpoint(number: u64) -> Option<CheckpointId> {
 }
 
 /// Returns the rules of an engine's only worker, which restores checkpoint 2 with snapshots that list `named`.
-fn engine(named: impl IntoIterator<Item = Key>) -> Rules {
-    Rules::Engine {
+fn engine(named: impl IntoIterator<Item = TxnRef>) -> RecoveryRules {
+    RecoveryRules::Engine {
         restored: checkpoint(2),
         named: named.into_iter().collect(),
-        share: Share::Whole,
+        share: SnapshotShare::Whole,
         unnamed: UnnamedPolicy::Fail,
         run: None,
         accept_rewind: false,
     }
 }
 
-fn modified(mut rules: Rules, change: impl FnOnce(&mut UnnamedPolicy, &mut Share)) -> Rules {
-    if let Rules::Engine { unnamed, share, .. } = &mut rules {
+fn modified(mut rules: RecoveryRules, change: impl FnOnce(&mut UnnamedPolicy, &mut SnapshotShare)) -> RecoveryRules {
+    if let RecoveryRules::Engine { unnamed, share, .. } = &mut rules {
         change(unnamed, share);
     }
     rules
 }
 
-fn engine_without_checkpoint(this_run: Option<&str>) -> Rules {
+fn engine_without_checkpoint(this_run: Option<&str>) -> RecoveryRules {
     let mut rules = engine([]);
-    if let Rules::Engine { restored, run, .. } = &mut rules {
+    if let RecoveryRules::Engine { restored, run, .. } = &mut rules {
         *restored = None;
         *run = this_run.map(str::to_owned);
     }
@@ -56,8 +56,8 @@ fn owned(slot: u8, unfinished: &[(u8, TxnState, u64)]) -> OwnedClient {
     OwnedClient { client: client(slot), unfinished, newest, visible: None, staged: Vec::new() }
 }
 
-fn findings(owned: impl IntoIterator<Item = OwnedClient>) -> Findings {
-    Findings { owned: owned.into_iter().collect(), ..Findings::default() }
+fn findings(owned: impl IntoIterator<Item = OwnedClient>) -> RecoveryInput {
+    RecoveryInput { owned: owned.into_iter().collect(), ..RecoveryInput::default() }
 }
 
 #[test]
@@ -101,28 +101,36 @@ fn with_several_workers_an_unnamed_transaction_is_left_alone_under_every_policy(
     for policy in [UnnamedPolicy::Fail, UnnamedPolicy::Commit, UnnamedPolicy::LeaveAlone] {
         let rules = modified(engine([]), |unnamed, share| {
             *unnamed = policy;
-            *share = Share::Part;
+            *share = SnapshotShare::Part;
         });
-        assert_eq!(plan(&rules, &found).unwrap(), [Command::LeaveAlone(key(2, 0))]);
+        assert_eq!(plan(&rules, &found).unwrap(), [RecoveryStep::LeaveAlone(key(2, 0))]);
     }
 }
 
 #[test]
 fn a_self_checkpointing_job_aborts_every_prepared_transaction() {
     let found = findings([owned(0, &[(1, Prepared, 1), (2, Prepared, 2)])]);
-    assert_eq!(plan(&Rules::LastCommit, &found).unwrap(), [Command::Abort(key(2, 0)), Command::Abort(key(1, 0))]);
+    assert_eq!(
+        plan(&RecoveryRules::LastCommit, &found).unwrap(),
+        [RecoveryStep::Abort(key(2, 0)), RecoveryStep::Abort(key(1, 0))]
+    );
 }
 
 /// Returns the error message of `check_restore`, if it fails. `clients` has each slot's last committed checkpoint, and
 /// `prepared` has the slot and run of each prepared transaction.
-fn restore_error(rules: &Rules, clients: &[(u8, Option<u64>)], prepared: &[(u8, Option<&str>)]) -> Option<String> {
-    let clients = clients.iter().map(|(slot, committed)| Found {
+fn restore_error(
+    rules: &RecoveryRules,
+    clients: &[(u8, Option<u64>)],
+    prepared: &[(u8, Option<&str>)],
+) -> Option<String> {
+    let clients = clients.iter().map(|(slot, committed)| ClientProgress {
         client: client(*slot),
         last_committed: committed.map(|_| id(1)),
         committed: committed.map(checkpoint),
     });
-    let prepared = prepared.iter().map(|(slot, run)| Labelled { client: client(*slot), run: run.map(str::to_owned) });
-    let found = Findings { clients: clients.collect(), prepared: prepared.collect(), owned: Vec::new() };
+    let prepared =
+        prepared.iter().map(|(slot, run)| PreparedTxnOrigin { client: client(*slot), run: run.map(str::to_owned) });
+    let found = RecoveryInput { clients: clients.collect(), prepared: prepared.collect(), owned: Vec::new() };
     check_restore(rules, &found).err().map(|error| error.to_string())
 }
 
@@ -132,7 +140,7 @@ fn a_checkpoint_older_than_any_clients_last_commit_is_rejected() {
     let expected = "restoring checkpoint 2 would duplicate the output that job.1 has committed with checkpoint 3; restore a newer checkpoint or set accept_rewind_to(2)";
     assert_eq!(restore_error(&engine([]), &[(0, Some(2)), (1, Some(3))], &[]).as_deref(), Some(expected));
     let mut accepting = engine([]);
-    if let Rules::Engine { accept_rewind, .. } = &mut accepting {
+    if let RecoveryRules::Engine { accept_rewind, .. } = &mut accepting {
         *accept_rewind = true;
     }
     assert_eq!(restore_error(&accepting, &[(1, Some(3))], &[]), None);
@@ -156,7 +164,11 @@ fn a_start_without_a_checkpoint_accepts_only_prepared_transactions_of_its_own_ru
 }
 
 /// Returns the published and the staged transactions that `check_sink` rejects, or `None` if it passes.
-fn unexpected_data(rules: &Rules, owned_client: OwnedClient, is_first_start: bool) -> Option<(Vec<TxnId>, Vec<TxnId>)> {
+fn unexpected_data(
+    rules: &RecoveryRules,
+    owned_client: OwnedClient,
+    is_first_start: bool,
+) -> Option<(Vec<TxnId>, Vec<TxnId>)> {
     match check_sink(rules, &findings([owned_client]), is_first_start) {
         Err(RuntimeError::SinkAhead { visible, staged, .. }) => Some((visible, staged)),
         Err(other) => panic!("{other}"),
@@ -183,7 +195,10 @@ fn a_published_transaction_that_the_coordinator_does_not_know_is_rejected() {
         Some((vec![id(3)], vec![])),
         "the snapshot lists another client's transaction"
     );
-    assert_eq!(unexpected_data(&Rules::LastCommit, with_visible(None, &[1]), true), Some((vec![id(1)], vec![])));
+    assert_eq!(
+        unexpected_data(&RecoveryRules::LastCommit, with_visible(None, &[1]), true),
+        Some((vec![id(1)], vec![]))
+    );
 }
 
 #[test]
@@ -200,19 +215,19 @@ fn a_published_transaction_that_recovery_would_abort_is_rejected() {
 #[test]
 fn staged_data_is_rejected_only_at_the_first_start_of_a_client_without_transactions() {
     let staged = |known: Option<u8>| OwnedClient { newest: known.map(id), staged: vec![id(1)], ..owned(0, &[]) };
-    assert_eq!(unexpected_data(&Rules::LastCommit, staged(None), true), Some((vec![], vec![id(1)])));
+    assert_eq!(unexpected_data(&RecoveryRules::LastCommit, staged(None), true), Some((vec![], vec![id(1)])));
     assert_eq!(
-        unexpected_data(&Rules::LastCommit, staged(None), false),
+        unexpected_data(&RecoveryRules::LastCommit, staged(None), false),
         None,
         "a later start only reports staged data"
     );
-    assert_eq!(unexpected_data(&Rules::LastCommit, staged(Some(1)), true), None);
+    assert_eq!(unexpected_data(&RecoveryRules::LastCommit, staged(Some(1)), true), None);
 }
 
 #[test]
 fn a_lost_transaction_is_skipped_by_policy_or_if_it_expired_before_an_accepted_rewind() {
     let mut rewinding = engine([]);
-    if let Rules::Engine { accept_rewind, .. } = &mut rewinding {
+    if let RecoveryRules::Engine { accept_rewind, .. } = &mut rewinding {
         *accept_rewind = true;
     }
     let fails = LostPolicy::Fail;
