@@ -46,7 +46,7 @@ impl Browser {
     pub async fn start() -> Self {
         let mut driver = Command::new("chromedriver")
             // Given port 0, the driver picks a port that is free for IPv6, and exits if it is taken for IPv4.
-            .arg(format!("--port={}", ratified_servers::process::lasting_port()))
+            .arg(format!("--port={}", ratified_servers::process::reserved_port()))
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

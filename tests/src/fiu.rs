@@ -5,9 +5,9 @@ use std::{
     process::Command,
 };
 
-use ratified_crash::{Life, job::JobSpec};
+use ratified_crash::{JobProcess, job::JobSpec};
 
-use crate::around::{Around, needed};
+use crate::process_wrapper::{ProcessWrapper, needed};
 
 /// The error that a failing call returns, with Linux's numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,9 +68,14 @@ impl Fiu {
     ///
     /// # Panics
     /// If libfiu is not installed.
-    pub fn around(&self) -> Around {
+    pub fn around(&self) -> ProcessWrapper {
         let program = needed("fiu-utils", &["/usr/bin/fiu-run"]);
-        Around::program([program.into_os_string(), "-x".into(), "-f".into(), self.pipes.clone().into_os_string()])
+        ProcessWrapper::program([
+            program.into_os_string(),
+            "-x".into(),
+            "-f".into(),
+            self.pipes.clone().into_os_string(),
+        ])
     }
 
     /// Makes a call fail in a running process. The fault is active when this function returns.
@@ -91,7 +96,14 @@ impl Fiu {
     ///
     /// # Panics
     /// If the job exits before that.
-    pub fn fail_job(&self, job: &JobSpec, (point, nth): (&str, u32), call: &str, errno: Errno, times: Times) -> Life {
+    pub fn fail_job(
+        &self,
+        job: &JobSpec,
+        (point, nth): (&str, u32),
+        call: &str,
+        errno: Errno,
+        times: Times,
+    ) -> JobProcess {
         let mut life = job.held_at(point, nth).start_inside(&self.around());
         assert_eq!(life.until_held(), Ok(()), "{} exited before pass {nth} of {point}", job.name);
         let _ = self.fail(life.id(), call, errno, times);

@@ -6,7 +6,7 @@ use std::{
 };
 
 /// The timeout of every wait. It is generous, because only a failing test reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -15,12 +15,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// # Panics
 /// If the wait times out, with `description` in the message.
 pub async fn until<T, F: Future<Output = Option<T>>>(description: &str, mut check: impl FnMut() -> F) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(value) = check().await {
             return value;
         }
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} while waiting for {description}");
+        assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?} while waiting for {description}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -12,7 +12,7 @@ pub use ratified_servers::launcher::Address;
 use ratified_servers::launcher::{Launcher, Signal};
 use tempfile::TempDir;
 
-use crate::{around::Around, binary, config::Config, poll, raw::Raw, tally};
+use crate::{binary, config::Config, poll, process_wrapper::ProcessWrapper, raw::Raw, tally};
 
 /// If this environment variable holds a PostgreSQL URL, each coordinator stores its data in its own schema there.
 pub const POSTGRES_URL: &str = "TEST_STORE_POSTGRES_URL";
@@ -25,7 +25,7 @@ pub struct Ratifyd {
     // Dropped before the directory, which holds its log.
     launcher: Launcher,
     dir: TempDir,
-    around: Around,
+    around: ProcessWrapper,
 }
 
 impl Ratifyd {
@@ -45,7 +45,8 @@ impl Ratifyd {
     /// If the directory cannot be created.
     pub fn stopped(config: &Config) -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-").tempdir().unwrap();
-        let ratifyd = Self { launcher: Launcher::new(dir.path().join("ratifyd.log")), dir, around: Around::nothing() };
+        let ratifyd =
+            Self { launcher: Launcher::new(dir.path().join("ratifyd.log")), dir, around: ProcessWrapper::none() };
         ratifyd.configure(config);
         ratifyd
     }
@@ -59,7 +60,7 @@ impl Ratifyd {
     }
 
     /// Sets the wrapper, such as strace or libfiu, under which later starts run the process.
-    pub fn run_inside(&mut self, around: Around) {
+    pub fn run_inside(&mut self, around: ProcessWrapper) {
         self.around = around;
     }
 
@@ -155,7 +156,7 @@ impl Ratifyd {
     }
 
     /// Returns a directory for the test's own files, such as traces. It is deleted when `self` is dropped.
-    pub fn side_dir(&self) -> &Path {
+    pub fn scratch_dir(&self) -> &Path {
         self.dir.path()
     }
 
@@ -191,7 +192,7 @@ impl Ratifyd {
     pub async fn until_ready_or_exited(&mut self) -> Option<ExitStatus> {
         self.assert_started();
         let raw = self.raw();
-        let deadline = Instant::now() + poll::PATIENCE;
+        let deadline = Instant::now() + poll::WAIT_TIMEOUT;
         loop {
             assert!(Instant::now() < deadline, "ratifyd neither became ready nor exited");
             // Updates the address. An exit is reported below.
@@ -267,14 +268,14 @@ impl Ratifyd {
 /// If the command cannot be started, or does not exit in time.
 pub fn run_to_exit(command: &mut Command) -> (ExitStatus, String) {
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-    let deadline = Instant::now() + poll::PATIENCE;
+    let deadline = Instant::now() + poll::WAIT_TIMEOUT;
     let status = loop {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
         if Instant::now() > deadline {
             let _ = child.kill();
-            panic!("the command did not exit within {:?}", poll::PATIENCE);
+            panic!("the command did not exit within {:?}", poll::WAIT_TIMEOUT);
         }
         std::thread::sleep(Duration::from_millis(2));
     };

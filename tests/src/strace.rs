@@ -12,9 +12,10 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    around::{Around, needed},
     fiu::{Errno, Times},
-    poll, tally,
+    poll,
+    process_wrapper::{ProcessWrapper, needed},
+    tally,
 };
 
 /// The system calls to trace, and the faults to inject.
@@ -72,7 +73,7 @@ impl Strace {
     /// Blocks each thread that enters this call, until [`release`](Self::release). The call must be watched.
     #[must_use]
     pub fn holding_before(self, call: &str) -> Self {
-        Self { interruption: Some(format!("inject={call}:delay_enter={}", poll::PATIENCE.as_micros())), ..self }
+        Self { interruption: Some(format!("inject={call}:delay_enter={}", poll::WAIT_TIMEOUT.as_micros())), ..self }
     }
 
     /// Kills the tracer of a process, so that the blocked calls continue.
@@ -90,7 +91,7 @@ impl Strace {
     ///
     /// # Panics
     /// If strace is not installed.
-    pub fn around(&self) -> Around {
+    pub fn around(&self) -> ProcessWrapper {
         let program = needed("strace", &["/usr/bin/strace"]);
         let mut arguments: Vec<OsString> = vec![program.into()];
         arguments.extend(["-D", "-f", "-y", "-q", "-s", "0", "-e", "signal=KILL"].map(Into::into));
@@ -108,7 +109,7 @@ impl Strace {
             // The filter makes tracing faster, but it drops injected signals and fails calls once the tracer is gone.
             None => arguments.push("--seccomp-bpf".into()),
         }
-        Around::program(arguments)
+        ProcessWrapper::program(arguments)
     }
 
     /// Waits until the process exits, and returns how often the error was injected.

@@ -48,7 +48,7 @@ fn a_csv_file_loads_into_delta_without_a_server() {
 
 #[cfg(all(feature = "kafka", feature = "iceberg"))]
 mod kafka {
-    use ratified_servers::{IcebergCatalog, Kafka, process::PATIENCE, registry::Registry};
+    use ratified_servers::{IcebergCatalog, Kafka, process::WAIT_TIMEOUT, registry::Registry};
     use rdkafka::{
         ClientConfig,
         producer::{BaseProducer, BaseRecord, Producer},
@@ -94,7 +94,7 @@ mod kafka {
         for line in CSV.lines().skip(1).chain(["1,1,1,1,1,0,0,0,0,1,yesterday", "short"]) {
             producer.send(BaseRecord::to(topic).key(line).payload(&to_json(line))).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(WAIT_TIMEOUT).unwrap();
         let arguments = format!(
             "--brokers {brokers} --topic {topic} --until-end --catalog {url} --iceberg shop.purchases \
              --partition-by hour(transaction_timestamp)"

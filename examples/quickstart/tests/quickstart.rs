@@ -4,7 +4,7 @@
 use std::{fs, os::unix::process::ExitStatusExt as _, path::Path, process::Command};
 
 use ratified::testkit::{NetworkFault, Operation, TestCoordinator};
-use ratified_servers::program::{note_kills, run, text};
+use ratified_servers::program::{record_kills, run, text};
 
 #[test]
 fn a_second_process_learns_the_outcome_of_the_persisted_id() {
@@ -53,7 +53,7 @@ async fn files_are_published_once_after_a_kill_at_each_system_call() {
             assert_eq!(coordinator.api().txns(&Default::default()).await.unwrap().items, [], "{kill}");
             if first.status.signal() != Some(9) {
                 assert!(first.status.success() && nth > 1, "{kill}: {}", text(&first));
-                note_kills(nth - 1);
+                record_kills(nth - 1);
                 break;
             }
         }

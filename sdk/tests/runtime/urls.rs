@@ -10,7 +10,7 @@ use ratified::{
     protocol::{Incarnation, OpenRequest},
     testkit::{CoordinatorProxy, NetworkFault},
 };
-use ratified_servers::{Cutter, process::lasting_port};
+use ratified_servers::{Cutter, process::reserved_port};
 use support::{World, checkpoint, client, completed, name};
 use tokio::net::TcpListener;
 
@@ -49,7 +49,7 @@ async fn an_attempt_that_fails_goes_to_the_next_url_at_once() {
 #[tokio::test]
 async fn a_job_continues_while_one_of_its_urls_reaches_the_coordinator() {
     let world = World::start().await;
-    let proxies = [(); 3].map(|()| Cutter::start_at(([127, 0, 0, 1], lasting_port()).into(), world.addr()));
+    let proxies = [(); 3].map(|()| Cutter::start_at(([127, 0, 0, 1], reserved_port()).into(), world.addr()));
     let urls = proxies.each_ref().map(|proxy| format!("http://{}", proxy.address())).join(",");
     let mut runtime = world.builder_at(never_waits(&urls)).first_start(true).open(name(), None, []).await.unwrap();
     proxies[0].close();

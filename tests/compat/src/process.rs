@@ -19,7 +19,7 @@ pub(crate) fn run(command: &mut Command) -> String {
 }
 
 pub(crate) fn http() -> reqwest::Client {
-    ratified_servers::http::client().timeout(poll::PATIENCE).build().unwrap()
+    ratified_servers::http::client().timeout(poll::WAIT_TIMEOUT).build().unwrap()
 }
 
 /// A process that is killed when dropped. Its log is printed if the test fails.

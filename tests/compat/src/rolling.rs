@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use ratified_servers::{Etcd, process::lasting_port};
+use ratified_servers::{Etcd, process::reserved_port};
 use ratified_tests::poll;
 use tempfile::TempDir;
 
@@ -32,7 +32,7 @@ pub async fn rolling_upgrade(release: Release, old: &Programs, new: &Programs) {
     };
     let mut nodes = Vec::new();
     for _ in 0..NODES {
-        nodes.push(start(old, lasting_port()).await);
+        nodes.push(start(old, reserved_port()).await);
     }
     records::create(&nodes[0].1, release, 0).await;
     records::create(&nodes[1].1, release, 1).await;

@@ -11,12 +11,12 @@ use std::{
 use ratified_coordinator::{Config, Coordinator};
 use ratified_servers::{
     launcher::{LaunchError, Launcher, Signal},
-    process::lasting_port,
+    process::reserved_port,
 };
 
 use crate::{
     control::Control,
-    error::{DrillError, of_subject},
+    error::{CrashTestError, other_error},
     process::CHILD_TIMEOUT,
 };
 
@@ -35,8 +35,8 @@ pub struct CoordinatorProcess {
 
 impl CoordinatorProcess {
     /// Runs `program serve --data-dir DIR --listen ADDRESS`, which must call [`serve`], and waits until it is ready.
-    pub fn start(program: &Path, dir: &Path) -> Result<Self, DrillError> {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port()));
+    pub fn start(program: &Path, dir: &Path) -> Result<Self, CrashTestError> {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserved_port()));
         let launcher = Launcher::at(address, dir.join("coordinator.log"));
         let mut coordinator = Self { program: program.to_owned(), dir: dir.to_owned(), address, launcher };
         coordinator.start_again()?;
@@ -49,12 +49,12 @@ impl CoordinatorProcess {
     }
 
     /// Sends SIGKILL. Returns `false` if the coordinator had already exited.
-    pub fn kill(&mut self) -> Result<bool, DrillError> {
+    pub fn kill(&mut self) -> Result<bool, CrashTestError> {
         Ok(self.launcher.kill().map_err(failed)?.signal() == Some(Signal::KILL.as_raw()))
     }
 
     /// Restarts a killed coordinator on its store.
-    pub fn start_again(&mut self) -> Result<(), DrillError> {
+    pub fn start_again(&mut self) -> Result<(), CrashTestError> {
         let mut command = Command::new(&self.program);
         command.args(["serve", "--data-dir"]).arg(self.dir.join("coordinator"));
         // The child exits when its stdin closes, so it never outlives this process.
@@ -64,23 +64,23 @@ impl CoordinatorProcess {
         let log = self.launcher.log_tail(LOG_LINES);
         Err(match error {
             LaunchError::Io(source) => failed(source),
-            LaunchError::Exited(status) => DrillError::Died { name: NAME, status, log },
-            LaunchError::TimedOut => DrillError::TimedOut { name: NAME, what: "to start", log },
+            LaunchError::Exited(status) => CrashTestError::Died { name: NAME, status, log },
+            LaunchError::TimedOut => CrashTestError::TimedOut { name: NAME, what: "to start", log },
         })
     }
 }
 
-fn failed(source: io::Error) -> DrillError {
-    DrillError::Process { name: NAME, source }
+fn failed(source: io::Error) -> CrashTestError {
+    CrashTestError::Process { name: NAME, source }
 }
 
 /// The child's side: serves until it is killed or its parent exits.
-pub async fn serve(data_dir: &Path, listen: SocketAddr) -> Result<(), DrillError> {
+pub async fn serve(data_dir: &Path, listen: SocketAddr) -> Result<(), CrashTestError> {
     // Only to exit at the end of stdin.
     Control::start().map_err(failed)?;
     let mut config = Config::local(data_dir);
     config.listen = listen;
-    let coordinator = Coordinator::start(config).await.map_err(of_subject)?;
-    coordinator.wait().await.map_err(of_subject)?;
+    let coordinator = Coordinator::start(config).await.map_err(other_error)?;
+    coordinator.wait().await.map_err(other_error)?;
     Ok(())
 }

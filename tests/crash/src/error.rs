@@ -14,7 +14,7 @@ use super::process::CHILD_TIMEOUT;
 /// A crash test could not finish. Lost or duplicated rows are not errors: the test's report has them.
 #[derive(Debug, Error)]
 #[non_exhaustive]
-pub enum DrillError {
+pub enum CrashTestError {
     /// A file of the test cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
@@ -82,17 +82,17 @@ pub enum DrillError {
     NoPort,
     /// Any other error, usually from the job, its servers or the reader of its output.
     #[error(transparent)]
-    Subject(Box<dyn Error + Send + Sync>),
+    Other(Box<dyn Error + Send + Sync>),
 }
 
-impl DrillError {
+impl CrashTestError {
     /// Returns a function that adds the path to an I/O error.
     pub fn for_file(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
         move |source| Self::Io { path: path.to_owned(), source }
     }
 }
 
-/// Wraps any error or message in [`DrillError::Subject`].
-pub fn of_subject(error: impl Into<Box<dyn Error + Send + Sync>>) -> DrillError {
-    DrillError::Subject(error.into())
+/// Wraps any error or message in [`CrashTestError::Other`].
+pub fn other_error(error: impl Into<Box<dyn Error + Send + Sync>>) -> CrashTestError {
+    CrashTestError::Other(error.into())
 }

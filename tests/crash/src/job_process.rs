@@ -14,13 +14,13 @@ use std::{
 
 use ratified::Committed;
 use ratified_servers::{
-    around::Around,
     process::{pause, resume, terminate, wait_for},
+    process_wrapper::ProcessWrapper,
     tally,
 };
 
 use crate::{
-    DrillError,
+    CrashTestError,
     job::JobSpec,
     message::{Command, Event},
     process::{CHILD_TIMEOUT, Process, Received},
@@ -52,7 +52,7 @@ pub(crate) enum Progress {
 ///
 /// The methods block. They panic if the job hangs or panics.
 #[derive(Debug)]
-pub struct Life {
+pub struct JobProcess {
     process: Process,
     /// The length of the log before this process.
     earlier_bytes: usize,
@@ -68,12 +68,12 @@ pub struct Life {
 
 impl JobSpec {
     /// Starts the job.
-    pub fn start(&self) -> Life {
-        self.start_inside(&Around::nothing())
+    pub fn start(&self) -> JobProcess {
+        self.start_inside(&ProcessWrapper::none())
     }
 
     /// Starts the job under a tracer, a preloaded library or a limit.
-    pub fn start_inside(&self, around: &Around) -> Life {
+    pub fn start_inside(&self, around: &ProcessWrapper) -> JobProcess {
         fs::create_dir_all(&self.dir).unwrap();
         let mut command = around.command(&self.program);
         command.args(["job", &serde_json::to_string(self).unwrap()]);
@@ -89,7 +89,7 @@ impl JobSpec {
             Some(dir) => dir.with_extension("log"),
             None => self.dir.join(format!("job{suffix}.log")),
         };
-        let mut job = Life::start(&mut command, &log).unwrap();
+        let mut job = JobProcess::start(&mut command, &log).unwrap();
         job.has_command_line = self.arguments.is_some();
         job
     }
@@ -106,19 +106,19 @@ impl JobSpec {
     }
 
     /// Starts the job and waits until it blocks at the `nth` pass of a point.
-    pub fn run_to(&self, point: &str, nth: u32) -> Life {
+    pub fn run_to(&self, point: &str, nth: u32) -> JobProcess {
         let mut job = self.held_at(point, nth).start();
         assert_eq!(job.until_held(), Ok(()), "{} exited before pass {nth} of {point}", self.name);
         job
     }
 }
 
-impl Life {
+impl JobProcess {
     /// Starts a program that has a [`Control`](crate::Control), and appends its stderr to the log.
     ///
     /// # Errors
     /// The program cannot be started.
-    pub fn start(command: &mut process::Command, log: &Path) -> Result<Self, DrillError> {
+    pub fn start(command: &mut process::Command, log: &Path) -> Result<Self, CrashTestError> {
         let earlier_bytes = fs::metadata(log).map_or(0, |log| log.len() as usize);
         Ok(Self {
             process: Process::start("job", command, log)?,
@@ -132,14 +132,14 @@ impl Life {
     }
 
     /// Waits until the job blocks or exits, or until the deadline.
-    pub(crate) fn watch(&mut self, deadline: Option<Instant>) -> Result<Progress, DrillError> {
+    pub(crate) fn watch(&mut self, deadline: Option<Instant>) -> Result<Progress, CrashTestError> {
         loop {
             // After its summary, the job has no work left that a fault could interrupt.
             let deadline = deadline.filter(|_| self.summary.is_none());
             let timeout = deadline.map_or(CHILD_TIMEOUT, |deadline| deadline.saturating_duration_since(Instant::now()));
             let received = match self.process.receive(timeout) {
                 // A job with a command line also prints its report to stdout.
-                Err(DrillError::UnexpectedOutput { .. }) if self.has_command_line => continue,
+                Err(CrashTestError::UnexpectedOutput { .. }) if self.has_command_line => continue,
                 received => received?,
             };
             match received {
@@ -176,7 +176,7 @@ impl Life {
     ///
     /// # Errors
     /// The job has exited.
-    pub fn poll(&mut self) -> Result<bool, DrillError> {
+    pub fn poll(&mut self) -> Result<bool, CrashTestError> {
         match self.watch(Some(Instant::now()))? {
             Progress::Held => Ok(true),
             Progress::Running => Ok(false),
@@ -188,7 +188,7 @@ impl Life {
     ///
     /// # Errors
     /// The job hangs, or does not stop gracefully.
-    pub fn terminate(&mut self) -> Result<(), DrillError> {
+    pub fn terminate(&mut self) -> Result<(), CrashTestError> {
         terminate(self.id());
         tally::fault("SIGTERM job");
         loop {
@@ -215,7 +215,7 @@ impl Life {
         self.is_killed
     }
 
-    pub(crate) fn died(&self, status: ExitStatus) -> DrillError {
+    pub(crate) fn died(&self, status: ExitStatus) -> CrashTestError {
         self.process.died(status)
     }
 
@@ -282,7 +282,7 @@ impl Life {
     }
 }
 
-impl Drop for Life {
+impl Drop for JobProcess {
     fn drop(&mut self) {
         if thread::panicking() {
             eprintln!("--- stderr of the job ---\n{}", self.log());

@@ -2,7 +2,7 @@
 //!
 //! * [`plan`] derives a schedule of faults from a seed, [`scenario`] injects them into any job, and [`RowCounts`]
 //!   compares the job's output. The kill matrix and the `ratified-drill` programs both use these.
-//! * [`Life`] is one process of a job, as its parent sees it. Inside that process, [`Control`] and [`DrilledSink`]
+//! * [`JobProcess`] is one process of a job, as its parent sees it. Inside that process, [`Control`] and [`InstrumentedSink`]
 //!   provide the kill points: named steps at which the parent can hold the job.
 //! * [`job`] is a job whose output is known exactly. It runs with any sink and any API, and [`check`] reads its files.
 //!
@@ -28,11 +28,11 @@ pub use self::{
     claims::{LISTED, TracedCommitter},
     control::{ANY_POINT, Control, RECOVERY},
     difference::{Difference, RowCounts},
-    error::{DrillError, of_subject},
-    job_process::{Ended, Life},
-    plan::Draw,
+    error::{CrashTestError, other_error},
+    job_process::{Ended, JobProcess},
+    plan::SeededRng,
     point::KillPoint,
-    sabotage::{DrilledCommitter, DrilledSink, DrilledWriter, Hooks, Lost, Sabotage},
+    sabotage::{Hooks, InstrumentedCommitter, InstrumentedSink, InstrumentedWriter, Lost, Sabotage},
     settings::Settings,
 };
 

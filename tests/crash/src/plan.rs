@@ -6,9 +6,9 @@ use super::point::KillPoint;
 
 /// A seeded random number generator (SplitMix64). It is implemented here because a seed's schedule must never change.
 #[derive(Debug, Clone)]
-pub struct Draw(u64);
+pub struct SeededRng(u64);
 
-impl Draw {
+impl SeededRng {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -123,7 +123,7 @@ pub struct Choices<'a> {
 
 /// Returns the schedule of a seed. It consists of shuffled rounds, each with every point once and four random times.
 pub fn plan(seed: u64, kills: usize, choices: Choices<'_>) -> Vec<PlannedFault> {
-    let mut rng = Draw::new(seed);
+    let mut rng = SeededRng::new(seed);
     let longest_ms = u64::try_from(choices.longest.as_millis()).unwrap_or(u64::MAX);
     let mut schedule = Vec::with_capacity(kills.saturating_add(choices.points.len() + 4));
     while schedule.len() < kills {
@@ -173,7 +173,7 @@ mod tests {
         assert_eq!(plan(7, 50), plan(7, 50));
         assert_ne!(plan(7, 50), plan(8, 50));
         assert_eq!(plan(7, 50)[..12], plan(7, 12)[..]);
-        assert_eq!(Draw::new(0).below(u64::MAX), 0xe220_a839_7b1d_cdaf, "as published for SplitMix64");
+        assert_eq!(SeededRng::new(0).below(u64::MAX), 0xe220_a839_7b1d_cdaf, "as published for SplitMix64");
     }
 
     #[test]

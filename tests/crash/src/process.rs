@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    DrillError,
+    CrashTestError,
     message::{self, Event},
 };
 
@@ -47,8 +47,8 @@ pub struct Process {
 
 impl Process {
     /// Starts a command, and appends its stderr to the log.
-    pub fn start(name: &'static str, command: &mut Command, log: &Path) -> Result<Self, DrillError> {
-        let process_error = |source| DrillError::Process { name, source };
+    pub fn start(name: &'static str, command: &mut Command, log: &Path) -> Result<Self, CrashTestError> {
+        let process_error = |source| CrashTestError::Process { name, source };
         let stderr = OpenOptions::new().create(true).append(true).open(log).map_err(process_error)?;
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr).spawn().map_err(process_error)?;
@@ -90,28 +90,28 @@ impl Process {
     }
 
     /// Waits for the child's next event.
-    pub fn receive(&self, timeout: Duration) -> Result<Received, DrillError> {
+    pub fn receive(&self, timeout: Duration) -> Result<Received, CrashTestError> {
         match self.events.recv_timeout(timeout) {
             Ok(Ok(event)) => Ok(Received::Event(event)),
-            Ok(Err(line)) => Err(DrillError::UnexpectedOutput { name: self.name, line }),
+            Ok(Err(line)) => Err(CrashTestError::UnexpectedOutput { name: self.name, line }),
             Err(RecvTimeoutError::Timeout) => Ok(Received::TimedOut),
             Err(RecvTimeoutError::Disconnected) => Ok(Received::Closed),
         }
     }
 
     /// Sends SIGKILL, and returns the unread events. Returns `None` if the child had already exited.
-    pub fn kill(&mut self) -> Result<Option<Vec<Event>>, DrillError> {
+    pub fn kill(&mut self) -> Result<Option<Vec<Event>>, CrashTestError> {
         let is_killed = self.kill_and_wait()?.signal() == Some(SIGKILL);
         Ok(is_killed.then(|| self.events.iter().filter_map(Result::ok).collect()))
     }
 
     /// Waits for the exit of a child that has closed its stdout.
-    pub fn wait_for_exit(&mut self) -> Result<ExitStatus, DrillError> {
-        self.child.wait().map_err(|source| DrillError::Process { name: self.name, source })
+    pub fn wait_for_exit(&mut self) -> Result<ExitStatus, CrashTestError> {
+        self.child.wait().map_err(|source| CrashTestError::Process { name: self.name, source })
     }
 
     /// Kills the child if it still runs, and returns the error for an unexpected exit.
-    pub fn kill_with_error(&mut self) -> DrillError {
+    pub fn kill_with_error(&mut self) -> CrashTestError {
         match self.kill_and_wait() {
             Ok(status) => self.died(status),
             Err(error) => error,
@@ -119,18 +119,18 @@ impl Process {
     }
 
     /// Returns the error for a child that missed its deadline. `what` describes the awaited event.
-    pub fn timeout_error(&self, what: &'static str) -> DrillError {
-        DrillError::TimedOut { name: self.name, what, log: self.log_tail() }
+    pub fn timeout_error(&self, what: &'static str) -> CrashTestError {
+        CrashTestError::TimedOut { name: self.name, what, log: self.log_tail() }
     }
 
     /// Returns the error for a child that exited unexpectedly with this status.
-    pub(crate) fn died(&self, status: ExitStatus) -> DrillError {
-        DrillError::Died { name: self.name, status, log: self.log_tail() }
+    pub(crate) fn died(&self, status: ExitStatus) -> CrashTestError {
+        CrashTestError::Died { name: self.name, status, log: self.log_tail() }
     }
 
     /// Kills the child and waits for its exit. The wait needs no timeout, because a process cannot ignore SIGKILL.
-    fn kill_and_wait(&mut self) -> Result<ExitStatus, DrillError> {
-        let process_error = |source| DrillError::Process { name: self.name, source };
+    fn kill_and_wait(&mut self) -> Result<ExitStatus, CrashTestError> {
+        let process_error = |source| CrashTestError::Process { name: self.name, source };
         self.child.kill().map_err(process_error)?;
         self.child.wait().map_err(process_error)
     }

@@ -50,19 +50,19 @@ pub enum Lost {
 }
 
 /// A sink under a [`Control`]. Its calls are kill points, such as `out.commit`, and it reports replayed commits.
-pub struct DrilledSink<S: TwoPhaseSink> {
+pub struct InstrumentedSink<S: TwoPhaseSink> {
     inner: Wrapped<S, Hooks<S>>,
     /// Set if the claim calls are points.
     tracer: Option<Arc<Control>>,
 }
 
-/// The writer of a [`DrilledSink`].
-pub type DrilledWriter<S> = <DrilledSink<S> as TwoPhaseSink>::Writer;
+/// The writer of a [`InstrumentedSink`].
+pub type InstrumentedWriter<S> = <InstrumentedSink<S> as TwoPhaseSink>::Writer;
 
-/// The committer of a [`DrilledSink`].
-pub type DrilledCommitter<S> = <DrilledSink<S> as TwoPhaseSink>::Committer;
+/// The committer of a [`InstrumentedSink`].
+pub type InstrumentedCommitter<S> = <InstrumentedSink<S> as TwoPhaseSink>::Committer;
 
-impl<S: TwoPhaseSink> DrilledSink<S> {
+impl<S: TwoPhaseSink> InstrumentedSink<S> {
     /// Wraps a job's output sink.
     pub fn new(inner: S, control: Arc<Control>, sabotage: Option<Sabotage>) -> Self {
         Self::of_part(OUT, inner, control, sabotage, None)
@@ -94,7 +94,7 @@ impl<S: TwoPhaseSink> DrilledSink<S> {
 }
 
 #[async_trait]
-impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
+impl<S: TwoPhaseSink> TwoPhaseSink for InstrumentedSink<S> {
     type Record = S::Record;
     type Handle = S::Handle;
     type Writer = <Wrapped<S, Hooks<S>> as TwoPhaseSink>::Writer;
@@ -121,7 +121,7 @@ impl<S: TwoPhaseSink> TwoPhaseSink for DrilledSink<S> {
     }
 }
 
-/// The calls that a [`DrilledSink`] intercepts.
+/// The calls that a [`InstrumentedSink`] intercepts.
 pub struct Hooks<S: TwoPhaseSink> {
     part: &'static str,
     control: Arc<Control>,

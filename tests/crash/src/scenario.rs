@@ -12,10 +12,10 @@ use ratified::Committed;
 use ratified_servers::tally;
 
 use crate::{
-    DrillError, Life,
+    CrashTestError, JobProcess,
     coordinator::CoordinatorProcess,
     job_process::Progress,
-    of_subject,
+    other_error,
     plan::{Fault, Moment, PlannedFault},
 };
 
@@ -30,13 +30,13 @@ pub trait Subject {
     fn trial(&mut self) -> &mut Trial;
 
     /// Starts a process of the job. It blocks at the given pass of the given point.
-    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError>;
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError>;
 
     /// Returns the coordinator, unless it is embedded in the job.
     fn coordinator(&mut self) -> Option<&mut CoordinatorProcess>;
 
     /// Kills a server and restarts it. Calls `release` once after the kill, which resumes or kills the job.
-    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError>;
+    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), CrashTestError>;
 
     /// Whether the job may exit with an error after a server was killed. It is then restarted.
     fn may_exit_with_server(&self) -> bool;
@@ -45,10 +45,10 @@ pub trait Subject {
     fn checkpoint_setting(&self) -> &'static str;
 
     /// Provides the input of a round of [`run`]. Rounds are counted from 1.
-    fn begin_round(&mut self, round: usize) -> Result<(), DrillError>;
+    fn begin_round(&mut self, round: usize) -> Result<(), CrashTestError>;
 
     /// Called after each round of [`run`], when the job has finished its input.
-    fn end_round(&mut self) -> Result<(), DrillError>;
+    fn end_round(&mut self) -> Result<(), CrashTestError>;
 
     /// Called after each fault that has taken effect.
     fn injected(&mut self, planned: &PlannedFault);
@@ -58,9 +58,9 @@ pub trait Subject {
 #[derive(Debug, Default)]
 pub struct Trial {
     /// The process that has survived the last fault.
-    pub running: Option<Life>,
+    pub running: Option<JobProcess>,
     /// The last process that has ended.
-    pub ended: Option<Life>,
+    pub ended: Option<JobProcess>,
     /// The results of all commits that a process applied for its predecessor.
     pub replays: Vec<Committed>,
     /// The number of processes that exited because a server was killed.
@@ -71,7 +71,7 @@ pub struct Trial {
 
 impl Trial {
     /// Records a process that has ended.
-    pub fn retire(&mut self, mut job: Life) {
+    pub fn retire(&mut self, mut job: JobProcess) {
         self.replays.append(&mut job.replays);
         self.may_exit = false;
         self.ended = Some(job);
@@ -82,13 +82,13 @@ impl Trial {
 ///
 /// # Errors
 /// The job fails or hangs, or its input keeps ending before the next fault.
-pub fn run(subject: &mut dyn Subject, schedule: &[PlannedFault], rounds: usize) -> Result<(), DrillError> {
+pub fn run(subject: &mut dyn Subject, schedule: &[PlannedFault], rounds: usize) -> Result<(), CrashTestError> {
     let mut remaining = schedule;
     let mut round = 0;
     let mut idle_rounds = 0;
     while round < rounds || !remaining.is_empty() {
         if idle_rounds == MAX_IDLE_ROUNDS {
-            return Err(DrillError::TooShort {
+            return Err(CrashTestError::TooShort {
                 left: remaining.len(),
                 passes: round,
                 flag: subject.checkpoint_setting(),
@@ -106,7 +106,7 @@ pub fn run(subject: &mut dyn Subject, schedule: &[PlannedFault], rounds: usize) 
 }
 
 /// Returns the number of faults before the end of the input.
-fn run_round(subject: &mut dyn Subject, schedule: &[PlannedFault]) -> Result<usize, DrillError> {
+fn run_round(subject: &mut dyn Subject, schedule: &[PlannedFault]) -> Result<usize, CrashTestError> {
     for (injected, planned) in schedule.iter().enumerate() {
         if !inject(subject, planned)? {
             return Ok(injected);
@@ -120,7 +120,7 @@ fn run_round(subject: &mut dyn Subject, schedule: &[PlannedFault]) -> Result<usi
 ///
 /// # Errors
 /// The job fails or hangs, or a server does not restart.
-pub fn inject(subject: &mut dyn Subject, planned: &PlannedFault) -> Result<bool, DrillError> {
+pub fn inject(subject: &mut dyn Subject, planned: &PlannedFault) -> Result<bool, CrashTestError> {
     while let Some(job) = advance(subject, Some(&planned.moment))? {
         if apply_fault(subject, job, planned.fault)? {
             subject.injected(planned);
@@ -134,15 +134,15 @@ pub fn inject(subject: &mut dyn Subject, planned: &PlannedFault) -> Result<bool,
 ///
 /// # Errors
 /// The job fails or hangs.
-pub fn finish(subject: &mut dyn Subject) -> Result<(), DrillError> {
+pub fn finish(subject: &mut dyn Subject) -> Result<(), CrashTestError> {
     match advance(subject, None)? {
         None => Ok(()),
-        Some(job) => Err(of_subject(format!("the job is held after {:?}", job.trace))),
+        Some(job) => Err(other_error(format!("the job is held after {:?}", job.trace))),
     }
 }
 
 /// Runs the job until the moment and returns its process, or `None` if the input ends first.
-fn advance(subject: &mut dyn Subject, moment: Option<&Moment>) -> Result<Option<Life>, DrillError> {
+fn advance(subject: &mut dyn Subject, moment: Option<&Moment>) -> Result<Option<JobProcess>, CrashTestError> {
     let hold = moment.and_then(Moment::hold);
     loop {
         let mut job = match subject.trial().running.take() {
@@ -170,7 +170,7 @@ fn advance(subject: &mut dyn Subject, moment: Option<&Moment>) -> Result<Option<
 }
 
 /// Waits until the job reaches the moment or exits.
-fn wait(job: &mut Life, moment: Option<&Moment>) -> Result<Progress, DrillError> {
+fn wait(job: &mut JobProcess, moment: Option<&Moment>) -> Result<Progress, CrashTestError> {
     let Some(Moment::After { origin, delay }) = moment else { return job.watch(None) };
     if origin.is_some() {
         if let exited @ Progress::Exited(_) = job.watch(None)? {
@@ -187,7 +187,7 @@ pub fn is_error_exit(status: ExitStatus) -> bool {
 }
 
 /// Applies a fault. Returns `false` if the job exited just before its kill, which therefore does not count.
-fn apply_fault(subject: &mut dyn Subject, mut job: Life, fault: Fault) -> Result<bool, DrillError> {
+fn apply_fault(subject: &mut dyn Subject, mut job: JobProcess, fault: Fault) -> Result<bool, CrashTestError> {
     let fault = if subject.coordinator().is_some() { fault } else { fault.with_embedded_coordinator() };
     let mut release = || if fault.kills_job() { _ = job.kill() } else { job.release() };
     match fault {
@@ -211,9 +211,9 @@ fn apply_fault(subject: &mut dyn Subject, mut job: Life, fault: Fault) -> Result
     Ok(!fault.kills_job())
 }
 
-fn crash_coordinator(coordinator: &mut CoordinatorProcess, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+fn crash_coordinator(coordinator: &mut CoordinatorProcess, release: &mut dyn FnMut()) -> Result<(), CrashTestError> {
     if !coordinator.kill()? {
-        return Err(of_subject("the coordinator exited before it was killed; see coordinator.log"));
+        return Err(other_error("the coordinator exited before it was killed; see coordinator.log"));
     }
     tally::fault("SIGKILL coordinator");
     release();

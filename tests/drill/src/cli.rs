@@ -17,7 +17,7 @@ use ratified_crash::coordinator::serve;
 use tokio::runtime::Handle;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::{DrillError, Plan, Sabotage, recreate_work_dir};
+use crate::{CrashTestError, Plan, Sabotage, recreate_work_dir};
 
 /// The test finished, and found lost, duplicated or wrong rows.
 const EXIT_NOT_EXACT: u8 = 1;
@@ -88,7 +88,7 @@ enum ChildProcess<J: Args> {
 /// job's output. `run_job` is called in the job's process.
 pub async fn start<T, J, E, R>(
     name: &str,
-    run_test: impl FnOnce(T, Plan, Handle) -> Result<R, DrillError> + Send + 'static,
+    run_test: impl FnOnce(T, Plan, Handle) -> Result<R, CrashTestError> + Send + 'static,
     run_job: impl AsyncFnOnce(J) -> Result<(), E>,
 ) -> ExitCode
 where
@@ -131,7 +131,7 @@ pub fn log_to_stderr() {
 pub async fn run_and_report<R: CheckResult>(
     kills: impl Display,
     seed: u64,
-    test: impl FnOnce() -> Result<R, DrillError> + Send + 'static,
+    test: impl FnOnce() -> Result<R, CrashTestError> + Send + 'static,
 ) -> ExitCode {
     print_line(&format!("crash test: {kills} kills, seed {seed} (--seed {seed} repeats the plan)"));
     match tokio::task::spawn_blocking(test).await {

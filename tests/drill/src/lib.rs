@@ -32,7 +32,8 @@ mod model;
 use std::{fs, path::Path};
 
 pub use ratified_crash::{
-    Control, Difference, Draw, DrillError, DrilledSink, KillPoint, RowCounts, Sabotage, of_subject, plan::Fault,
+    Control, CrashTestError, Difference, InstrumentedSink, KillPoint, RowCounts, Sabotage, SeededRng, other_error,
+    plan::Fault,
 };
 
 pub use self::{
@@ -50,14 +51,14 @@ const MARKER_FILE: &str = "of-a-drill";
 /// Creates an empty working directory, and deletes the files of an earlier run in it.
 ///
 /// # Errors
-/// [`DrillError::ForeignDirectory`] if the directory has files that no crash test created, or an I/O error.
-pub fn recreate_work_dir(dir: &Path) -> Result<(), DrillError> {
-    let io_error = |source| DrillError::Io { path: dir.to_owned(), source };
+/// [`CrashTestError::ForeignDirectory`] if the directory has files that no crash test created, or an I/O error.
+pub fn recreate_work_dir(dir: &Path) -> Result<(), CrashTestError> {
+    let io_error = |source| CrashTestError::Io { path: dir.to_owned(), source };
     let marker = dir.join(MARKER_FILE);
     if dir.exists() {
         let is_empty = fs::read_dir(dir).map_err(io_error)?.next().is_none();
         if !is_empty && !marker.exists() {
-            return Err(DrillError::ForeignDirectory { path: dir.to_owned() });
+            return Err(CrashTestError::ForeignDirectory { path: dir.to_owned() });
         }
         fs::remove_dir_all(dir).map_err(io_error)?;
     }
@@ -69,6 +70,6 @@ pub fn recreate_work_dir(dir: &Path) -> Result<(), DrillError> {
 ///
 /// # Errors
 /// The prerequisite is not met. The error's message is `advice`.
-pub fn require(is_met: bool, advice: &'static str) -> Result<(), DrillError> {
-    if is_met { Ok(()) } else { Err(of_subject(advice)) }
+pub fn require(is_met: bool, advice: &'static str) -> Result<(), CrashTestError> {
+    if is_met { Ok(()) } else { Err(other_error(advice)) }
 }

@@ -9,7 +9,7 @@
 //! 4. Print the summaries, and exit like any other crash test.
 //!
 //! A run is *exact* if no row is lost, duplicated or wrong. A *pass* is one run of the job through its whole input.
-//! `of_subject` wraps any error or message in a `DrillError`, which ends the test.
+//! `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
 
 use std::{
     env, fmt, fs, io,
@@ -21,9 +21,9 @@ use clap::{Args, Parser, value_parser};
 pub use ratified_crash::Settings;
 
 use crate::{
-    DrillError, Plan,
+    CrashTestError, Plan,
     cli::{self, PlanArgs},
-    of_subject, recreate_work_dir,
+    other_error, recreate_work_dir,
 };
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
@@ -43,13 +43,13 @@ impl Scenario {
     }
 
     /// Runs the tests until one fails, and leaves their joined summaries in the summary file.
-    fn run(self, settings: &Settings) -> Result<Summary, DrillError> {
+    fn run(self, settings: &Settings) -> Result<Summary, CrashTestError> {
         let file = settings.summary();
         let mut texts = Vec::new();
         let mut is_exact = true;
         for test in &self.tests {
             // A test that does not finish must not inherit the previous test's result.
-            fs::write(&file, "").map_err(DrillError::for_file(&file))?;
+            fs::write(&file, "").map_err(CrashTestError::for_file(&file))?;
             let summary = self.run_test(test, settings)?;
             texts.push(summary.text);
             if !summary.is_exact {
@@ -58,12 +58,12 @@ impl Scenario {
             }
         }
         let text = texts.join("\n\n");
-        fs::write(&file, &text).map_err(DrillError::for_file(&file))?;
+        fs::write(&file, &text).map_err(CrashTestError::for_file(&file))?;
         Ok(Summary { text, is_exact })
     }
 
     /// Runs one test with Cargo. A test that ends without a result, for example with a build error, is an error.
-    fn run_test(&self, test: &str, settings: &Settings) -> Result<Summary, DrillError> {
+    fn run_test(&self, test: &str, settings: &Settings) -> Result<Summary, CrashTestError> {
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.args(["test", "--locked", "--manifest-path", WORKSPACE, "--package=ratified-crash", "--test=matrix"]);
         cargo.arg(format!("--features=drills,{}", self.features));
@@ -71,7 +71,7 @@ impl Scenario {
             cargo.arg("--release");
         }
         cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{test}")]);
-        cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(of_subject)?);
+        cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(other_error)?);
         // `cargo run` sets these, and build scripts that watch them would run again.
         for (name, _) in env::vars_os() {
             if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
@@ -79,13 +79,13 @@ impl Scenario {
             }
         }
         let status =
-            cargo.stdout(io::stderr()).status().map_err(|source| DrillError::Process { name: "cargo", source })?;
+            cargo.stdout(io::stderr()).status().map_err(|source| CrashTestError::Process { name: "cargo", source })?;
         let text = fs::read_to_string(settings.summary()).unwrap_or_default();
         let expected_results: &[&str] =
             if status.success() { &[Settings::EXACT] } else { &[Settings::NOT_EXACT, Settings::NOT_AVAILABLE] };
         let last_line = text.lines().last().unwrap_or_default();
         if !expected_results.iter().any(|result| last_line.starts_with(result)) {
-            return Err(of_subject(format!("the scenario {test} did not finish; see the output above")));
+            return Err(other_error(format!("the scenario {test} did not finish; see the output above")));
         }
         Ok(Summary { text, is_exact: status.success() })
     }
@@ -122,13 +122,13 @@ struct CommandLine<T: Args> {
 /// Implements `main`. `choose` applies the program's own options to the settings, and selects the scenario.
 pub async fn start<T: Args + Send + 'static>(
     name: &str,
-    choose: impl FnOnce(T, &mut Settings) -> Result<Scenario, DrillError> + Send + 'static,
+    choose: impl FnOnce(T, &mut Settings) -> Result<Scenario, CrashTestError> + Send + 'static,
 ) -> ExitCode {
     let CommandLine { plan, test_args } = CommandLine::<T>::parse();
     let Plan { dir, kills, seed, sabotage } = plan.into_plan(name);
     cli::run_and_report(kills, seed, move || {
         recreate_work_dir(&dir)?;
-        let dir = std::path::absolute(&dir).map_err(DrillError::for_file(&dir))?;
+        let dir = std::path::absolute(&dir).map_err(CrashTestError::for_file(&dir))?;
         let mut settings = Settings { dir, kills, seed, sabotage, ..Settings::default() };
         choose(test_args, &mut settings)?.run(&settings)
     })

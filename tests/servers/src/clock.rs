@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    around::{Around, needed},
+    process_wrapper::{ProcessWrapper, needed},
     tally,
 };
 
@@ -31,10 +31,10 @@ impl FakeClock {
     ///
     /// # Panics
     /// When libfaketime is not installed.
-    pub fn around(&self) -> Around {
+    pub fn around(&self) -> ProcessWrapper {
         let multiarch_path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
         let library = needed("faketime", &[&multiarch_path, "/usr/lib/faketime/libfaketimeMT.so.1"]);
-        Around::nothing()
+        ProcessWrapper::none()
             .with("LD_PRELOAD", library)
             .with("FAKETIME_TIMESTAMP_FILE", &self.file)
             .with("FAKETIME_NO_CACHE", "1")

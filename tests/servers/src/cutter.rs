@@ -128,7 +128,7 @@ impl Cutter {
     ///
     /// # Panics
     /// When a connection has panicked.
-    pub fn lose_answers(&self, trigger: &str) {
+    pub fn lose_responses(&self, trigger: &str) {
         self.shared.set_rule(Rule::Block { sides: &[Side::Server], trigger: trigger.to_owned(), is_lost: true });
     }
 

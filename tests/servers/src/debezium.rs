@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::{
     Postgres,
     postgres::SUPERUSER,
-    process::{lasting_port, wait_for},
+    process::{reserved_port, wait_for},
     program::target,
     registry::Registry,
 };
@@ -41,7 +41,7 @@ impl Debezium {
             "bootstrap.servers={brokers}\nlisteners=http://127.0.0.1:{}\nrest.advertised.host.name=127.0.0.1\n\
              key.converter={JSON}\n{values}\noffset.storage.file.filename=offsets\nplugin.discovery=service_load\n\
              producer.enable.metrics.push=false\n",
-            lasting_port()
+            reserved_port()
         );
         let connector = format!(
             "name={prefix}\nconnector.class=io.debezium.connector.postgresql.PostgresConnector\nplugin.name=pgoutput\n\

@@ -16,7 +16,7 @@ use std::{
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::process::{http_status, lasting_port, signal, wait_for};
+use crate::process::{http_status, reserved_port, signal, wait_for};
 
 /// How many times to try new ports, because another process may take one before etcd binds it.
 const PORT_ATTEMPTS: u32 = 5;
@@ -103,7 +103,7 @@ impl Etcd {
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
-    pub fn start_apart(members: usize, arguments: &[&str]) -> Self {
+    pub fn start_detached(members: usize, arguments: &[&str]) -> Self {
         let mut etcd = Self::without_members(arguments);
         etcd.has_own_process_groups = true;
         etcd.start_new(members)
@@ -145,7 +145,7 @@ impl Etcd {
         for attempt in 0..PORT_ATTEMPTS {
             let new_member = |number| Member {
                 name: format!("m{number}"),
-                ports: [lasting_port(), lasting_port(), lasting_port()],
+                ports: [reserved_port(), reserved_port(), reserved_port()],
                 disk_number: attempt,
                 joins_existing_cluster: false,
                 child: None,

@@ -18,7 +18,7 @@ use std::{
 
 pub use rustix::process::Signal;
 
-use crate::process::{PATIENCE, POLL_INTERVAL, http_status, signal};
+use crate::process::{POLL_INTERVAL, WAIT_TIMEOUT, http_status, signal};
 
 /// How much of the log a failed test prints.
 const LOG_LINES: usize = 200;
@@ -156,7 +156,7 @@ impl Launcher {
 
     /// Blocks until [`poll_listening`](Self::poll_listening) returns the address.
     pub fn until_listening(&mut self) -> Result<SocketAddr, LaunchError> {
-        self.until(PATIENCE, Self::poll_listening)
+        self.until(WAIT_TIMEOUT, Self::poll_listening)
     }
 
     /// Blocks until [`poll_ready`](Self::poll_ready) returns the address.

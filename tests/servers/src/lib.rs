@@ -12,7 +12,6 @@
     reason = "test harness: a failure here is a failed test"
 )]
 
-pub mod around;
 pub mod authority;
 pub mod clock;
 pub mod cutter;
@@ -28,6 +27,7 @@ pub mod moto;
 pub mod nats;
 pub mod postgres;
 pub mod process;
+pub mod process_wrapper;
 pub mod program;
 pub mod proxy;
 mod pulsar;

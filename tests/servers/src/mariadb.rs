@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::process::{lasting_port, wait_for};
+use crate::process::{reserved_port, wait_for};
 
 /// A server with default settings, whose user `root` has no password. It is killed when dropped.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl MariaDb {
     /// When it is not installed, or does not start.
     pub fn start() -> Self {
         let mut server =
-            Self { child: None, port: lasting_port(), dir: TempDir::with_prefix("ratified-mariadb-").unwrap() };
+            Self { child: None, port: reserved_port(), dir: TempDir::with_prefix("ratified-mariadb-").unwrap() };
         let (program, option) = match mysql_program("mysqld") {
             Some(program) => (program, "--initialize-insecure"),
             None => ("mariadb-install-db".into(), "--auth-root-authentication-method=normal"),

@@ -10,7 +10,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{http_status, lasting_port, wait_for},
+    process::{http_status, reserved_port, wait_for},
     s3,
 };
 
@@ -32,7 +32,7 @@ impl Moto {
     pub fn start() -> Self {
         let dir = tempfile::Builder::new().prefix("ratified-moto-").tempdir().unwrap();
         for _ in 0..PORT_ATTEMPTS {
-            let port = lasting_port();
+            let port = reserved_port();
             if let Ok(child) = try_start(&dir, port) {
                 return Self { dir, port, child };
             }

@@ -10,7 +10,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{http_status, lasting_port, wait_for},
+    process::{http_status, reserved_port, wait_for},
     s3,
 };
 
@@ -71,7 +71,7 @@ impl Nats {
         for _ in 0..PORT_ATTEMPTS {
             let dir = tempfile::Builder::new().prefix("ratified-nats-").tempdir().unwrap();
             let member =
-                |_| Member { client: lasting_port(), monitor: lasting_port(), route: lasting_port(), child: None };
+                |_| Member { client: reserved_port(), monitor: reserved_port(), route: reserved_port(), child: None };
             let mut nats =
                 Self { dir, jetstream, settings: settings.to_owned(), members: (0..members).map(member).collect() };
             for member in 0..members {

@@ -16,7 +16,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{User, children_of, free_port, is_alive, kill_family, lasting_port, pause, wait_for},
+    process::{User, children_of, free_port, is_alive, kill_with_children, pause, reserved_port, wait_for},
     program::target,
     shared_memory::Segment,
 };
@@ -146,7 +146,7 @@ impl Postgres {
         pause(child.id());
         let children = children_of(child.id());
         let segments = Segment::mapped_by(children.iter().copied().chain([child.id()]));
-        kill_family(child.id());
+        kill_with_children(child.id());
         child.wait().unwrap();
         // The next start fails while any old process is still attached to the shared memory.
         wait_for("the server's processes to exit", || children.iter().all(|id| !is_alive(*id)).then_some(()));
@@ -184,7 +184,7 @@ impl Postgres {
             programs: self.programs.clone(),
             dir,
             user: self.user,
-            port: lasting_port(),
+            port: reserved_port(),
             settings: self.settings.clone(),
             child: None,
         };
@@ -301,7 +301,7 @@ impl Postgres {
     ///
     /// # Panics
     /// When `openssl` fails.
-    pub fn speak_tls(&mut self) -> Vec<u8> {
+    pub fn enable_tls(&mut self) -> Vec<u8> {
         let certificate = self.dir.path().join("server.crt");
         let key = self.dir.path().join("server.key");
         let mut command = self.command_as_user("openssl".into());
@@ -328,7 +328,7 @@ impl Postgres {
     /// # Panics
     /// When PgBouncer is not installed, or does not start.
     pub fn pooler(&self, settings: &str) -> Pooler {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port()));
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserved_port()));
         let port = address.port();
         let server_port = self.port;
         fs::write(self.dir().join("users"), format!("\"{SUPERUSER}\" \"secret\"\n\"{JOB_ROLE}\" \"secret\"\n"))

@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use crate::proxy::Request;
 
 /// The timeout of any wait in a test. It can be generous, because only a failing test waits that long.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The interval between two polls.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -25,14 +25,14 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Calls `poll` until it returns a value.
 ///
 /// # Panics
-/// When [`PATIENCE`] has passed. The message includes `description`, such as "the server to start".
+/// When [`WAIT_TIMEOUT`] has passed. The message includes `description`, such as "the server to start".
 pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting for: {description}");
+        assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?} waiting for: {description}");
         thread::sleep(POLL_INTERVAL);
     }
 }
@@ -51,7 +51,7 @@ pub fn free_port() -> u16 {
 ///
 /// # Panics
 /// When there is none.
-pub fn lasting_port() -> u16 {
+pub fn reserved_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 10_000;
     // The ports lie below the ephemeral range, from which outgoing connections get theirs.
@@ -81,7 +81,7 @@ fn reserve(port: u16) -> bool {
 /// Sends an HTTP request without a body. Returns the status, or `None` if no response arrived.
 pub(crate) fn http_status(address: SocketAddr, method: &str, path: &str) -> Option<u16> {
     let stream = TcpStream::connect(address).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).ok()?;
     let mut request = Request::new(method, path, "");
     request.headers.insert("content-length".to_owned(), "0".to_owned());
     request.headers.insert("connection".to_owned(), "close".to_owned());
@@ -128,7 +128,7 @@ impl User {
 }
 
 /// Kills a process and its direct children with SIGKILL. It stops the parent first, so that no new child can escape.
-pub fn kill_family(parent: u32) {
+pub fn kill_with_children(parent: u32) {
     signal(parent, Signal::STOP);
     for child in children_of(parent) {
         signal(child, Signal::KILL);
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_lasting_port_stays_reserved_while_its_server_is_down() {
-        let port = lasting_port();
+        let port = reserved_port();
         assert!(!reserve(port));
     }
 }

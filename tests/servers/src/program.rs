@@ -62,7 +62,7 @@ pub fn numbers(text: &str, name: &str) -> Vec<u64> {
 }
 
 /// Adds the kills of a crash test to the fault counts that `scripts/test` reports.
-pub fn note_kills(kills: usize) {
+pub fn record_kills(kills: usize) {
     for _ in 0..kills {
         tally::fault("SIGKILL drill");
     }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::{
     Authority,
-    process::{lasting_port, wait_for},
+    process::{reserved_port, wait_for},
     program::{target, text},
     python,
 };
@@ -48,7 +48,7 @@ impl Registry {
         let is_installed = Command::new(format!("{SCRIPTS}/fetch")).arg(&home).status().unwrap().success();
         assert!(is_installed, "cannot install Apicurio Registry; it needs JDK 17 and Maven");
         let dir = tempfile::tempdir().unwrap();
-        let port = lasting_port();
+        let port = reserved_port();
         let log = dir.path().join("log");
         let mut java = Command::new("java");
         java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-Dregistry.enable.sentry=false"]);

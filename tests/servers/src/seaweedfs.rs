@@ -9,7 +9,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    process::{http_status, lasting_port, wait_for},
+    process::{http_status, reserved_port, wait_for},
     s3,
 };
 
@@ -73,8 +73,8 @@ impl SeaweedFs {
         }
         let mut server = Self { dir, ports: [0; PORTS], catalog_port: 0, child: None };
         for _ in 0..PORT_ATTEMPTS {
-            server.ports = std::array::from_fn(|_| lasting_port());
-            server.catalog_port = if catalog { lasting_port() } else { 0 };
+            server.ports = std::array::from_fn(|_| reserved_port());
+            server.catalog_port = if catalog { reserved_port() } else { 0 };
             if server.try_start().is_ok() {
                 return server;
             }

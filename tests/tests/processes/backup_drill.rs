@@ -10,7 +10,7 @@ use std::{fs, path::Path, process::Command};
 
 use ratified::{ClientName, CoordinatorApi, TxnId, protocol::AcceptRequest};
 use ratified_crash::{
-    Ended, Life,
+    Ended, JobProcess,
     check::txn_of,
     job::{Api, JobSpec},
 };
@@ -121,10 +121,10 @@ async fn jobs_continue_unchanged_when_the_store_is_migrated_to_etcd_and_back() {
         let mut running = jobs.each_ref().map(|job| job.run_to("applied", 3).suspended());
         assert_eq!(deployment.ratifyd.terminate().await.code(), Some(0));
         if direction == "--to-dir" {
-            fs::rename(&data, deployment.ratifyd.side_dir().join("moved-away")).unwrap();
+            fs::rename(&data, deployment.ratifyd.scratch_dir().join("moved-away")).unwrap();
         }
         // The jobs retry their requests until the coordinator is running again.
-        running.iter_mut().for_each(Life::resume);
+        running.iter_mut().for_each(JobProcess::resume);
         let (code, stderr) =
             run_ratifyd(&["move", direction, "--data-dir", data.to_str().unwrap(), "--set", &endpoints]);
         assert_eq!(code, Some(0), "{stderr}");

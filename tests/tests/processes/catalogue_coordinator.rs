@@ -23,7 +23,7 @@ async fn retried_commit_returns_its_outcome_after_a_lost_response_and_restarts()
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     c.begin(1, json!({})).await.ok(201);
     c.prepare(1, json!({"checkpointId": 1})).await.ok(200);
-    let proxy = FaultProxy::start(ratifyd.address(), Box::new(|_| Fault::DropAnswer));
+    let proxy = FaultProxy::start(ratifyd.address(), Box::new(|_| Fault::DropResponse));
     let lossy = Session { raw: Raw::new(Address::fixed(proxy.address())), ..c.clone() };
     let path = format!("{}/commit", lossy.path(1));
     assert!(lossy.raw.try_call("POST", &path, Some(&json!({}))).await.is_err());

@@ -11,14 +11,14 @@ use std::{
     time::Duration,
 };
 
-use ratified_crash::Draw;
+use ratified_crash::SeededRng;
 use ratified_tests::{
-    around::Around,
     config::Config,
     from_environment,
     load::{Load, Mix},
     poll,
     process::{Ratifyd, run_to_exit},
+    process_wrapper::ProcessWrapper,
     session::Session,
     strace::Strace,
     tally,
@@ -31,13 +31,13 @@ const RECOVERY_CALLS: [&str; 4] = ["pwrite64", "fdatasync", "renameat", "fsync"]
 
 /// Starts the coordinator, and kills it just before its first use of the system call `call`.
 async fn kill_in_recovery(ratifyd: &mut Ratifyd, call: &str) {
-    let strace = Strace::watch(&ratifyd.side_dir().join("trace"), call, Vec::new());
+    let strace = Strace::watch(&ratifyd.scratch_dir().join("trace"), call, Vec::new());
     ratifyd.run_inside(strace.killing_before(call, 1).around());
     ratifyd.spawn();
     let signal = ratifyd.until_ready_or_exited().await.and_then(|status| status.signal());
     assert_eq!(signal, Some(Signal::KILL.as_raw()), "the recovery did not reach {call}");
     tally::fault("SIGKILL coordinator");
-    ratifyd.run_inside(Around::nothing());
+    ratifyd.run_inside(ProcessWrapper::none());
 }
 
 /// Kills the coordinator repeatedly under load. Some kills interrupt the recovery from the previous one. `keep` is how
@@ -46,7 +46,7 @@ async fn kill_under_load(label: &str, config: Config, keep: Option<usize>, defau
     let kills = from_environment("TEST_KILLS", 60);
     let seed = from_environment("TEST_SEED", default_seed);
     tally::seed(&format!("kills of the coordinator, {label}"), seed);
-    let mut draw = Draw::new(seed);
+    let mut draw = SeededRng::new(seed);
     // Use small segments, so that kills also hit segment switches and compaction.
     let mut ratifyd = Ratifyd::start(config.with("log_segment_bytes", 65_536)).await;
     let mix = Mix { seed, clients: 4, contested: 1, keep };

@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ratified_crash::Draw;
+use ratified_crash::SeededRng;
 use ratified_tests::{
     config::Config,
     from_environment,
@@ -38,7 +38,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips a random bit in a random file, and returns a description of the bit.
-fn flip_bit(dir: &Path, draw: &mut Draw) -> String {
+fn flip_bit(dir: &Path, draw: &mut SeededRng) -> String {
     let files = files(dir);
     let path = &files[draw.index(files.len())];
     let mut bytes = fs::read(path).unwrap();
@@ -62,7 +62,7 @@ async fn damaged_store_is_rejected_or_returns_the_same_data_and_never_panics() {
     copy_dir(&ratifyd.data_dir(), backup.path());
     let seed = from_environment("TEST_SEED", 7);
     tally::seed("flipped bits", seed);
-    let mut draw = Draw::new(seed);
+    let mut draw = SeededRng::new(seed);
     let mut rejected = 0;
     let mut served = 0;
     let mut failures = Vec::new();

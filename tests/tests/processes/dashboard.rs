@@ -200,14 +200,14 @@ async fn require_tokens<const N: usize>(ratifyd: &mut Ratifyd, permissions: [&st
     let mut entries = Vec::new();
     let tokens = permissions.map(|permissions| {
         let name = format!("viewer{}", entries.len());
-        let file = ratifyd.side_dir().join(&name);
+        let file = ratifyd.scratch_dir().join(&name);
         let output = Command::new(binary::ratifyd()).args(["token", &name, "--out"]).arg(&file).output().unwrap();
         // The generated entry grants write access to the clients named after the token, so comment that line out.
         let entry = String::from_utf8(output.stdout).unwrap().replace("\nwrite", "\n# write");
         entries.push(format!("{entry}\n{permissions}\n"));
         fs::read_to_string(file).unwrap().trim().to_owned()
     });
-    let token_file = ratifyd.side_dir().join("tokens.toml");
+    let token_file = ratifyd.scratch_dir().join("tokens.toml");
     fs::write(&token_file, entries.concat()).unwrap();
     ratifyd.configure(&Config::new().with("token_file", format!("{token_file:?}")));
     ratifyd.start_again().await;

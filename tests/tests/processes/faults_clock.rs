@@ -64,7 +64,7 @@ async fn assert_states_unchanged(c: &Session, context: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coordinator_clock_jump_aborts_no_transaction_and_expires_no_outcome() {
     let mut ratifyd = Ratifyd::stopped(&config());
-    let clock = FakeClock::new(&ratifyd.side_dir().join("clock"));
+    let clock = FakeClock::new(&ratifyd.scratch_dir().join("clock"));
     ratifyd.run_inside(clock.around());
     ratifyd.start_again().await;
     let c = Session::open(&ratifyd.raw(), "c", 1).await;

@@ -10,11 +10,11 @@ use ratified_crash::{
     job::{Api, JobSpec},
 };
 use ratified_tests::{
-    around::Around,
     config::Config,
     deployment::check_job,
     fiu::{Errno, Fiu, Times},
     process::Ratifyd,
+    process_wrapper::ProcessWrapper,
     tally,
 };
 use tempfile::TempDir;
@@ -118,7 +118,7 @@ async fn file_size_limit_tears_writes_but_no_record_is_lost_or_duplicated() {
             // reach the limit too.
             let wrapper =
                 ["prlimit", &format!("--fsize={limit}"), "sh", "-c", "trap '' XFSZ; exec \"$@\" 2>/dev/null", "sh"];
-            let ended = job.start_inside(&Around::program(wrapper)).wait();
+            let ended = job.start_inside(&ProcessWrapper::program(wrapper)).wait();
             println!("{api:?}, {limit} bytes: {ended:?}");
             if ended == Ended::Failed {
                 tally::fault("EFBIG in a job");

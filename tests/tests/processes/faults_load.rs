@@ -16,11 +16,11 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use ratified_tests::{
-    around::Around,
     config::Config,
     fiu::{Errno, Times},
     from_environment,
     process::{Ratifyd, exit_message},
+    process_wrapper::ProcessWrapper,
     sample::{populate, read_all},
     session::Session,
     strace::Strace,
@@ -67,7 +67,7 @@ async fn storage_error_at_startup_is_reported_and_the_next_start_finds_all_data(
         loop {
             ratifyd.kill();
             let (errno, times) = errors[rng.random_range(0..errors.len())];
-            let trace = ratifyd.side_dir().join("trace");
+            let trace = ratifyd.scratch_dir().join("trace");
             let strace = Strace::watch(&trace, call, paths(&ratifyd.data_dir())).failing(call, errno, nth, times);
             ratifyd.run_inside(strace.around());
             let context = format!("{call} {nth} {errno:?} {times:?}");
@@ -99,7 +99,7 @@ async fn storage_error_at_startup_is_reported_and_the_next_start_finds_all_data(
             };
             let fired = strace.injected(pid).await > 0;
             *results.entry((call, if fired { result } else { "not reached" })).or_default() += 1;
-            ratifyd.run_inside(Around::nothing());
+            ratifyd.run_inside(ProcessWrapper::none());
             ratifyd.start_again().await;
             assert_eq!(read_all(&c).await, before, "{context}");
             if !fired {
@@ -127,7 +127,7 @@ async fn storage_error_at_the_first_start_does_not_prevent_the_second() {
         loop {
             let mut ratifyd = Ratifyd::stopped(&Config::new());
             let errno = Errno::ALL[rng.random_range(0..2)];
-            let strace = Strace::watch(&ratifyd.side_dir().join("trace"), call, Vec::new());
+            let strace = Strace::watch(&ratifyd.scratch_dir().join("trace"), call, Vec::new());
             let strace = strace.failing(call, errno, nth, Times::Once);
             ratifyd.run_inside(strace.around());
             ratifyd.spawn();
@@ -143,7 +143,7 @@ async fn storage_error_at_the_first_start_does_not_prevent_the_second() {
                 break;
             }
             failed += 1;
-            ratifyd.run_inside(Around::nothing());
+            ratifyd.run_inside(ProcessWrapper::none());
             ratifyd.start_again().await;
             let c = Session::open(&ratifyd.raw(), "c", 1).await;
             c.begin(1, json!({})).await.ok(201);

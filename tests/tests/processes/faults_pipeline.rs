@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 use ratified_crash::{
-    Draw, Ended,
+    Ended, SeededRng,
     job::{Api, JobSpec},
 };
 use ratified_tests::{
@@ -47,7 +47,7 @@ struct Harness {
 impl Harness {
     async fn new() -> Self {
         let mut ratifyd = Ratifyd::stopped(&Config::new());
-        let fiu = Fiu::new(ratifyd.side_dir());
+        let fiu = Fiu::new(ratifyd.scratch_dir());
         ratifyd.run_inside(fiu.around());
         ratifyd.start_again().await;
         Self { deployment: Deployment::new(ratifyd, env!("CARGO_BIN_EXE_job")).await, fiu, opens: 0 }
@@ -71,7 +71,7 @@ impl Harness {
     }
 
     /// Runs the job once with one fault. Returns `false` if the job finished before it could be killed.
-    async fn run_with_fault(&mut self, job: &mut JobSpec, fault: Fault, draw: &mut Draw) -> bool {
+    async fn run_with_fault(&mut self, job: &mut JobSpec, fault: Fault, draw: &mut SeededRng) -> bool {
         let errno = Errno::ALL[draw.index(2)];
         let is_job_disk_error = fault == Fault::JobDiskError;
         // Add input, so that the job reaches its kill point however far the earlier runs got.
@@ -112,7 +112,7 @@ async fn run_with_mixed_faults(api: Api, default_seed: u64) {
     tally::seed(&format!("mixed faults under {api:?} pipelines, {runs} runs"), first);
     let mut harness = Harness::new().await;
     for seed in first..first + runs {
-        let mut draw = Draw::new(seed);
+        let mut draw = SeededRng::new(seed);
         let mut job = harness.deployment.job(api, &format!("{api:?}-{seed}"));
         for fault in draw.shuffled(FAULTS.to_vec()) {
             let mut misses = 0;

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
 use ratified_crash::{
-    Ended, Life,
+    Ended, JobProcess,
     job::{Api, JobSpec},
 };
 use ratified_tests::{
@@ -57,7 +57,7 @@ fn finish(job: &JobSpec) {
 }
 
 /// Starts the job, and suspends it when it passes a kill point for the `nth` time.
-fn suspended_at(job: &JobSpec, (point, nth): (&str, u32)) -> Life {
+fn suspended_at(job: &JobSpec, (point, nth): (&str, u32)) -> JobProcess {
     with_short_timeout(job).run_to(point, nth).suspended()
 }
 

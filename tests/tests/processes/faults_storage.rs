@@ -17,13 +17,13 @@ use std::{
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use ratified_tests::{
-    around::Around,
     config::Config,
     fiu::{Errno, Fiu, Times},
     from_environment,
     load::{Load, Mix},
     poll,
     process::{Ratifyd, exit_message},
+    process_wrapper::ProcessWrapper,
     session::Session,
     strace::{Progress, Strace},
     tally,
@@ -64,7 +64,7 @@ fn assert_store_failure(ratifyd: &Ratifyd, status: ExitStatus, log_start: usize)
 async fn failed_sync_under_load_exits_and_loses_nothing_acknowledged() {
     let (seed, mut rng) = seeded("failed syncs under load", 31);
     let mut ratifyd = Ratifyd::stopped(&Config::new());
-    let fiu = Fiu::new(ratifyd.side_dir());
+    let fiu = Fiu::new(ratifyd.scratch_dir());
     ratifyd.run_inside(fiu.around());
     ratifyd.start_again().await;
     let mut load = Load::start(ratifyd.raw(), Mix { seed, clients: 4, contested: 1, keep: None });
@@ -91,7 +91,7 @@ async fn failed_sync_under_load_exits_and_loses_nothing_acknowledged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_that_hits_a_failed_sync_is_not_acknowledged_and_has_a_stable_result() {
     let mut ratifyd = Ratifyd::stopped(&Config::new());
-    let fiu = Fiu::new(ratifyd.side_dir());
+    let fiu = Fiu::new(ratifyd.scratch_dir());
     ratifyd.run_inside(fiu.around());
     ratifyd.start_again().await;
     let mut c = Session::open(&ratifyd.raw(), "c", 1).await;
@@ -193,7 +193,7 @@ enum Ending {
 async fn run_with_power_losses(test: &str, default_seed: u64, config: &Config, endings: impl Iterator<Item = Ending>) {
     let (seed, mut rng) = seeded(test, default_seed);
     let mut ratifyd = Ratifyd::stopped(config);
-    let trace = ratifyd.side_dir().join("trace");
+    let trace = ratifyd.scratch_dir().join("trace");
     let mut load: Option<Load> = None;
     let mut lost_bytes = 0;
     for (round, ending) in (0..).zip(endings) {
@@ -235,7 +235,7 @@ async fn run_with_power_losses(test: &str, default_seed: u64, config: &Config, e
         for (path, progress) in strace.progress(pid).await {
             lost_bytes += discard_unsynced(&path, progress, round, &mut rng);
         }
-        ratifyd.run_inside(Around::nothing());
+        ratifyd.run_inside(ProcessWrapper::none());
         ratifyd.start_again().await;
         load.verify_newest().await;
         ratifyd.kill();
@@ -294,7 +294,7 @@ async fn file_size_limit_tears_a_batch_and_loses_nothing_acknowledged() {
     let (seed, mut rng) = seeded("segments that are written no further", 81);
     let mut ratifyd = Ratifyd::stopped(&Config::new());
     // The size limit also applies to the file that receives stderr, so keep that file small.
-    ratifyd.run_inside(Around::nothing().with("RUST_LOG", "error"));
+    ratifyd.run_inside(ProcessWrapper::none().with("RUST_LOG", "error"));
     ratifyd.start_again().await;
     let mut load = Load::start(ratifyd.raw(), Mix { seed, clients: 4, contested: 1, keep: None });
     for _ in 0..from_environment("TEST_FAULTS", 10) {
@@ -328,7 +328,7 @@ async fn failed_segment_allocation_rejects_new_transactions_and_lets_existing_on
             c.begin(n, json!({"timeoutMs": 600_000})).await.ok(201);
         }
         ratifyd.kill();
-        let trace = ratifyd.side_dir().join("trace");
+        let trace = ratifyd.scratch_dir().join("trace");
         // `openat` uses the name relative to the directory, while later calls show the full path, so strace needs both.
         let next = ["next".into(), ratifyd.data_dir().join("log/next")];
         let strace = Strace::watch(&trace, call, next.into());
@@ -363,7 +363,7 @@ async fn failed_segment_allocation_rejects_new_transactions_and_lets_existing_on
         let next = ratifyd.data_dir().join("log/next");
         assert!(line.starts_with(&format!("the store failed: allocate {}: ", next.display())), "{line}");
         tally::fault(&format!("{} {call} of the next segment", errno.name()));
-        ratifyd.run_inside(Around::nothing());
+        ratifyd.run_inside(ProcessWrapper::none());
         ratifyd.start_again().await;
         assert_eq!(c.get(1).await.ok(200)["state"], "COMMITTED");
         for n in 2..=acknowledged {

@@ -156,7 +156,7 @@ async fn start_and_scrape() -> (Ratifyd, String) {
 #[tokio::test]
 async fn every_metric_in_the_alerts_and_the_dashboard_is_exported() {
     let (ratifyd, metrics) = start_and_scrape().await;
-    let metrics_file = ratifyd.side_dir().join("metrics");
+    let metrics_file = ratifyd.scratch_dir().join("metrics");
     fs::write(&metrics_file, &metrics).unwrap();
     let check =
         Command::new("sh").args(["-c", "promtool check metrics < \"$0\" 2>&1"]).arg(&metrics_file).output().unwrap();
@@ -165,7 +165,7 @@ async fn every_metric_in_the_alerts_and_the_dashboard_is_exported() {
     let queries = grafana_queries();
     let rules = queries.iter().enumerate().map(|(n, query)| json!({"record": format!("panel:{n}"), "expr": query}));
     let rules = json!({"groups": [{"name": "dashboard", "rules": rules.collect::<Vec<_>>()}]});
-    let rules_file = ratifyd.side_dir().join("rules.json");
+    let rules_file = ratifyd.scratch_dir().join("rules.json");
     fs::write(&rules_file, rules.to_string()).unwrap();
     promtool(&["check", "rules"], &[&rules_file]);
 
@@ -235,7 +235,7 @@ async fn systemd_unit_allows_every_system_call_of_the_coordinator() {
         }
     }
     let mut ratifyd = Ratifyd::stopped(&Config::new());
-    let strace = Strace::watch(&ratifyd.side_dir().join("strace"), "all", Vec::new());
+    let strace = Strace::watch(&ratifyd.scratch_dir().join("strace"), "all", Vec::new());
     ratifyd.run_inside(strace.around());
     ratifyd.start_again().await;
     let job = Session::open(&ratifyd.raw(), "orders.0", 1).await;

@@ -123,7 +123,7 @@ impl ParticipantProcess {
 
     /// Returns the next line of output, or `None` if the process has exited.
     async fn read_line(&mut self) -> Option<String> {
-        timeout(poll::PATIENCE, self.lines.next_line()).await.unwrap().unwrap()
+        timeout(poll::WAIT_TIMEOUT, self.lines.next_line()).await.unwrap().unwrap()
     }
 
     async fn expect_line(&mut self, line: &str) {

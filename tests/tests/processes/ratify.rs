@@ -369,7 +369,7 @@ pub(crate) mod etcd {
 
         let problem = ratifyd.raw().post("/v1/backup", json!({})).await.json;
         assert_eq!(problem["retryable"], false);
-        let file = ratifyd.side_dir().join("copy.rbk");
+        let file = ratifyd.scratch_dir().join("copy.rbk");
         let backup = shell.run(&format!("backup {}", file.display()));
         assert!(backup.code == 4 && backup.stderr.contains("etcdctl snapshot save") && !file.exists(), "{backup:?}");
     }

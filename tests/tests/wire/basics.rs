@@ -312,7 +312,7 @@ async fn requests_are_rejected_while_the_store_is_loaded() {
     let c = Session::open(&ratifyd.raw(), "c", 1).await;
     ratifyd.kill();
     // Loading the store always syncs a copy of the last log segment, so blocking that sync pauses the startup.
-    let strace = Strace::watch(&ratifyd.side_dir().join("trace"), "fdatasync", Vec::new());
+    let strace = Strace::watch(&ratifyd.scratch_dir().join("trace"), "fdatasync", Vec::new());
     ratifyd.run_inside(strace.holding_before("fdatasync").around());
     ratifyd.spawn();
     ratifyd.until_listening().await;

@@ -38,7 +38,7 @@ async fn tls_is_verified_and_a_rotated_password_is_read_and_never_shown() {
     fs::write(postgres.dir().join("data/pg_hba.conf"), rules).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let roots = dir.path().join("ca.pem");
-    fs::write(&roots, postgres.speak_tls()).unwrap();
+    fs::write(&roots, postgres.enable_tls()).unwrap();
     let url = format!("postgresql://{JOB_ROLE}:url-secret@{}/postgres?sslmode=verify-full", postgres.address());
     let mut output = run(&mut ratifyd(&url, &["serve"]), 1);
     assert!(output.contains("set sslrootcert"), "{output}");

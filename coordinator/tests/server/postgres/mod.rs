@@ -16,7 +16,7 @@ use ratified_servers::{
     Postgres,
     launcher::Launcher,
     postgres::JOB_ROLE,
-    process::{PATIENCE, wait_for},
+    process::{WAIT_TIMEOUT, wait_for},
 };
 use serde_json::json;
 use tempfile::TempDir;
@@ -81,7 +81,7 @@ impl Process {
         let dir = tempfile::tempdir().unwrap();
         let mut launcher = Launcher::new(dir.path().join("log"));
         launcher.start(command.current_dir(dir.path())).unwrap();
-        let http = Http::at(launcher.until_ready(PATIENCE).unwrap());
+        let http = Http::at(launcher.until_ready(WAIT_TIMEOUT).unwrap());
         assert!(!dir.path().join("ratified-data").exists());
         Self { launcher, http, _dir: dir }
     }

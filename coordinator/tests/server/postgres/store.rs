@@ -112,7 +112,7 @@ fn claim_or_write_whose_response_is_lost_is_applied_once() {
     // Runs `call`, and drops at least two responses to the statement that contains `sql_fragment`.
     let with_lost_responses = |sql_fragment: &str, call: &mut (dyn FnMut() + Send)| {
         let before = cutter.stopped();
-        cutter.lose_answers(sql_fragment);
+        cutter.lose_responses(sql_fragment);
         thread::scope(|scope| {
             scope.spawn(call);
             wait_for("two lost responses", || (cutter.stopped() >= before + 2).then_some(()));

@@ -17,7 +17,7 @@ use std::{
 use ratified::testkit::{Operation, TestCoordinator};
 use ratified_servers::{
     Postgres,
-    process::{lasting_port, terminate, wait_for},
+    process::{reserved_port, terminate, wait_for},
     proxy::{HttpProxy, Request, Response},
 };
 use serde_json::{Value, json};
@@ -105,7 +105,7 @@ impl Api {
     }
 
     fn launch(mut command: Command) -> (Process, SocketAddr) {
-        let address = SocketAddr::from(([127, 0, 0, 1], lasting_port()));
+        let address = SocketAddr::from(([127, 0, 0, 1], reserved_port()));
         command.args(["--listen", &address.to_string(), "--takeover-seconds", "2"]);
         let process = Process(command.spawn().unwrap());
         wait_for("a ready replica", || {

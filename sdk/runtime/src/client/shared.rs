@@ -68,8 +68,9 @@ impl Shared {
         let unfinished = pending_file.pending_ids().into_iter().chain(opened.unfinished.iter().map(|txn| txn.txn_id));
         let dropped: BTreeMap<_, _> = unfinished.map(|id| (id, None)).collect();
         // New ids must exceed every earlier one, even if the clock has gone back or the coordinator has lost commits.
-        let ids =
-            IdSource::above(dropped.keys().copied().chain(newest_known_id(&opened)).chain(pending_file.recorded_commit()));
+        let ids = IdSource::above(
+            dropped.keys().copied().chain(newest_known_id(&opened)).chain(pending_file.recorded_commit()),
+        );
         let last_commit = opened.last_committed.map(|last| LastCommit::new(last.txn_id, last.payload));
         Self {
             name,

@@ -30,7 +30,7 @@ pub use self::{
     },
     transfer::{ACCOUNTS, Transfer},
 };
-use crate::{Control, DrilledSink};
+use crate::{Control, InstrumentedSink};
 
 /// Small enough that a transaction's rows reach the sink in several pieces.
 pub const BUFFER_BYTES: usize = 64;
@@ -73,7 +73,7 @@ pub async fn main(json: &str, run: impl AsyncFnOnce(Workload) -> Result<(), BoxE
     exit(async { run(start()?).await }.await)
 }
 
-/// Prints an error, and returns the exit code that a [`Life`](crate::Life) expects.
+/// Prints an error, and returns the exit code that a [`JobProcess`](crate::JobProcess) expects.
 pub fn exit(result: Result<(), BoxError>) -> ExitCode {
     match result.map_err(|error| error.downcast::<Exited>()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -174,7 +174,7 @@ impl Workload {
     }
 
     async fn drive(&self, out: impl RowSink, letters: impl RowSink) -> Result<(), BoxError> {
-        let out = self.drilled(OUT, out);
+        let out = self.instrument(OUT, out);
         match self.spec.api {
             Api::Named | Api::Stateful => self.run_named(out, letters).await,
             Api::New => self.run_new(out).await,
@@ -213,7 +213,7 @@ impl Workload {
         let this = self.clone();
         let control = self.control.clone();
         let job = job
-            .dead_letters_with(self.drilled(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
+            .dead_letters_with(self.instrument(LETTERS, letters), |letter| L::Record::from(Row::of_letter(letter)))
             .checkpoint_records(self.spec.per_txn)
             .checkpoint_interval(self.spec.interval.unwrap_or(CHECKPOINT_INTERVAL))
             .batch_records(self.batch_records());
@@ -258,10 +258,10 @@ impl Workload {
     }
 
     /// Wraps a part's sink, so that its calls are kill points and it can be sabotaged.
-    pub fn drilled<S: TwoPhaseSink>(&self, part: &'static str, sink: S) -> DrilledSink<S> {
+    pub fn instrument<S: TwoPhaseSink>(&self, part: &'static str, sink: S) -> InstrumentedSink<S> {
         let sabotage = self.spec.sabotage.as_ref().filter(|(broken, _)| broken == part);
         let tracer = (self.spec.traces_claims && part == OUT).then(|| self.control.clone());
-        DrilledSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how), self.spec.loses)
+        InstrumentedSink::of_part(part, sink, self.control.clone(), sabotage.map(|(_, how)| *how), self.spec.loses)
             .tracing_claims(tracer)
     }
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use ratified_crash::{
-    DrillError, Ended, Life, RECOVERY,
+    CrashTestError, Ended, JobProcess, RECOVERY,
     check::{compare, read_files, staged_files},
     coordinator::CoordinatorProcess,
     job::{Api, COPY, Connector, JobSpec, LETTERS, OUT, Row},
@@ -193,7 +193,7 @@ impl<D: Destination> Subject for Case<'_, D> {
         &mut self.trial
     }
 
-    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError> {
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError> {
         Ok(hold.map_or_else(|| self.job.start(), |(point, nth)| self.job.held_at(point, nth).start()))
     }
 
@@ -201,7 +201,7 @@ impl<D: Destination> Subject for Case<'_, D> {
         (self.job.state_dir.is_none() && !self.job.has_no_disk).then_some(&mut self.harness.coordinator)
     }
 
-    fn crash_server(&mut self, _server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+    fn crash_server(&mut self, _server: usize, release: &mut dyn FnMut()) -> Result<(), CrashTestError> {
         self.harness.destination.crash(release);
         Ok(())
     }
@@ -215,13 +215,13 @@ impl<D: Destination> Subject for Case<'_, D> {
         "JobSpec::per_txn"
     }
 
-    fn begin_round(&mut self, _round: usize) -> Result<(), DrillError> {
+    fn begin_round(&mut self, _round: usize) -> Result<(), CrashTestError> {
         self.extend(ROUND_TXNS);
         Ok(())
     }
 
     /// The rounds share one output, which [`Case::verify`] checks.
-    fn end_round(&mut self) -> Result<(), DrillError> {
+    fn end_round(&mut self) -> Result<(), CrashTestError> {
         self.has_input = false;
         Ok(())
     }
@@ -278,16 +278,16 @@ impl<D: Destination> Case<'_, D> {
     /// Checks that the last process died of SIGKILL, and that its trace ends at the `nth` pass of the point.
     fn check_killed_at(&self, point: &str, nth: u32) -> Checked {
         let trace = self.last_trace();
-        let is_killed = self.trial.ended.as_ref().is_some_and(Life::is_killed);
+        let is_killed = self.trial.ended.as_ref().is_some_and(JobProcess::is_killed);
         let is_at_point = trace.last().is_some_and(|last| last == point) && passes(&trace, point) == nth;
         self.require(is_killed && is_at_point, || format!("the job was not killed at {point} #{nth}: {trace:?}"))
     }
 
     /// Runs a scenario. Only an error of the job is a [`Failure`], so a canary cannot pass because of a hang or a
     /// panic.
-    pub(crate) fn run<T>(&mut self, scenario: impl FnOnce(&mut Self) -> Result<T, DrillError>) -> Checked<T> {
+    pub(crate) fn run<T>(&mut self, scenario: impl FnOnce(&mut Self) -> Result<T, CrashTestError>) -> Checked<T> {
         scenario(self).map_err(|error| match (&error, &self.trial.ended) {
-            (DrillError::Died { status, .. }, Some(job)) if is_error_exit(*status) => {
+            (CrashTestError::Died { status, .. }, Some(job)) if is_error_exit(*status) => {
                 self.failure(&format!("the job failed\n{}", job.log()))
             }
             _ => panic!("{:?}", self.failure(&error.to_string())),

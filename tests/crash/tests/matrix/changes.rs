@@ -6,7 +6,7 @@
 use std::{fs, path::Path, process::Command};
 
 use ratified_crash::{
-    ANY_POINT, Ended, LISTED, Life, from_environment,
+    ANY_POINT, Ended, JobProcess, LISTED, from_environment,
     job::{Api, JobSpec, OUT},
 };
 
@@ -155,7 +155,7 @@ impl<D: Destination> Case<'_, D> {
         self.finish()
     }
 
-    pub(crate) fn hold(&mut self, point: &str, nth: u32, change: &str) -> Checked<Life> {
+    pub(crate) fn hold(&mut self, point: &str, nth: u32, change: &str) -> Checked<JobProcess> {
         self.history.push(format!("{change} at {point} #{nth}"));
         let mut process = self.job.held_at(point, nth).start();
         let held = process.until_held();
@@ -223,7 +223,7 @@ impl<D: Destination> Case<'_, D> {
 
     /// Runs `second` while the first copy is held, and then lets that one continue. The survivor becomes the case's
     /// job.
-    fn race(&mut self, mut first: Life, second: JobSpec) -> Checked {
+    fn race(&mut self, mut first: JobProcess, second: JobSpec) -> Checked {
         let mut rival = second.start();
         let has_won = rival.wait() == Ended::Finished;
         first.resume();
@@ -338,7 +338,7 @@ impl<D: Destination> Case<'_, D> {
     }
 
     /// Follows the errors of a process and of its successors until the job finishes. Returns the commands.
-    fn resolve(&mut self, mut process: Life) -> Checked<Vec<String>> {
+    fn resolve(&mut self, mut process: JobProcess) -> Checked<Vec<String>> {
         if self.job.api != Api::Named {
             return self.change_program(process);
         }
@@ -369,7 +369,7 @@ impl<D: Destination> Case<'_, D> {
     }
 
     /// Like `resolve`, for the APIs whose remedies are changes to the program.
-    fn change_program(&mut self, mut process: Life) -> Checked<Vec<String>> {
+    fn change_program(&mut self, mut process: JobProcess) -> Checked<Vec<String>> {
         let mut remedies: Vec<String> = Vec::new();
         while process.wait() != Ended::Finished {
             let log = process.stderr();

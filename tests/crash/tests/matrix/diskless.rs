@@ -2,7 +2,7 @@
 //! may need a command.
 
 use ratified_crash::{
-    Ended, Life, RECOVERY,
+    Ended, JobProcess, RECOVERY,
     job::{Api, JobSpec},
     plan::Fault,
 };
@@ -135,7 +135,7 @@ impl<D: Destination> Case<'_, D> {
     }
 }
 
-fn finish_held(process: &mut Life) -> Ended {
+fn finish_held(process: &mut JobProcess) -> Ended {
     process.resume();
     process.wait()
 }

@@ -7,7 +7,7 @@ use ratified_crash::{
 };
 use ratified_servers::{
     Kafka,
-    process::{PATIENCE, wait_for},
+    process::{WAIT_TIMEOUT, wait_for},
     tally,
 };
 use rdkafka::{
@@ -47,7 +47,7 @@ pub(crate) fn read_partition(brokers: &str, topic: &str, partition: i32, include
         config.set("enable.auto.commit", "false").set("enable.partition.eof", "true").set("fetch.wait.max.ms", "5");
         config.set("isolation.level", isolation).create().unwrap()
     });
-    let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, PATIENCE).ok();
+    let end = |consumer: &BaseConsumer| consumer.fetch_watermarks(topic, partition, WAIT_TIMEOUT).ok();
     wait_for("Kafka transactions to end", || end(&committed).filter(|stable| Some(*stable) == end(&all)));
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
@@ -55,7 +55,7 @@ pub(crate) fn read_partition(brokers: &str, topic: &str, partition: i32, include
     consumer.assign(&partitions).unwrap();
     let mut rows = Vec::new();
     loop {
-        match consumer.poll(PATIENCE).unwrap() {
+        match consumer.poll(WAIT_TIMEOUT).unwrap() {
             Err(KafkaError::PartitionEOF(_)) => return rows,
             message => rows.extend(parse_rows(message.unwrap().payload().unwrap())),
         }
@@ -124,7 +124,7 @@ impl Destination for Topics {
         let admin: AdminClient<DefaultClientContext> =
             ClientConfig::new().set("bootstrap.servers", self.server.brokers()).create().unwrap();
         let topics = [OUT, LETTERS].map(|part| job.location(part));
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE));
+        let options = AdminOptions::new().operation_timeout(Some(WAIT_TIMEOUT)).request_timeout(Some(WAIT_TIMEOUT));
         for deleted in block_on(admin.delete_topics(&topics.each_ref().map(String::as_str), &options)).unwrap() {
             let partition = self.server.data(0).join(format!("{}-0", deleted.unwrap()));
             wait_for("a topic to be deleted", || (!partition.exists()).then_some(()));

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ratified_crash::{
-    Draw,
+    SeededRng,
     job::{ACCOUNTS, Api, Connector, JobSpec, OUT, Row, SqlDialect, Transfer},
     plan::Fault,
 };
@@ -53,7 +53,7 @@ struct Deposits {
 
 impl Deposits {
     /// A deposit adds 1 to the balance, and counts itself.
-    fn next_transaction(&self, rng: &mut Draw) -> Option<String> {
+    fn next_transaction(&self, rng: &mut SeededRng) -> Option<String> {
         let schema = self.schema.as_ref()?;
         let mut deposit = || {
             let id = rng.below(ACCOUNTS);
@@ -68,7 +68,7 @@ fn keep_depositing<DB: Database>(url: &str, deposits: &Weak<Mutex<Deposits>>)
 where
     for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
 {
-    let mut rng = Draw::new(1);
+    let mut rng = SeededRng::new(1);
     let mut session: Option<DB::Connection> = None;
     block_on(async {
         while let Some(deposits) = deposits.upgrade() {

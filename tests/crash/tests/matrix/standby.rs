@@ -9,7 +9,7 @@ use std::{
 };
 
 use ratified_crash::{
-    Life, from_environment,
+    JobProcess, from_environment,
     job::{Api, JobSpec, LETTERS, Replica},
     process::CHILD_TIMEOUT,
 };
@@ -76,7 +76,7 @@ struct Replicas<'a, D> {
 
 struct Running {
     number: usize,
-    process: Life,
+    process: JobProcess,
     is_held: bool,
 }
 

@@ -6,9 +6,9 @@
 //! * `stats.rs`: counts the kills for the report.
 //! * `progress.rs`: the progress bar.
 //!
-//! The loop calls back through its trait `Subject`, the system under test. `Life` is one process of the job, from its
+//! The loop calls back through its trait `Subject`, the system under test. `JobProcess` is one process of the job, from its
 //! start to its exit. A *kill point* is a named step of a commit, at which the test holds the process and then injects
-//! a kill. `of_subject` wraps any error or message in a `DrillError`, which ends the test.
+//! a kill. `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod progress;
 mod stats;
@@ -22,7 +22,7 @@ use std::{
 };
 
 use ratified_crash::{
-    Life,
+    JobProcess,
     coordinator::CoordinatorProcess,
     plan::{Choices, PlannedFault, plan},
     scenario::{self, Subject, Trial},
@@ -30,7 +30,7 @@ use ratified_crash::{
 
 use self::progress::Progress;
 pub use self::{stats::KillStats, targets::KillTargets};
-use crate::{CommonArgs, CrashTest, DrillError, Pass, Sabotage, of_subject};
+use crate::{CommonArgs, CrashTest, CrashTestError, Pass, Sabotage, other_error};
 
 /// The number of kills planned for one pass. It is low enough that a pass has a commit for each kill.
 pub const KILLS_PER_PASS: usize = 25;
@@ -54,8 +54,8 @@ impl Plan {
     /// Injects all kills, and checks each pass.
     ///
     /// # Errors
-    /// See [`DrillError`].
-    pub fn run(&self, test: &mut dyn CrashTest) -> Result<KillStats, DrillError> {
+    /// See [`CrashTestError`].
+    pub fn run(&self, test: &mut dyn CrashTest) -> Result<KillStats, CrashTestError> {
         let start = Instant::now();
         let targets = test.kill_targets();
         let faults = targets.possible_faults();
@@ -73,8 +73,8 @@ impl Plan {
     /// Runs the job once in this directory, without a kill.
     ///
     /// # Errors
-    /// See [`DrillError`].
-    pub fn run_uninterrupted(&self, test: &mut dyn CrashTest, dir: &Path) -> Result<(), DrillError> {
+    /// See [`CrashTestError`].
+    pub fn run_uninterrupted(&self, test: &mut dyn CrashTest, dir: &Path) -> Result<(), CrashTestError> {
         let mut runner = PassRunner::new(self, test, 0)?;
         runner.begin(Pass { number: 0, dir: dir.to_owned() })?;
         scenario::finish(&mut runner)
@@ -97,12 +97,12 @@ struct PassRunner<'a> {
 }
 
 impl<'a> PassRunner<'a> {
-    fn new(plan: &'a Plan, test: &'a mut dyn CrashTest, kills: usize) -> Result<Self, DrillError> {
+    fn new(plan: &'a Plan, test: &'a mut dyn CrashTest, kills: usize) -> Result<Self, CrashTestError> {
         Ok(Self {
             plan,
             stats: KillStats::new(&test.kill_targets()),
             test,
-            program: env::current_exe().map_err(of_subject)?,
+            program: env::current_exe().map_err(other_error)?,
             pass: Pass::default(),
             trial: Trial::default(),
             coordinator: None,
@@ -111,8 +111,8 @@ impl<'a> PassRunner<'a> {
     }
 
     /// Creates the pass's directory, starts its coordinator process if it has one, and lets the test create the output.
-    fn begin(&mut self, pass: Pass) -> Result<(), DrillError> {
-        fs::create_dir_all(&pass.dir).map_err(DrillError::for_file(&pass.dir))?;
+    fn begin(&mut self, pass: Pass) -> Result<(), CrashTestError> {
+        fs::create_dir_all(&pass.dir).map_err(CrashTestError::for_file(&pass.dir))?;
         if !pass.has_embedded_coordinator() {
             self.coordinator = Some(CoordinatorProcess::start(&self.program, &pass.dir)?);
         }
@@ -126,7 +126,7 @@ impl Subject for PassRunner<'_> {
         &mut self.trial
     }
 
-    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError> {
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError> {
         let common = CommonArgs {
             data_dir: self.pass.dir.join("data"),
             coordinator: self.coordinator.as_ref().map(|coordinator| format!("http://{}", coordinator.address())),
@@ -137,7 +137,7 @@ impl Subject for PassRunner<'_> {
         for (name, value) in common.into_job_options().into_iter().chain(self.test.job_options(&self.pass)?) {
             command.args([format!("--{name}"), value]);
         }
-        let mut job = Life::start(&mut command, &self.pass.dir.join("job.log"))?;
+        let mut job = JobProcess::start(&mut command, &self.pass.dir.join("job.log"))?;
         // Make the job block when it reaches this kill point for the `nth` time.
         if let Some((point, nth)) = hold {
             job.arm(point, nth);
@@ -149,7 +149,7 @@ impl Subject for PassRunner<'_> {
         self.coordinator.as_mut()
     }
 
-    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), CrashTestError> {
         self.test.crash_server(server)?;
         // Let the job continue from the kill point at which it is held.
         release();
@@ -164,17 +164,17 @@ impl Subject for PassRunner<'_> {
         self.test.kill_targets().checkpoint_flag
     }
 
-    fn begin_round(&mut self, number: usize) -> Result<(), DrillError> {
+    fn begin_round(&mut self, number: usize) -> Result<(), CrashTestError> {
         let pass = Pass { number, dir: self.plan.dir.join(format!("pass-{number}")) };
         self.progress.begin_pass(&pass);
         self.begin(pass)
     }
 
-    fn end_round(&mut self) -> Result<(), DrillError> {
+    fn end_round(&mut self) -> Result<(), CrashTestError> {
         self.coordinator = None;
         self.stats.passes += 1;
         let summary = self.trial.ended.take().and_then(|mut job| job.summary.take());
-        let summary = summary.ok_or_else(|| of_subject("the job exited before the end of its input; see job.log"))?;
+        let summary = summary.ok_or_else(|| other_error("the job exited before the end of its input; see job.log"))?;
         self.test.check_pass(&self.pass, &summary)
     }
 

@@ -3,8 +3,8 @@
 //! A kill point is a named step of a commit, at which the parent process can hold the job and kill it. The pending
 //! store is the directory in which the SDK records the ids of unfinished transactions, for recovery.
 //!
-//! `Control` is the channel to the parent process. *Sabotage* is a deliberate defect that `DrilledSink`, a wrapper of
-//! the real sink, adds to prove that the test detects it. `of_subject` wraps any error or message in a `DrillError`,
+//! `Control` is the channel to the parent process. *Sabotage* is a deliberate defect that `InstrumentedSink`, a wrapper of
+//! the real sink, adds to prove that the test detects it. `other_error` wraps any error or message in a `CrashTestError`,
 //! which ends the test.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -17,7 +17,7 @@ use ratified::{
 };
 use ratified_coordinator::{Config, Coordinator, Handle};
 
-use crate::{Control, DrillError, DrilledSink, JobOptions, Sabotage, of_subject};
+use crate::{Control, CrashTestError, InstrumentedSink, JobOptions, Sabotage, other_error};
 
 /// Short, because the coordinator is local and restarts quickly.
 const RETRY_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(500) };
@@ -50,17 +50,18 @@ impl CommonArgs {
     ///
     /// # Errors
     /// The coordinator's URL is invalid, or the embedded coordinator does not start.
-    pub async fn start(&self) -> Result<InstrumentedJob, DrillError> {
-        let control = Control::start().map_err(|source| DrillError::Process { name: "job", source })?;
+    pub async fn start(&self) -> Result<InstrumentedJob, CrashTestError> {
+        let control = Control::start().map_err(|source| CrashTestError::Process { name: "job", source })?;
         let (url, embedded) = match &self.coordinator {
             Some(url) => (url.clone(), None),
             None => {
                 let started = Coordinator::start(Config::local(self.data_dir.join("coordinator"))).await;
-                let handle = started.map_err(|error| of_subject(format!("cannot start the coordinator: {error}")))?;
+                let handle = started.map_err(|error| other_error(format!("cannot start the coordinator: {error}")))?;
                 (handle.base_url(), Some(handle))
             }
         };
-        let api = CoordinatorApi::with_options(&url, ApiOptions::default().delays(RETRY_DELAYS)).map_err(of_subject)?;
+        let api =
+            CoordinatorApi::with_options(&url, ApiOptions::default().delays(RETRY_DELAYS)).map_err(other_error)?;
         Ok(InstrumentedJob {
             control,
             api,
@@ -85,14 +86,14 @@ pub struct InstrumentedJob {
 
 impl InstrumentedJob {
     /// Returns a function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
-    pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> DrilledSink<S> + Send + Sync + use<S> {
+    pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> InstrumentedSink<S> + Send + Sync + use<S> {
         let control = self.control.clone();
         let sabotage = self.sabotage;
-        move |sink| DrilledSink::new(sink, control.clone(), sabotage)
+        move |sink| InstrumentedSink::new(sink, control.clone(), sabotage)
     }
 
     /// Applies [`sink_wrapper`](Self::sink_wrapper) to one sink.
-    pub fn wrap_sink<S: TwoPhaseSink>(&self, sink: S) -> DrilledSink<S> {
+    pub fn wrap_sink<S: TwoPhaseSink>(&self, sink: S) -> InstrumentedSink<S> {
         self.sink_wrapper()(sink)
     }
 
@@ -110,17 +111,17 @@ impl InstrumentedJob {
     ///
     /// # Errors
     /// The job fails.
-    pub async fn run<J: JobSource, S: TwoPhaseSink>(&self, job: JobBuilder<J, S>) -> Result<Summary, DrillError> {
-        job.coordinator_api(self.api.clone()).sink_options(self.sink_options()).run().await.map_err(of_subject)
+    pub async fn run<J: JobSource, S: TwoPhaseSink>(&self, job: JobBuilder<J, S>) -> Result<Summary, CrashTestError> {
+        job.coordinator_api(self.api.clone()).sink_options(self.sink_options()).run().await.map_err(other_error)
     }
 
     /// Stops an embedded coordinator, and reports the end of the input with a summary of one line.
     ///
     /// # Errors
     /// The embedded coordinator has failed.
-    pub async fn finish(self, summary: &str) -> Result<(), DrillError> {
+    pub async fn finish(self, summary: &str) -> Result<(), CrashTestError> {
         if let Some(coordinator) = self.embedded {
-            coordinator.shutdown().await.map_err(|error| of_subject(format!("the coordinator failed: {error}")))?;
+            coordinator.shutdown().await.map_err(|error| other_error(format!("the coordinator failed: {error}")))?;
         }
         self.control.done(summary);
         Ok(())

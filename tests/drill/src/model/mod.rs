@@ -7,7 +7,7 @@ mod job;
 use std::path::PathBuf;
 
 pub use self::job::{CommonArgs, InstrumentedJob};
-use crate::{DrillError, KillTargets, of_subject};
+use crate::{CrashTestError, KillTargets, other_error};
 
 /// The job's command-line options, each as a name without its dashes and a value.
 pub type JobOptions = Vec<(&'static str, String)>;
@@ -18,21 +18,21 @@ pub trait CrashTest {
     fn kill_targets(&self) -> KillTargets;
 
     /// Creates the output of a pass.
-    fn begin_pass(&mut self, _pass: &Pass) -> Result<(), DrillError> {
+    fn begin_pass(&mut self, _pass: &Pass) -> Result<(), CrashTestError> {
         Ok(())
     }
 
     /// Returns the options for the next start of the job, in addition to [`CommonArgs`](crate::CommonArgs).
-    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError>;
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, CrashTestError>;
 
     /// Kills one of [`KillTargets::servers`] with SIGKILL, and restarts it.
-    fn crash_server(&mut self, server: usize) -> Result<(), DrillError> {
-        Err(of_subject(format!("the crash test has no server {server}")))
+    fn crash_server(&mut self, server: usize) -> Result<(), CrashTestError> {
+        Err(other_error(format!("the crash test has no server {server}")))
     }
 
     /// Reads and compares the output of a finished pass. A difference belongs in the report and is not an error.
     /// `summary` is the line that the job passed to [`InstrumentedJob::finish`](crate::InstrumentedJob::finish).
-    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError>;
+    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), CrashTestError>;
 }
 
 /// One run of the job through its whole input, into a new output.

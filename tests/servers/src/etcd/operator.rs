@@ -116,7 +116,7 @@ impl Etcd {
     }
 
     /// Writes until etcd exceeds its quota, which needs a small `--quota-backend-bytes`. etcd then rejects all writes
-    /// except deletes, until the test [frees the space](Self::make_room).
+    /// except deletes, until the test [frees the space](Self::free_space).
     ///
     /// # Panics
     /// When it does not become full.
@@ -136,7 +136,7 @@ impl Etcd {
     ///
     /// # Panics
     /// When `etcdctl` keeps failing.
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         self.ctl_until_ok(&self.all_members(), &["del", FILLER_PREFIX, "--prefix"]);
         self.compact();
         self.ctl_until_ok(&self.all_members(), &["defrag", "--command-timeout=30s"]);

@@ -20,11 +20,11 @@ impl Etcd {
         Self::without_members(&[]).secure(members, authority)
     }
 
-    /// Combines [`Etcd::start_secured`] and [`Etcd::start_apart`].
+    /// Combines [`Etcd::start_secured`] and [`Etcd::start_detached`].
     ///
     /// # Panics
     /// When etcd is not installed, or does not start.
-    pub fn start_secured_apart(members: usize, arguments: &[&str]) -> Self {
+    pub fn start_secured_detached(members: usize, arguments: &[&str]) -> Self {
         let mut etcd = Self::without_members(arguments);
         etcd.has_own_process_groups = true;
         etcd.secure(members, &Authority::new("etcd CA"))

@@ -28,7 +28,7 @@ pub struct LostResponse {
 struct State {
     text: Option<String>,
     is_stored: bool,
-    has_met_abort: bool,
+    has_seen_abort: bool,
     new_epochs: usize,
 }
 
@@ -65,8 +65,8 @@ impl LostResponse {
     }
 
     /// Whether an abort has followed.
-    pub fn has_met_abort(&self) -> bool {
-        self.state.lock().unwrap().has_met_abort
+    pub fn has_seen_abort(&self) -> bool {
+        self.state.lock().unwrap().has_seen_abort
     }
 
     /// The number of `InitProducerId` requests since the last [`lose_until_abort`](Self::lose_until_abort).
@@ -95,7 +95,7 @@ fn forward_requests(state: &Mutex<State>, mut from: &TcpStream, mut to: &TcpStre
             // The last byte is 0 for an abort.
             END_TXN if state.is_stored && request.ends_with(&[0]) => {
                 state.text = None;
-                state.has_met_abort = true;
+                state.has_seen_abort = true;
             }
             INIT_PRODUCER_ID => state.new_epochs += 1,
             _ => {}

@@ -29,7 +29,7 @@ pub use self::{
 use crate::shared::Home;
 use crate::{
     cutter::Cutter,
-    process::{lasting_port, signal, terminate, wait_for},
+    process::{reserved_port, signal, terminate, wait_for},
     program::target,
     proxy::Meter,
 };
@@ -83,7 +83,7 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let [client, controller, behind_proxy, proxy, login] = std::array::from_fn(|_| lasting_port());
+        let [client, controller, behind_proxy, proxy, login] = std::array::from_fn(|_| reserved_port());
         Self { client, controller, behind_proxy, proxy, login, child: None }
     }
 
@@ -133,7 +133,7 @@ impl Kafka {
     ///
     /// # Panics
     /// As [`start`](Self::start).
-    pub fn start_for_figures(nodes: usize, settings: &[&str]) -> Self {
+    pub fn start_for_benchmark(nodes: usize, settings: &[&str]) -> Self {
         Self::start_with_jvm(nodes, settings, &["-XX:+UseG1GC", "-Xmx1g", "-Xms1g"])
     }
 

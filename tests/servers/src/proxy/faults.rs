@@ -85,7 +85,7 @@ impl Shared {
         let response = match self.choose_fault(request) {
             Fault::Pass => self.forward(request)?,
             Fault::DropRequest => return hang_up(),
-            Fault::DropAnswer => return self.forward(request).and(hang_up()),
+            Fault::DropResponse => return self.forward(request).and(hang_up()),
             Fault::DelayResponse => {
                 let response = self.forward(request)?;
                 wait_for_hangup(caller, self.next_begin())?;

@@ -10,7 +10,7 @@ pub enum Fault {
     /// Resets the connection without forwarding the request.
     DropRequest,
     /// Forwards the request, and resets the connection instead of returning the response.
-    DropAnswer,
+    DropResponse,
     /// Forwards the request, and holds the response until another transaction has begun or the caller has given up.
     DelayResponse,
     /// Holds the request until the caller has given up, and forwards it after the caller's next transaction has begun.
@@ -33,7 +33,7 @@ impl Fault {
     /// The faults that [`seeded`] draws from. Changing the list changes what each seed does.
     pub const ALL: [Self; 10] = [
         Self::DropRequest,
-        Self::DropAnswer,
+        Self::DropResponse,
         Self::DelayResponse,
         Self::LateRequest,
         Self::DuplicateRequest,

@@ -15,7 +15,7 @@ use std::{
 
 use crate::{
     Authority,
-    process::lasting_port,
+    process::reserved_port,
     program::target,
     shared::{self, Detached, Home},
     tally,
@@ -153,9 +153,9 @@ impl Pulsar {
             Self::jars().join("sources").exists() || Self::install(),
             "cannot install Pulsar; it needs JDK 17 and Maven"
         );
-        let nodes = (0..brokers).map(|_| Node::at([(); 6].map(|()| lasting_port()))).collect();
+        let nodes = (0..brokers).map(|_| Node::at([(); 6].map(|()| reserved_port()))).collect();
         let dir = Home::Own(tempfile::Builder::new().prefix("ratified-pulsar-").tempdir().unwrap());
-        Self { nodes, dir, jvm, zookeeper: if brokers > 1 { lasting_port() } else { 0 } }
+        Self { nodes, dir, jvm, zookeeper: if brokers > 1 { reserved_port() } else { 0 } }
     }
 
     fn started(mut self, settings: &[&str]) -> Self {

@@ -10,7 +10,7 @@ use std::{
 use ratified_servers::{
     Cutter,
     cutter::Side,
-    process::{lasting_port, wait_for},
+    process::{reserved_port, wait_for},
 };
 
 /// Starts a server that echoes each line with `!` appended. Returns a proxy for it, and the lines that it receives.
@@ -30,7 +30,7 @@ fn start_echo_server() -> (Cutter, Receiver<String>) {
             });
         }
     });
-    (Cutter::start_at(SocketAddr::from((Ipv4Addr::LOCALHOST, lasting_port())), server), requests)
+    (Cutter::start_at(SocketAddr::from((Ipv4Addr::LOCALHOST, reserved_port())), server), requests)
 }
 
 struct Caller(BufReader<TcpStream>);
@@ -78,7 +78,7 @@ fn hold_affects_only_the_chosen_direction_and_connections() {
 fn request_reaches_the_server_when_its_response_is_lost() {
     let (cutter, requests) = start_echo_server();
     let mut caller = Caller::new(&cutter);
-    cutter.lose_answers("write");
+    cutter.lose_responses("write");
     caller.send("read");
     assert_eq!(caller.receive(), "read!");
     caller.send("write");

@@ -30,7 +30,7 @@ fn full_cluster_rejects_writes_until_space_is_freed() {
     etcd.fill();
     let error = etcd.try_ctl(&["put", "key", "new"]).unwrap_err();
     assert!(error.contains("database space exceeded"), "{error}");
-    etcd.make_room();
+    etcd.free_space();
     etcd.ctl(&["put", "key", "new"]);
     assert_eq!(etcd.ctl(&["get", "", "--prefix", "--print-value-only"]), "new");
 }
@@ -39,7 +39,7 @@ fn full_cluster_rejects_writes_until_space_is_freed() {
 fn new_member_of_a_once_full_cluster_leaves_no_quota_alarm() {
     let mut etcd = Etcd::start_with(3, &["--quota-backend-bytes=4194304"]);
     etcd.fill();
-    etcd.make_room();
+    etcd.free_space();
     etcd.kill(2);
     etcd.replace_disk(2);
     etcd.ctl(&["put", "key", "new"]);

@@ -4,7 +4,7 @@ use std::{os::unix::process::ExitStatusExt as _, process::Command, time::Duratio
 
 use ratified_servers::{
     launcher::{LaunchError, Launcher, Signal},
-    process::{PATIENCE, is_alive},
+    process::{WAIT_TIMEOUT, is_alive},
     proxy::{HttpProxy, Response},
 };
 
@@ -44,7 +44,7 @@ fn an_exit_before_listening_is_reported_with_its_status() {
 #[test]
 fn only_a_successful_readiness_check_ends_the_wait() {
     let dir = tempfile::tempdir().unwrap();
-    for (status, timeout) in [(503, Duration::from_millis(50)), (200, PATIENCE)] {
+    for (status, timeout) in [(503, Duration::from_millis(50)), (200, WAIT_TIMEOUT)] {
         let server = HttpProxy::start(move |_| Ok(Response::new(status, "text/plain", "")));
         let mut launcher = Launcher::at(server.address(), dir.path().join("log"));
         launcher.spawn(&mut script("exec sleep 600")).unwrap();

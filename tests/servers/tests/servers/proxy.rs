@@ -65,7 +65,7 @@ fn each_fault_has_its_documented_effect() {
     for (fault, seen, forwarded) in [
         (Fault::Pass, Some((200, "1: /v1/clients/c/txns/1 body")), 1),
         (Fault::DropRequest, None, 0),
-        (Fault::DropAnswer, None, 1),
+        (Fault::DropResponse, None, 1),
         (Fault::DuplicateRequest, Some((200, "2: /v1/clients/c/txns/1 body")), 2),
         (Fault::TruncateResponse, None, 1),
         (Fault::Unavailable, Some((503, "no healthy upstream")), 0),

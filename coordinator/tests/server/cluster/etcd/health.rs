@@ -107,7 +107,7 @@ fn a_full_etcd_makes_a_coordinator_with_waiting_writes_unready() {
         scope.spawn(|| node.commit_retrying(2));
         node.await_warning("alarm NOSPACE");
         until("the cause", || node.get("/readyz").1.to_string().contains("database space exceeded"));
-        etcd.make_room();
+        etcd.free_space();
     });
     until("readiness", || node.get("/readyz").0 == 200);
 }

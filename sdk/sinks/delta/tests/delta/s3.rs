@@ -68,7 +68,7 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
     }
 
     let network = Cutter::start(server.address());
-    network.lose_answers("PUT /lake/t0/_delta_log/");
+    network.lose_responses("PUT /lake/t0/_delta_log/");
     assert_eq!(commit(&DeltaSink::<Row>::records(at(network.address())), &staged).await.unwrap(), Committed::Already);
     assert_eq!(lake.ids(), [1]);
 }

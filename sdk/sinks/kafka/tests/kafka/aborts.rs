@@ -50,7 +50,7 @@ async fn reject_a_record(fixture: &Fixture, proxy: &Arc<LostResponse>, has_disk:
     proxy.lose_until_abort(ROW);
     let summary = tokio::time::timeout(TIMEOUT, job.run()).await.unwrap().unwrap();
 
-    assert!(proxy.has_met_abort());
+    assert!(proxy.has_seen_abort());
     assert_eq!(fixture.cluster.visible(&output), [format!("{ROW:?}")]);
     // The stored row and its abort come first.
     assert!(Observer::new(&fixture.cluster.brokers).records(&output, 0)[0].offset() >= 2);
@@ -79,7 +79,7 @@ async fn drop_writers(fixture: &Fixture, proxy: &LostResponse) {
         let mut writer = writer_of(&sink).await;
         let handle = prepare(&mut writer, &txn(number + 1), &fixture.output, row).await;
         writer.decide(&txn(number + 1), &handle).await.unwrap();
-        assert_eq!(proxy.has_met_abort(), row == ROW);
+        assert_eq!(proxy.has_seen_abort(), row == ROW);
         assert_eq!(proxy.new_epochs() > 0, row == ROW, "{row}");
     }
     assert_eq!(fixture.cluster.visible(&fixture.output), ["acknowledged", ROW]);

@@ -16,7 +16,7 @@ use ratified::{
 use ratified_object_store::{ObjectStoreSink, committed_objects, store::ObjectStoreExt as _};
 use ratified_servers::{
     SeaweedFs,
-    process::PATIENCE,
+    process::WAIT_TIMEOUT,
     proxy::{HttpProxy, Request, Response},
 };
 use tempfile::TempDir;
@@ -88,7 +88,8 @@ impl Site {
     async fn load(&self, end: u64) -> Result<(), String> {
         let lines: String = (0..end).map(|number| number.to_string() + "\n").collect();
         fs::write(self.dir.path().join("in.jsonl"), lines).unwrap();
-        let ended = tokio::time::timeout(PATIENCE, Box::pin(self.job().run())).await.expect("the job retries forever");
+        let ended =
+            tokio::time::timeout(WAIT_TIMEOUT, Box::pin(self.job().run())).await.expect("the job retries forever");
         ended.map(drop).map_err(|error| error.to_string())
     }
 

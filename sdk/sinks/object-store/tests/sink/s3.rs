@@ -27,7 +27,7 @@ use ratified_object_store::{
         path::Path,
     },
 };
-use ratified_servers::{Cutter, Moto, SeaweedFs, cutter::Side, process::PATIENCE, tally};
+use ratified_servers::{Cutter, Moto, SeaweedFs, cutter::Side, process::WAIT_TIMEOUT, tally};
 use support::{
     contract::{DiskSpace, Place, Setup, passes_the_testkit, survives_interruptions},
     descriptors::client,
@@ -313,7 +313,7 @@ async fn with_a_crash_at(server: &Arc<Mutex<SeaweedFs>>, nth: usize) -> (bool, b
 
 /// Retries temporary errors, as the runtime does.
 async fn until_done<T, F: Future<Output = Result<T, SinkError>>>(call: impl Fn() -> F) -> T {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         match call().await {
             Ok(done) => return done,

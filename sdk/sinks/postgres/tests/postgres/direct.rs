@@ -80,7 +80,7 @@ async fn settling_never_presumes_an_outcome() {
     // The response to the commit is lost.
     let (_, mut unheard) = open(builder(&place, &place.server.url_at(cutter.address()))).await;
     let first = stage(&mut unheard, &txn(1), &[1]).await;
-    cutter.lose_answers("'decide'");
+    cutter.lose_responses("'decide'");
     assert!(matches!(unheard.decide(&txn(1), &first).await, Err(SinkError::Retry { .. })));
     assert_eq!(committer.settle(&txn(1), &first).await.unwrap(), Some(Outcome::Committed));
 

@@ -200,7 +200,7 @@ fn trusting(pem: &[u8]) -> ClientConfig {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_connects_only_to_a_trusted_server() {
     let mut server = Postgres::start();
-    let certificate = server.speak_tls();
+    let certificate = server.enable_tls();
     let place = Place::in_server(server.into());
     let url = place.server.url().replace("sslmode=disable", "sslmode=require");
     let database = || Database::new(&url).unwrap().timeout(Duration::from_secs(20)).unwrap();

@@ -61,7 +61,7 @@ fn main() -> Result<()> {
     ensure!(Kafka::install(), "cannot install Kafka; it needs Java and Maven");
     let bench = Bench {
         program: release_bin("ratified-loads", "kafka_load", &["kafka"])?,
-        kafka: Kafka::start_for_figures(1, &SETTINGS),
+        kafka: Kafka::start_for_benchmark(1, &SETTINGS),
         // Checkpoints and vacuum would slow down whichever contender they happen to meet.
         server: Postgres::start_with(&[("max_wal_size", "8GB"), ("autovacuum", "off")]),
         coordinator: Coordinator::start()?,

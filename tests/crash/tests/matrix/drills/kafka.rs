@@ -10,7 +10,7 @@ use ratified_crash::{
 use ratified_kafka::{Brokers, DEFAULT_PREFIX, KafkaSink};
 use ratified_servers::{
     Kafka,
-    process::{PATIENCE, wait_for},
+    process::{WAIT_TIMEOUT, wait_for},
 };
 use rdkafka::{
     ClientConfig,
@@ -131,7 +131,7 @@ impl Broker for Cluster {
         let admin: AdminClient<DefaultClientContext> = self.config().create().unwrap();
         let names = [INPUT, OUT].map(|part| job.location(part));
         let topics = names.each_ref().map(|name| NewTopic::new(name, PARTITIONS, TopicReplication::Fixed(-1)));
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
+        let options = AdminOptions::new().operation_timeout(Some(WAIT_TIMEOUT));
         for created in block_on(admin.create_topics(&topics, &options)).unwrap() {
             created.unwrap();
         }
@@ -139,7 +139,7 @@ impl Broker for Cluster {
         for (message, partition) in messages.iter().zip((0..PARTITIONS).cycle()) {
             producer.send(BaseRecord::<(), _>::to(&names[0]).partition(partition).payload(message)).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(WAIT_TIMEOUT).unwrap();
     }
 
     fn inject_fault(&mut self, job: &JobSpec) -> String {

@@ -24,11 +24,11 @@ use std::{
 };
 
 use ratified_crash::{
-    DrillError, KillPoint, Life, Sabotage, Settings,
+    CrashTestError, JobProcess, KillPoint, Sabotage, Settings,
     coordinator::CoordinatorProcess,
     from_environment,
     job::{Api, JobSpec, OUT},
-    of_subject,
+    other_error,
     plan::{Choices, Fault, Moment, PlannedFault, plan},
     scenario::{self, Subject, Trial},
 };
@@ -104,7 +104,7 @@ impl<D: Drill> Subject for Passes<'_, D> {
         self.case.trial()
     }
 
-    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<Life, DrillError> {
+    fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError> {
         self.case.harness.destination.before_start(&mut self.case.job, &mut self.events);
         self.case.start_job(hold)
     }
@@ -113,7 +113,7 @@ impl<D: Drill> Subject for Passes<'_, D> {
         self.case.coordinator()
     }
 
-    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), DrillError> {
+    fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), CrashTestError> {
         self.events.add(&self.case.harness.destination.crash_server(server, &self.case.job), 1);
         release();
         Ok(())
@@ -128,7 +128,7 @@ impl<D: Drill> Subject for Passes<'_, D> {
         "--checkpoint-records"
     }
 
-    fn begin_round(&mut self, _round: usize) -> Result<(), DrillError> {
+    fn begin_round(&mut self, _round: usize) -> Result<(), CrashTestError> {
         self.events.add("passes", 1);
         let pass = self.events.0["passes"];
         // Other runs may use the same Kafka cluster.
@@ -146,9 +146,9 @@ impl<D: Drill> Subject for Passes<'_, D> {
         Ok(())
     }
 
-    fn end_round(&mut self) -> Result<(), DrillError> {
+    fn end_round(&mut self) -> Result<(), CrashTestError> {
         self.failure = D::check(&mut self.case, &mut self.events).err();
-        if self.failure.is_some() { Err(of_subject("the output is not exact")) } else { Ok(()) }
+        if self.failure.is_some() { Err(other_error("the output is not exact")) } else { Ok(()) }
     }
 
     fn injected(&mut self, planned: &PlannedFault) {

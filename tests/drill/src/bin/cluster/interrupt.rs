@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use ratified_servers::process::{children_of, kill_family};
+use ratified_servers::process::{children_of, kill_with_children};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The exit code that a shell reports after Ctrl-C: 128 + SIGINT.
@@ -44,7 +44,7 @@ async fn handle_signals(is_requested: Arc<AtomicBool>) {
         let is_second_signal = is_requested.swap(true, Ordering::SeqCst);
         if is_second_signal {
             // The children do not get the terminal's signals, and `exit` runs no destructors that would stop them.
-            children_of(std::process::id()).into_iter().for_each(kill_family);
+            children_of(std::process::id()).into_iter().for_each(kill_with_children);
             exit(EXIT_INTERRUPTED);
         }
         eprintln!("stopping after this fault to check the output; press Ctrl-C again to stop immediately");

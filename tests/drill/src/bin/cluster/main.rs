@@ -9,8 +9,8 @@
 //!
 //! Ctrl-C skips to step 4 after the current fault (`interrupt.rs`).
 //!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. `Draw`
-//! is a seeded random number generator. `of_subject` wraps any error or message in a `DrillError`, which ends the test.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. `SeededRng`
+//! is a seeded random number generator. `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod faults;
 mod interrupt;
@@ -25,7 +25,7 @@ use std::{
 
 use clap::{Parser, Subcommand};
 use ratified::CoordinatorApi;
-use ratified_drill::{Draw, DrillError, cli, of_subject, recreate_work_dir};
+use ratified_drill::{CrashTestError, SeededRng, cli, other_error, recreate_work_dir};
 use tokio::runtime::Handle;
 
 use self::{
@@ -110,16 +110,16 @@ impl Cli {
     }
 
     /// Runs the four steps that the top of this file lists. Blocks the thread.
-    fn run(self, runtime: &Handle, interrupt: &Interrupt) -> Result<ClusterReport, DrillError> {
+    fn run(self, runtime: &Handle, interrupt: &Interrupt) -> Result<ClusterReport, CrashTestError> {
         recreate_work_dir(&self.dir)?;
         // The coordinators run in this directory, so the paths below it must be absolute.
-        let dir = self.dir.canonicalize().map_err(|source| DrillError::Io { path: self.dir.clone(), source })?;
+        let dir = self.dir.canonicalize().map_err(|source| CrashTestError::Io { path: self.dir.clone(), source })?;
         // The order of the faults uses the seed itself. The inverted seed gives the victims an independent sequence.
-        let victim_rng = Draw::new(!self.seed);
+        let victim_rng = SeededRng::new(!self.seed);
         let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, victim_rng)?;
         let urls = cluster.nodes.urls();
         let pause = Duration::from_millis(self.pace);
-        let new_api = || CoordinatorApi::new(&urls.join(",")).map_err(of_subject);
+        let new_api = || CoordinatorApi::new(&urls.join(",")).map_err(other_error);
         let started = Instant::now();
         let mut jobs = Vec::new();
         for number in 0..self.jobs.max(1) {
@@ -155,7 +155,7 @@ impl Cli {
         prober: &Prober,
         interrupt: &Interrupt,
         latencies: &mut FaultLatencies,
-    ) -> Result<(), DrillError> {
+    ) -> Result<(), CrashTestError> {
         let mut progress = Progress::new(self.max_faults());
         let started = Instant::now();
         let should_stop = |injected: u64| {
@@ -181,7 +181,7 @@ impl Cli {
 }
 
 /// Stops the jobs, checks their output and returns the totals.
-fn stop_jobs(runtime: &Handle, jobs: Vec<CountingJob>) -> Result<OutputCounts, DrillError> {
+fn stop_jobs(runtime: &Handle, jobs: Vec<CountingJob>) -> Result<OutputCounts, CrashTestError> {
     let mut totals = OutputCounts::default();
     for job in jobs {
         totals = totals.plus(job.stop(runtime, JOB_STOP_TIMEOUT)?);

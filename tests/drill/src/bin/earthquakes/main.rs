@@ -7,8 +7,8 @@
 //! 4. After each pass, compare the output and the dead letters with the expected bytes (`invariants.rs`).
 //!
 //! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The example calls
-//! them `rejects`. `Plan` has the options of the run, and runs its kill loop. `of_subject` wraps any error or message
-//! in a `DrillError`, which ends the test.
+//! them `rejects`. `Plan` has the options of the run, and runs its kill loop. `other_error` wraps any error or message
+//! in a `CrashTestError`, which ends the test.
 
 mod faults;
 mod invariants;
@@ -22,7 +22,7 @@ use std::{
 
 use clap::Args;
 use earthquakes::Written;
-use ratified_drill::{CrashTest, DrillError, JobOptions, KillTargets, Pass, Plan, Report, cli, of_subject};
+use ratified_drill::{CrashTest, CrashTestError, JobOptions, KillTargets, Pass, Plan, Report, cli, other_error};
 use tokio::runtime::Handle;
 
 use self::{faults::malformed_input::insert_malformed_lines, invariants::EarthquakesFindings, model::dead_letters};
@@ -49,17 +49,17 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Runs the steps that the top of this file lists. Blocks the thread.
-    fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, DrillError> {
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, CrashTestError> {
         if self.checkpoint_records < 2 {
             let message =
                 "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
-            return Err(of_subject(message));
+            return Err(other_error(message));
         }
         let input = plan.dir.join(INPUT);
-        let catalogue = fs::read(&self.input).map_err(DrillError::for_file(&self.input))?;
-        fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(DrillError::for_file(&input))?;
-        let (mut expected, expected_tally) = Written::without_sink(&input).map_err(of_subject)?;
-        expected.rejects = dead_letters::expected_lines(&input).map_err(of_subject)?;
+        let catalogue = fs::read(&self.input).map_err(CrashTestError::for_file(&self.input))?;
+        fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(CrashTestError::for_file(&input))?;
+        let (mut expected, expected_tally) = Written::without_sink(&input).map_err(other_error)?;
+        expected.rejects = dead_letters::expected_lines(&input).map_err(other_error)?;
         let findings = EarthquakesFindings::new(expected_tally);
         let mut test = EarthquakesTest { cli: self, input, expected, findings };
 
@@ -84,7 +84,7 @@ impl CrashTest for EarthquakesTest {
         faults::kill_targets()
     }
 
-    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, CrashTestError> {
         Ok(vec![
             ("input", self.input.display().to_string()),
             ("output", output_dir(&pass.dir).display().to_string()),
@@ -92,19 +92,19 @@ impl CrashTest for EarthquakesTest {
         ])
     }
 
-    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), DrillError> {
+    fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), CrashTestError> {
         let tally = model::parse_tally(summary)
-            .ok_or_else(|| DrillError::UnexpectedOutput { name: "job", line: summary.to_owned() })?;
+            .ok_or_else(|| CrashTestError::UnexpectedOutput { name: "job", line: summary.to_owned() })?;
         self.findings.add_pass(tally, &self.expected, &read_output(&pass.dir)?);
         Ok(())
     }
 }
 
 /// Reads the published files in the output and dead-letter directories of a pass.
-fn read_output(pass_dir: &Path) -> Result<Written, DrillError> {
+fn read_output(pass_dir: &Path) -> Result<Written, CrashTestError> {
     let output = output_dir(pass_dir);
-    let mut written = Written::read(&output).map_err(of_subject)?;
-    let dead_letters = Written::read(&model::dead_letters_dir(&output)).map_err(of_subject)?;
+    let mut written = Written::read(&output).map_err(other_error)?;
+    let dead_letters = Written::read(&model::dead_letters_dir(&output)).map_err(other_error)?;
     written.rejects.extend(dead_letters.rejects);
     Ok(written)
 }

@@ -8,8 +8,8 @@
 //! 4. After each pass, check that each order has exactly one message, and each message an order (`invariants.rs`).
 //!
 //! A *decision row* records the local transaction's outcome in PostgreSQL, so that the shop can look it up after a
-//! crash. `Plan` has the options of the run, and runs its kill loop. `of_subject` wraps any error or message in a
-//! `DrillError`, which ends the test.
+//! crash. `Plan` has the options of the run, and runs its kill loop. `other_error` wraps any error or message in a
+//! `CrashTestError`, which ends the test.
 
 mod faults;
 mod invariants;
@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use clap::Args;
 use outbox::{Error, Found, Schema, compare};
 use ratified_drill::{
-    CrashTest, DrillError, JobOptions, KillTargets, NO_POSTGRES, Pass, Plan, Report, cli, of_subject, require,
+    CrashTest, CrashTestError, JobOptions, KillTargets, NO_POSTGRES, Pass, Plan, Report, cli, other_error, require,
 };
 use ratified_servers::Postgres;
 use tokio::runtime::Handle;
@@ -50,7 +50,7 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Runs the steps that the top of this file lists. Blocks the thread, and uses the runtime to query the tables.
-    fn run(self, plan: Plan, runtime: Handle) -> Result<Report<OutboxFindings>, DrillError> {
+    fn run(self, plan: Plan, runtime: Handle) -> Result<Report<OutboxFindings>, CrashTestError> {
         require(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
         let mut test = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Found::default() };
@@ -76,7 +76,7 @@ impl CrashTest for OutboxTest {
         faults::kill_targets()
     }
 
-    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, CrashTestError> {
         self.starts += 1;
         Ok(vec![
             ("postgres", self.postgres.url()),
@@ -88,18 +88,18 @@ impl CrashTest for OutboxTest {
         ])
     }
 
-    fn crash_server(&mut self, _server: usize) -> Result<(), DrillError> {
+    fn crash_server(&mut self, _server: usize) -> Result<(), CrashTestError> {
         self.postgres.crash();
         Ok(())
     }
 
-    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), DrillError> {
+    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), CrashTestError> {
         let url = self.postgres.url();
         let found: Result<Found, Error> = self.runtime.block_on(async {
             let schema = Schema::new(&url, &pass.schema())?;
             compare(&schema.connect().await?).await
         });
-        self.found = self.found.plus(found.map_err(of_subject)?);
+        self.found = self.found.plus(found.map_err(other_error)?);
         Ok(())
     }
 }

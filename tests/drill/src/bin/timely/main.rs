@@ -6,8 +6,8 @@
 //! 3. Meanwhile, kill the dataflow and its coordinator (`faults.rs`). Each restart has a random number of workers.
 //! 4. After each pass, compare the output with the expected rows (`invariants.rs`).
 //!
-//! `Plan` has the options of the run, and runs its kill loop. `Draw` is a seeded random number generator. `of_subject`
-//! wraps any error or message in a `DrillError`, which ends the test.
+//! `Plan` has the options of the run, and runs its kill loop. `SeededRng` is a seeded random number generator. `other_error`
+//! wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod faults;
 mod invariants;
@@ -17,8 +17,8 @@ use std::{path::PathBuf, process::ExitCode};
 
 use clap::Args;
 use ratified_drill::{
-    CrashTest, Draw, DrillError, JobOptions, KILLS_PER_PASS, KillTargets, Pass, Plan, Report, RowCounts, cli,
-    of_subject,
+    CrashTest, CrashTestError, JobOptions, KILLS_PER_PASS, KillTargets, Pass, Plan, Report, RowCounts, SeededRng, cli,
+    other_error,
 };
 use timely_sink::{events_of, expected_rows, visible_rows};
 use tokio::runtime::Handle;
@@ -48,19 +48,19 @@ async fn main() -> ExitCode {
 
 impl Cli {
     /// Runs the steps that the top of this file lists. Blocks the thread.
-    fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, DrillError> {
-        let epoch_events = usize::try_from(self.epoch_events).map_err(of_subject)?;
+    fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, CrashTestError> {
+        let epoch_events = usize::try_from(self.epoch_events).map_err(other_error)?;
         // Read the file once, to count its epochs.
-        let file_events = events_of(&self.input, 1, epoch_events).map_err(of_subject)?;
+        let file_events = events_of(&self.input, 1, epoch_events).map_err(other_error)?;
         let epochs_in_file = file_events.last().map_or(1, |event| event.epoch);
         let kills_per_pass = KILLS_PER_PASS.min(plan.kills) as u64;
         let input_repeats = 1 + kills_per_pass * EPOCHS_PER_KILL / epochs_in_file;
-        let events = events_of(&self.input, input_repeats, epoch_events).map_err(of_subject)?;
-        let expected = expected_rows(&events).map_err(of_subject)?;
+        let events = events_of(&self.input, input_repeats, epoch_events).map_err(other_error)?;
+        let expected = expected_rows(&events).map_err(other_error)?;
         let epochs = events.last().map_or(0, |event| event.epoch);
         let expected_rows = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
         let findings = TimelyFindings { epochs, expected_rows, rows: RowCounts::default() };
-        let mut test = TimelyTest { rng: Draw::new(plan.seed), input_repeats, expected, findings, cli: self };
+        let mut test = TimelyTest { rng: SeededRng::new(plan.seed), input_repeats, expected, findings, cli: self };
         let stats = plan.run(&mut test)?;
         Ok(Report { plan, stats, servers: Vec::new(), findings: test.findings })
     }
@@ -70,7 +70,7 @@ impl Cli {
 struct TimelyTest {
     cli: Cli,
     /// Chooses the number of workers for each start.
-    rng: Draw,
+    rng: SeededRng,
     /// How many times the dataflow reads the input file in one pass. The example calls this option `passes`.
     input_repeats: u64,
     expected: Vec<u8>,
@@ -82,7 +82,7 @@ impl CrashTest for TimelyTest {
         faults::kill_targets()
     }
 
-    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, DrillError> {
+    fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, CrashTestError> {
         Ok(vec![
             ("input", self.cli.input.display().to_string()),
             ("dir", pass.dir.display().to_string()),
@@ -92,8 +92,8 @@ impl CrashTest for TimelyTest {
         ])
     }
 
-    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), DrillError> {
-        self.findings.rows.compare_lines(&self.expected, &visible_rows(&pass.dir).map_err(of_subject)?);
+    fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), CrashTestError> {
+        self.findings.rows.compare_lines(&self.expected, &visible_rows(&pass.dir).map_err(other_error)?);
         Ok(())
     }
 }

@@ -78,7 +78,8 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     let is_first_start = worker.config.is_first_start;
     let known_clients = list_clients(worker).await?;
     // `to_raise` lists the clients whose epochs this worker must raise. Its own client comes first.
-    let mut to_open = clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
+    let mut to_open =
+        clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
         to_open.truncate(1);
     }

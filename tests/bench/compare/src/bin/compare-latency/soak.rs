@@ -44,7 +44,7 @@ pub(crate) fn run(server: &Postgres, lines: u64, report: &mut Report) -> Result<
         report.at_most(&format!("{name}, MiB of state on disk"), disk_mib(&stream.follower.state_dir())?, 16.0);
         server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
     }
-    let broker = Kafka::start_for_figures(1, &[]);
+    let broker = Kafka::start_for_benchmark(1, &[]);
     broker.create_topic("events", 1, &[]);
     let mut follower = Follower::start(&program, "kafka", &[&broker.brokers(), "1"])?;
     levels_off("Kafka", report, || to_kafka(&broker, &mut follower, lines))

@@ -28,7 +28,7 @@ pub(super) async fn run(job: &Workload) -> Result<(), BoxError> {
         Ok(())
     });
     job.finish_named(
-        Job::named(&job.spec.name).source(source).sink(job.drilled(OUT, sink.build()?)),
+        Job::named(&job.spec.name).source(source).sink(job.instrument(OUT, sink.build()?)),
         job.files(LETTERS)?,
     )
     .await

@@ -31,7 +31,7 @@ pub(super) async fn from_bucket(job: &Workload, endpoint: &str) -> Result<(), Bo
     let source = DirectorySource::new(lines).store(bucket(endpoint)?);
     let inputs = Job::named(&spec.name).source(source).parse(move |n| Ok(parser.parse(*n)?));
     let rows = inputs.map(move |n| spec.row(n, 1.0));
-    job.finish_named(rows.sink(job.drilled(OUT, job.files(OUT)?)), job.files(LETTERS)?).await
+    job.finish_named(rows.sink(job.instrument(OUT, job.files(OUT)?)), job.files(LETTERS)?).await
 }
 
 pub(super) fn sink(

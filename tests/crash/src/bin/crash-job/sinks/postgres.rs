@@ -57,7 +57,7 @@ pub(super) async fn mirror(job: &Workload, source: &str, target: &str) -> Result
     let spec = job.spec.clone();
     let source =
         CdcSource::new(&Database::new(source)?, &spec.name, &spec.name)?.until_caught_up(spec.replica.is_none());
-    let sink = job.drilled(OUT, MirrorSink::new(&Database::new(target)?, &source));
+    let sink = job.instrument(OUT, MirrorSink::new(&Database::new(target)?, &source));
     let changes = Job::named(&job.spec.name).source(source).parse(move |change: &Change| {
         if let Some(Value::Text(n)) = change.after().and_then(|row| row.get("n")) {
             spec.parse(n.parse()?)?;

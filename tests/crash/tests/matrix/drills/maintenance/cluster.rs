@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ratified_crash::{Draw, process::CHILD_TIMEOUT};
+use ratified_crash::{SeededRng, process::CHILD_TIMEOUT};
 use ratified_servers::Kafka;
 use rdkafka::{
     ClientConfig,
@@ -54,7 +54,7 @@ impl Event {
     ];
 
     /// Each kind once, and then by weight.
-    pub(super) fn schedule(rng: &mut Draw, count: usize) -> Vec<Self> {
+    pub(super) fn schedule(rng: &mut SeededRng, count: usize) -> Vec<Self> {
         let mut events = rng.shuffled(Self::WEIGHTS.map(|(event, _)| event).to_vec());
         while events.len() < count {
             events.extend(rng.shuffled(Self::WEIGHTS.map(|(event, weight)| vec![event; weight]).concat()));
@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Calls `meanwhile` once the broker of an outage is down. Returns text that identifies that broker.
     /// The event is complete after [`heal`](Self::heal), which holds its last election.
-    pub(super) fn inject(&mut self, event: Event, rng: &mut Draw, meanwhile: impl FnOnce()) -> String {
+    pub(super) fn inject(&mut self, event: Event, rng: &mut SeededRng, meanwhile: impl FnOnce()) -> String {
         match event {
             Event::Election => self.first = other_than(self.first, rng),
             Event::TwoElections => {
@@ -236,6 +236,6 @@ fn wait_for(what: &str, mut check: impl FnMut() -> Option<()>) {
     }
 }
 
-fn other_than(node: usize, rng: &mut Draw) -> usize {
+fn other_than(node: usize, rng: &mut SeededRng) -> usize {
     (node + 1 + rng.index(NODES - 1)) % NODES
 }

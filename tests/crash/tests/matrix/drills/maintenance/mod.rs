@@ -10,7 +10,7 @@ mod verdict;
 use std::{fs, thread::sleep, time::Instant};
 
 use ratified_crash::{
-    Draw, Settings, coordinator::CoordinatorProcess, from_environment, job::INPUT, process::CHILD_TIMEOUT,
+    SeededRng, Settings, coordinator::CoordinatorProcess, from_environment, job::INPUT, process::CHILD_TIMEOUT,
 };
 use ratified_servers::tally;
 use tempfile::TempDir;
@@ -51,7 +51,7 @@ impl Run {
         self.cluster.heal();
         self.wait_for_new_rows()?;
         self.pauses.reset();
-        let mut rng = Draw::new(settings.seed);
+        let mut rng = SeededRng::new(settings.seed);
         for (number, event) in (1..).zip(Event::schedule(&mut rng, settings.kills)) {
             let began = Instant::now();
             let title = format!("{number}/{} {event:?}", settings.kills);
@@ -74,7 +74,7 @@ impl Run {
     }
 
     /// Returns the affected broker and job, for the progress line.
-    fn inject(&mut self, event: Event, rng: &mut Draw) -> String {
+    fn inject(&mut self, event: Event, rng: &mut SeededRng) -> String {
         if !event.is_outage() || rng.below(2) == 0 {
             return self.cluster.inject(event, rng, || {});
         }

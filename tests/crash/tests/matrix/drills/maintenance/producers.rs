@@ -10,7 +10,7 @@ use std::{
 };
 
 use ratified_crash::job::INPUT;
-use ratified_servers::process::PATIENCE;
+use ratified_servers::process::WAIT_TIMEOUT;
 use rdkafka::{
     ClientConfig,
     error::{KafkaError, KafkaResult},
@@ -89,9 +89,9 @@ impl Feed {
     /// Ends the input with one more row for each key. Returns the lowest `n` of those rows.
     pub(super) fn finish(self) -> u64 {
         let round = self.ticks.stop().len() as u64;
-        self.producer.flush(PATIENCE).unwrap();
+        self.producer.flush(WAIT_TIMEOUT).unwrap();
         Self::send_round(&self.producer, round);
-        self.producer.flush(PATIENCE).unwrap();
+        self.producer.flush(WAIT_TIMEOUT).unwrap();
         round * KEYS
     }
 
@@ -143,7 +143,7 @@ fn transact(
         producer.begin_transaction()?;
         let result = write(&producer, round).and_then(|()| commit(&producer));
         // After a fatal error the abort fails too, and the next attempt creates a producer.
-        if result.is_ok() || producer.abort_transaction(PATIENCE).is_ok() {
+        if result.is_ok() || producer.abort_transaction(WAIT_TIMEOUT).is_ok() {
             usable = Some(producer);
         }
         result
@@ -153,13 +153,13 @@ fn transact(
 
 fn initialized(config: &ClientConfig) -> KafkaResult<Producer> {
     let producer: Producer = config.create()?;
-    producer.init_transactions(PATIENCE)?;
+    producer.init_transactions(WAIT_TIMEOUT)?;
     Ok(producer)
 }
 
 fn commit(producer: &Producer) -> KafkaResult<()> {
-    match producer.commit_transaction(PATIENCE) {
-        Err(KafkaError::Transaction(error)) if error.is_retriable() => producer.commit_transaction(PATIENCE),
+    match producer.commit_transaction(WAIT_TIMEOUT) {
+        Err(KafkaError::Transaction(error)) if error.is_retriable() => producer.commit_transaction(WAIT_TIMEOUT),
         result => result,
     }
 }

@@ -3,12 +3,12 @@
 //! A coordinator owns its partitions under an etcd lease. When the lease ends, the other coordinators take them over.
 //! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
 //!
-//! A *partition* is a share of the coordinators' clients. The *prober* is the test's workload. `of_subject` wraps any
-//! error or message in a `DrillError`, which ends the test.
+//! A *partition* is a share of the coordinators' clients. The *prober* is the test's workload. `other_error` wraps any
+//! error or message in a `CrashTestError`, which ends the test.
 
 use std::time::{Duration, Instant};
 
-use ratified_drill::{DrillError, of_subject};
+use ratified_drill::{CrashTestError, other_error};
 use ratified_servers::process::wait_for;
 
 use crate::model::{CLUSTER_SIZE, Cluster, Prober};
@@ -19,7 +19,7 @@ pub(super) const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 const CLOCK_OFFSETS: [i64; 4] = [3_600, -3_600, 2_592_000, -2_592_000];
 
 /// Kills a partition owner with SIGKILL, waits for the failover, and restarts it.
-pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let node = cluster.random_owner()?;
     node.kill()?;
     prober.wait_for_commits()?;
@@ -27,7 +27,7 @@ pub(super) fn kill(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillEr
 }
 
 /// Pauses a partition owner, and resumes it after its lease has expired and others have taken over its partitions.
-pub(super) fn pause_past_lease(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn pause_past_lease(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let past_lease = cluster.lease_ttl + EXPIRY_MARGIN;
     let node = cluster.random_owner()?;
     node.pause();
@@ -39,7 +39,7 @@ pub(super) fn pause_past_lease(cluster: &mut Cluster, prober: &Prober) -> Result
 }
 
 /// Stops a partition owner with SIGTERM, waits for the handover, and restarts it.
-pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let node = cluster.random_owner()?;
     node.shut_down()?;
     prober.wait_for_commits()?;
@@ -47,7 +47,7 @@ pub(super) fn shut_down(cluster: &mut Cluster, prober: &Prober) -> Result<(), Dr
 }
 
 /// Restarts one coordinator after another, as an upgrade does.
-pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     for number in 0..CLUSTER_SIZE {
         if let Some(node) = cluster.nodes.get_mut(number) {
             node.shut_down()?;
@@ -60,7 +60,7 @@ pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<
 }
 
 /// Revokes a coordinator's lease with `etcdctl`. The others then take over from a coordinator that is still running.
-pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
+pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), CrashTestError> {
     let Cluster { etcd, rng, .. } = cluster;
     // A lease can have no member key: a coordinator does not use a lease if the response to its grant was lost.
     let is_member_lease = |lease: &str| {
@@ -73,7 +73,7 @@ pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
         let leases: Vec<_> = output.lines().skip(1).filter(|lease| is_member_lease(lease)).map(str::to_owned).collect();
         (!leases.is_empty()).then_some(leases)
     });
-    let lease = leases.get(rng.index(leases.len())).ok_or_else(|| of_subject("no coordinator has a lease"))?;
+    let lease = leases.get(rng.index(leases.len())).ok_or_else(|| other_error("no coordinator has a lease"))?;
     wait_for("the end of a lease", || {
         let _ = etcd.try_ctl(&["lease", "revoke", lease]);
         (!is_member_lease(lease)).then_some(())
@@ -82,7 +82,7 @@ pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), DrillError> {
 }
 
 /// Shifts a partition owner's clock, waits for a commit in each partition, and resets the clock.
-pub(super) fn jump_clock(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn jump_clock(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let offset = CLOCK_OFFSETS.get(cluster.rng.index(CLOCK_OFFSETS.len())).copied().unwrap_or_default();
     let node = cluster.random_owner()?;
     node.clock.set(offset);

@@ -5,7 +5,7 @@
 //! A *partition* is a share of the coordinators' clients. The coordinator that owns it *loads* its state from etcd when
 //! it takes over. The *prober* is the test's workload, and `wake_callers` makes its clients commit at once.
 
-use ratified_drill::DrillError;
+use ratified_drill::CrashTestError;
 
 use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
@@ -13,7 +13,7 @@ use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 const COMPACTIONS: u32 = 8;
 
 /// Kills etcd's leader, waits for commits under the new leader, and restarts the old one.
-pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let leader = cluster.etcd_leader()?;
     cluster.etcd.kill(leader);
     prober.wait_for_commits()?;
@@ -22,7 +22,7 @@ pub(super) fn kill_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), 
 }
 
 /// Pauses etcd's leader, waits for commits under the new leader, and resumes the old one.
-pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let leader = cluster.etcd_leader()?;
     cluster.etcd.pause(leader);
     prober.wait_for_commits()?;
@@ -31,7 +31,7 @@ pub(super) fn pause_leader(cluster: &mut Cluster, prober: &Prober) -> Result<(),
 }
 
 /// Kills a random member, removes it from the cluster, and adds it again with an empty disk.
-pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let member = cluster.rng.index(CLUSTER_SIZE);
     cluster.etcd.kill(member);
     prober.wait_for_commits()?;
@@ -40,17 +40,17 @@ pub(super) fn lose_disk(cluster: &mut Cluster, prober: &Prober) -> Result<(), Dr
 }
 
 /// Fills etcd up to its quota, and then frees the space as an operator would. Commits wait in between.
-pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     cluster.etcd.fill();
     prober.wake_callers();
-    cluster.etcd.make_room();
+    cluster.etcd.free_space();
     Ok(())
 }
 
 /// Shuts down a partition owner, and compacts etcd's history while the others load its partitions.
 ///
 /// A compaction removes the revision that a load is reading, so the load must restart.
-pub(super) fn compact_during_handover(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn compact_during_handover(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let Cluster { etcd, nodes, rng, .. } = cluster;
     let node = nodes.random_owner(rng)?;
     node.shut_down_while(|| etcd.compact())?;

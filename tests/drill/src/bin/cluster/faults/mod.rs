@@ -8,7 +8,7 @@
 //!
 //! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. A
 //! *node* is a coordinator, and a *leader* is etcd's. The *prober* has a client in each partition, which commits in a
-//! loop. `Draw` is a seeded random number generator.
+//! loop. `SeededRng` is a seeded random number generator.
 
 mod coordinators;
 mod etcd;
@@ -17,7 +17,7 @@ mod progress;
 mod tokens;
 
 use clap::ValueEnum;
-use ratified_drill::{Draw, DrillError};
+use ratified_drill::{CrashTestError, SeededRng};
 
 pub(crate) use self::progress::Progress;
 use crate::model::{Cluster, Prober};
@@ -116,7 +116,7 @@ pub(crate) struct FaultSchedule {
     round: Vec<Fault>,
     /// The faults of the current round that have not been returned yet.
     remaining: Vec<Fault>,
-    rng: Draw,
+    rng: SeededRng,
 }
 
 impl FaultSchedule {
@@ -125,7 +125,7 @@ impl FaultSchedule {
         let all_by_weight =
             || Fault::value_variants().iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.weight()));
         let round = if kinds.is_empty() { all_by_weight().collect() } else { kinds.to_vec() };
-        Self { round, remaining: Vec::new(), rng: Draw::new(seed) }
+        Self { round, remaining: Vec::new(), rng: SeededRng::new(seed) }
     }
 }
 
@@ -142,7 +142,7 @@ impl Iterator for FaultSchedule {
 
 impl Cluster {
     /// Injects a fault and undoes it. Returns when the coordinators agree on the owners, and each partition commits.
-    pub(crate) fn inject(&mut self, fault: Fault, prober: &Prober) -> Result<(), DrillError> {
+    pub(crate) fn inject(&mut self, fault: Fault, prober: &Prober) -> Result<(), CrashTestError> {
         match fault {
             Fault::NodeKilled => coordinators::kill(self, prober),
             Fault::NodePaused => coordinators::pause_past_lease(self, prober),

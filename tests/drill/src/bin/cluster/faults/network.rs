@@ -8,7 +8,7 @@
 //! were held or dropped.
 
 use ratified::protocol::HOPS_HEADER;
-use ratified_drill::DrillError;
+use ratified_drill::CrashTestError;
 use ratified_servers::{Cutter, cutter::Side};
 
 use crate::model::{Cluster, Node, Prober};
@@ -28,7 +28,7 @@ pub(super) fn delay_etcd_traffic(
     cluster: &mut Cluster,
     sides: &'static [Side],
     prober: &Prober,
-) -> Result<(), DrillError> {
+) -> Result<(), CrashTestError> {
     let node = cluster.random_owner()?;
     // The empty text selects all connections.
     node.etcd_links.iter().for_each(|link| link.hold(sides, ""));
@@ -43,7 +43,7 @@ pub(super) fn delay_peer_traffic(
     cluster: &mut Cluster,
     sides: &'static [Side],
     prober: &Prober,
-) -> Result<(), DrillError> {
+) -> Result<(), CrashTestError> {
     let proxy = &cluster.random_owner()?.proxy;
     let before = proxy.stopped();
     // Only a forwarded request has this header.
@@ -55,21 +55,21 @@ pub(super) fn delay_peer_traffic(
 }
 
 /// Lets a partition owner's writes reach etcd, but closes the connection instead of delivering each response.
-pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     if cluster.etcd.scheme() == "https" {
         return drop_encrypted_responses(cluster.random_owner()?, prober);
     }
     let lost_responses = |node: &Node| node.etcd_links.iter().map(Cutter::stopped).sum::<u64>();
     let node = cluster.random_owner()?;
     let before = lost_responses(node);
-    node.etcd_links.iter().for_each(|link| link.lose_answers(WRITE_MARKER));
+    node.etcd_links.iter().for_each(|link| link.lose_responses(WRITE_MARKER));
     prober.drive_until("write of a coordinator", || lost_responses(node) >= before + LOST_RESPONSES)?;
     node.etcd_links.iter().for_each(Cutter::deliver);
     Ok(())
 }
 
 /// TLS hides which requests write, so the next response is dropped whatever it is, while all callers commit.
-fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), DrillError> {
+fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), CrashTestError> {
     for _ in 0..LOST_RESPONSES {
         // Cut the connection as soon as etcd has sent one more byte.
         node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, 1));

@@ -3,14 +3,14 @@
 //! `Cutter` is the TCP proxy on each link to etcd. The *prober* is the test's workload: clients that commit in a loop
 //! on all coordinators, and measure the latency.
 
-use ratified_drill::DrillError;
+use ratified_drill::CrashTestError;
 use ratified_servers::{Cutter, Etcd};
 
 use super::coordinators;
 use crate::model::{Cluster, Prober};
 
 /// Disconnects all coordinators from etcd until their tokens and leases have expired, then kills one of them.
-pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     cluster.nodes.etcd_links().for_each(Cutter::close);
     // A JWT's expiry is in whole seconds.
     std::thread::sleep(Etcd::TOKEN_TTL.max(cluster.lease_ttl) + coordinators::EXPIRY_MARGIN);
@@ -23,7 +23,7 @@ pub(super) fn expire(cluster: &mut Cluster, prober: &Prober) -> Result<(), Drill
 }
 
 /// Revokes all tokens and kills a coordinator, so that the others must log in again during the failover.
-pub(super) fn revoke(cluster: &mut Cluster, prober: &Prober) -> Result<(), DrillError> {
+pub(super) fn revoke(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     cluster.etcd.revoke_tokens();
     coordinators::kill(cluster, prober)
 }

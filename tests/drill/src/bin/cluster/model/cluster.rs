@@ -5,7 +5,7 @@
 //!
 //! A *partition* is a share of the coordinators' clients. Its *load count* (`loads`) is the number of times that a
 //! coordinator has taken it over and loaded its state. A *view* is one coordinator's report of the members and owners.
-//! `Draw` is a seeded random number generator. `of_subject` wraps any error or message in a `DrillError`, which ends
+//! `SeededRng` is a seeded random number generator. `other_error` wraps any error or message in a `CrashTestError`, which ends
 //! the test.
 
 use std::{
@@ -15,7 +15,7 @@ use std::{
 };
 
 use ratified::protocol::ClusterAnswer;
-use ratified_drill::{Draw, DrillError, of_subject};
+use ratified_drill::{CrashTestError, SeededRng, other_error};
 use ratified_servers::{Cutter, Etcd};
 use tokio::runtime::Handle;
 
@@ -42,7 +42,7 @@ pub(crate) struct Cluster {
     pub(crate) etcd: Etcd,
     pub(crate) nodes: Nodes,
     /// Chooses the victim and the parameters of each fault.
-    pub(crate) rng: Draw,
+    pub(crate) rng: SeededRng,
     pub(crate) lease_ttl: Duration,
 }
 
@@ -61,12 +61,12 @@ impl Cluster {
         lease_ttl: u64,
         is_secure: bool,
         dir: &Path,
-        rng: Draw,
-    ) -> Result<Self, DrillError> {
+        rng: SeededRng,
+    ) -> Result<Self, CrashTestError> {
         let etcd = if is_secure {
-            Etcd::start_secured_apart(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
+            Etcd::start_secured_detached(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
         } else {
-            Etcd::start_apart(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
+            Etcd::start_detached(CLUSTER_SIZE, &ETCD_DISK_LIMITS)
         };
         let all =
             (0..CLUSTER_SIZE).map(|number| Node::start(number, &etcd, lease_ttl, dir)).collect::<Result<_, _>>()?;
@@ -76,12 +76,12 @@ impl Cluster {
     }
 
     /// Returns the index of etcd's leader. Waits if the previous fault has left etcd without one.
-    pub(crate) fn etcd_leader(&self) -> Result<usize, DrillError> {
+    pub(crate) fn etcd_leader(&self) -> Result<usize, CrashTestError> {
         poll_until_some("etcd has had no leader", || Ok(self.etcd.leader()))
     }
 
     /// Returns a random coordinator that owns partitions, so that a fault in it affects clients.
-    pub(crate) fn random_owner(&mut self) -> Result<&mut Node, DrillError> {
+    pub(crate) fn random_owner(&mut self) -> Result<&mut Node, CrashTestError> {
         self.nodes.random_owner(&mut self.rng)
     }
 }
@@ -102,7 +102,7 @@ impl Nodes {
     }
 
     /// Returns a random coordinator that owns partitions. Waits if the previous fault has left none.
-    pub(crate) fn random_owner(&mut self, rng: &mut Draw) -> Result<&mut Node, DrillError> {
+    pub(crate) fn random_owner(&mut self, rng: &mut SeededRng) -> Result<&mut Node, CrashTestError> {
         let owners = poll_until_some("no coordinator has had a partition", || {
             let owners = self.owners();
             let has_owner = self.all.iter().any(|node| owners.contains(&node.url()));
@@ -120,7 +120,7 @@ impl Nodes {
     }
 
     /// Waits until the cluster has converged. Meanwhile, restarts and counts any coordinator that has exited by itself.
-    pub(crate) fn wait_until_converged(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn wait_until_converged(&mut self) -> Result<(), CrashTestError> {
         let urls = self.urls();
         poll_until_some("a coordinator has not rejoined (see the logs)", || {
             for node in &mut self.all {
@@ -135,14 +135,17 @@ impl Nodes {
 }
 
 /// Calls `poll` until it returns a value. After [`RECOVERY_TIMEOUT`], fails with a message that starts with `problem`.
-fn poll_until_some<T>(problem: &str, mut poll: impl FnMut() -> Result<Option<T>, DrillError>) -> Result<T, DrillError> {
+fn poll_until_some<T>(
+    problem: &str,
+    mut poll: impl FnMut() -> Result<Option<T>, CrashTestError>,
+) -> Result<T, CrashTestError> {
     let started = Instant::now();
     loop {
         if let Some(value) = poll()? {
             return Ok(value);
         }
         if started.elapsed() > RECOVERY_TIMEOUT {
-            return Err(of_subject(format!("{problem} for {} s", RECOVERY_TIMEOUT.as_secs())));
+            return Err(other_error(format!("{problem} for {} s", RECOVERY_TIMEOUT.as_secs())));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

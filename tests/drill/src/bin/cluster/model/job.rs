@@ -3,8 +3,8 @@
 //! The job runs inside the test's process and is never killed. It rejects one number in a hundred, which becomes a dead
 //! letter. At the end, each number that it has read must be in its output or in its dead letters, exactly once.
 //!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `of_subject` wraps
-//! any error or message in a `DrillError`, which ends the test.
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `other_error` wraps
+//! any error or message in a `CrashTestError`, which ends the test.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ use ratified::{
     pending::FileStore,
     sinks::file::{FileSink, TargetName, read_target},
 };
-use ratified_drill::{DrillError, of_subject};
+use ratified_drill::{CrashTestError, other_error};
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use crate::invariants::{OutputCounts, compare_output};
@@ -75,9 +75,9 @@ impl CountingJob {
         dir: &Path,
         api: CoordinatorApi,
         interval: Duration,
-    ) -> Result<Self, DrillError> {
+    ) -> Result<Self, CrashTestError> {
         let root = dir.join(format!("job-{number}"));
-        let target: TargetName = "numbers".parse().map_err(of_subject)?;
+        let target: TargetName = "numbers".parse().map_err(other_error)?;
         let pending = FileStore::new(dir.join("pending"));
         let job = Job::named(format!("drill-{number}"))
             .source(CustomSource::new(NumberSource(0)))
@@ -95,20 +95,20 @@ impl CountingJob {
     }
 
     /// Stops the job gracefully, and compares its published files with the numbers that it has read.
-    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<OutputCounts, DrillError> {
+    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<OutputCounts, CrashTestError> {
         self.stop.stop();
         let joined = runtime
             .block_on(async { tokio::time::timeout(timeout, self.task).await })
-            .map_err(|_| of_subject(format!("a job did not end within {} s", timeout.as_secs())))?;
-        let job_result = joined.map_err(of_subject)?;
-        let summary = job_result.map_err(of_subject)?;
+            .map_err(|_| other_error(format!("a job did not end within {} s", timeout.as_secs())))?;
+        let job_result = joined.map_err(other_error)?;
+        let summary = job_result.map_err(other_error)?;
         // The source's final position is the first number that the job has not read.
         let end =
-            summary.last_attempt::<u64>().ok_or_else(|| of_subject("a job was stopped while it opened"))?.position;
+            summary.last_attempt::<u64>().ok_or_else(|| other_error("a job was stopped while it opened"))?.position;
         let read = |name| {
             let path = self.root.join(name);
-            let bytes = read_target(&path, &self.target).map_err(|source| DrillError::Io { path, source })?;
-            Ok::<_, DrillError>(String::from_utf8_lossy(&bytes).into_owned())
+            let bytes = read_target(&path, &self.target).map_err(|source| CrashTestError::Io { path, source })?;
+            Ok::<_, CrashTestError>(String::from_utf8_lossy(&bytes).into_owned())
         };
         let output = compare_output((0..end).filter(|number| !is_rejected(*number)), &read(OUTPUT)?);
         let letters = compare_output((0..end).filter(|number| is_rejected(*number)), &read(DEAD_LETTERS)?);

@@ -4,8 +4,8 @@
 //! clock, and owns the TCP proxies ([`Cutter`]) through which all of its connections pass.
 //!
 //! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
-//! `Launcher` starts and signals the process, and `FakeClock` shifts the time that it sees. `of_subject` wraps any
-//! error or message in a `DrillError`, which ends the test.
+//! `Launcher` starts and signals the process, and `FakeClock` shifts the time that it sees. `other_error` wraps any
+//! error or message in a `CrashTestError`, which ends the test.
 
 use std::{
     error::Error,
@@ -20,12 +20,12 @@ use std::{
 use clap::Args;
 use ratified::{ApiOptions, CoordinatorApi, RetryDelays, protocol::ClusterAnswer};
 use ratified_coordinator::{Coordinator, Sources};
-use ratified_drill::{DrillError, of_subject};
+use ratified_drill::{CrashTestError, other_error};
 use ratified_servers::{
     Cutter, Etcd,
     clock::FakeClock,
     launcher::{Launcher, Signal},
-    process::lasting_port,
+    process::reserved_port,
 };
 use tokio::{
     runtime::Handle,
@@ -84,8 +84,8 @@ pub(crate) struct Node {
     launcher: Launcher,
 }
 
-fn process_error(source: std::io::Error) -> DrillError {
-    DrillError::Process { name: "coordinator", source }
+fn process_error(source: std::io::Error) -> CrashTestError {
+    CrashTestError::Process { name: "coordinator", source }
 }
 
 fn localhost(port: u16) -> SocketAddr {
@@ -94,9 +94,9 @@ fn localhost(port: u16) -> SocketAddr {
 
 impl Node {
     /// Starts coordinator `number` and its proxies. Its files are in `dir`, which must be an absolute path.
-    pub(crate) fn start(number: usize, etcd: &Etcd, lease_ttl: u64, dir: &Path) -> Result<Self, DrillError> {
-        let listen = localhost(lasting_port());
-        let proxy = Cutter::start_at(localhost(lasting_port()), listen);
+    pub(crate) fn start(number: usize, etcd: &Etcd, lease_ttl: u64, dir: &Path) -> Result<Self, CrashTestError> {
+        let listen = localhost(reserved_port());
+        let proxy = Cutter::start_at(localhost(reserved_port()), listen);
         let etcd_links: Vec<_> = (0..CLUSTER_SIZE).map(|member| Cutter::start(etcd.address(member))).collect();
         let endpoints: Vec<_> =
             etcd_links.iter().map(|link| format!("{}://{}", etcd.scheme(), link.address())).collect();
@@ -120,7 +120,7 @@ impl Node {
             settings.into_iter().chain(etcd.settings().to_vec()).flat_map(|pair| ["--set".to_owned(), pair]).collect();
         let delays = RetryDelays { first: POLL_INTERVAL, longest: POLL_INTERVAL * 10 };
         let options = ApiOptions::default().request_timeout(VIEW_TIMEOUT).call_deadline(VIEW_TIMEOUT).delays(delays);
-        let api = CoordinatorApi::with_options(&format!("http://{}", proxy.address()), options).map_err(of_subject)?;
+        let api = CoordinatorApi::with_options(&format!("http://{}", proxy.address()), options).map_err(other_error)?;
         let clock = FakeClock::new(&dir.join(format!("clock-{number}")));
         let log = dir.join(format!("node-{number}.log"));
         let launcher = Launcher::at(listen, log.clone());
@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Starts the process, which must not be running, and lets its proxy accept connections.
-    pub(crate) fn restart(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn restart(&mut self) -> Result<(), CrashTestError> {
         let mut command = self.clock.around().command(&std::env::current_exe().map_err(process_error)?);
         command.arg("node").args(&self.args).current_dir(&self.dir);
         command.stdin(Stdio::null()).stdout(Stdio::null());
@@ -142,7 +142,7 @@ impl Node {
     }
 
     /// Restarts the coordinator if it has exited by itself, as a supervisor would. Returns whether it had exited.
-    pub(crate) fn restart_if_exited(&mut self) -> Result<bool, DrillError> {
+    pub(crate) fn restart_if_exited(&mut self) -> Result<bool, CrashTestError> {
         let has_exited = self.launcher.id().is_some() && self.has_exited()?;
         if has_exited {
             self.restart()?;
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Returns whether the process is gone, and cleans up after an exit that was not noticed before.
-    fn has_exited(&mut self) -> Result<bool, DrillError> {
+    fn has_exited(&mut self) -> Result<bool, CrashTestError> {
         let Some(id) = self.launcher.id() else { return Ok(true) };
         let has_exited = self.launcher.try_wait().map_err(process_error)?.is_some();
         if has_exited {
@@ -176,7 +176,7 @@ impl Node {
     }
 
     /// Sends SIGKILL, unless the process is already gone.
-    pub(crate) fn kill(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn kill(&mut self) -> Result<(), CrashTestError> {
         let Some(id) = self.launcher.id() else { return Ok(()) };
         self.launcher.kill().map_err(process_error)?;
         self.clean_up_after_exit(id);
@@ -184,18 +184,18 @@ impl Node {
     }
 
     /// Sends SIGTERM, and waits until the process has exited.
-    pub(crate) fn shut_down(&mut self) -> Result<(), DrillError> {
+    pub(crate) fn shut_down(&mut self) -> Result<(), CrashTestError> {
         self.shut_down_while(|| std::thread::sleep(POLL_INTERVAL))
     }
 
     /// Sends SIGTERM, and calls `meanwhile` repeatedly until the process has exited.
-    pub(crate) fn shut_down_while(&mut self, meanwhile: impl Fn()) -> Result<(), DrillError> {
+    pub(crate) fn shut_down_while(&mut self, meanwhile: impl Fn()) -> Result<(), CrashTestError> {
         self.launcher.signal(Signal::TERM);
         let started = Instant::now();
         while !self.has_exited()? {
             if started.elapsed() > RECOVERY_TIMEOUT {
                 let log = self.log.display();
-                return Err(of_subject(format!("a coordinator did not stop after SIGTERM; see {log}")));
+                return Err(other_error(format!("a coordinator did not stop after SIGTERM; see {log}")));
             }
             meanwhile();
         }

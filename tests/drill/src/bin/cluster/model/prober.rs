@@ -7,8 +7,8 @@
 //! Wake-ups are numbered. A caller publishes the number that it saw before its last committed transaction began, so
 //! the test can wait for a commit that began after a fault.
 //!
-//! A *partition* is a share of the coordinators' clients, and has one coordinator as its owner. `of_subject` wraps any
-//! error or message in a `DrillError`, which ends the test.
+//! A *partition* is a share of the coordinators' clients, and has one coordinator as its owner. `other_error` wraps any
+//! error or message in a `CrashTestError`, which ends the test.
 
 use std::{
     sync::{
@@ -22,7 +22,7 @@ use ratified::{
     ApiError, Cause, ClientName, CoordinatorApi, TxnId,
     protocol::{BeginRequest, CommitRequest, Epoch, Incarnation, OpenRequest},
 };
-use ratified_drill::{DrillError, of_subject};
+use ratified_drill::{CrashTestError, other_error};
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 use uuid::Uuid;
 
@@ -102,11 +102,11 @@ impl Prober {
 
     /// Keeps the callers busy until `has_happened` returns true, for a fault that needs traffic to take effect.
     /// `event` describes the condition in the timeout error.
-    pub(crate) fn drive_until(&self, event: &str, has_happened: impl Fn() -> bool) -> Result<(), DrillError> {
+    pub(crate) fn drive_until(&self, event: &str, has_happened: impl Fn() -> bool) -> Result<(), CrashTestError> {
         let started = Instant::now();
         while !has_happened() {
             if started.elapsed() > RECOVERY_TIMEOUT {
-                return Err(of_subject(format!("saw no {event} within {} s", RECOVERY_TIMEOUT.as_secs())));
+                return Err(other_error(format!("saw no {event} within {} s", RECOVERY_TIMEOUT.as_secs())));
             }
             self.wake_callers();
             std::thread::sleep(POLL_INTERVAL);
@@ -117,7 +117,7 @@ impl Prober {
     /// Waits until each caller has committed a transaction that began after this call.
     ///
     /// Fails if a caller has ended, or commits nothing for [`RECOVERY_TIMEOUT`].
-    pub(crate) fn wait_for_commits(&self) -> Result<(), DrillError> {
+    pub(crate) fn wait_for_commits(&self) -> Result<(), CrashTestError> {
         let started = Instant::now();
         let wake_up = self.wake_callers();
         for Caller { name, progress, task } in &self.callers {
@@ -131,10 +131,10 @@ impl Prober {
                     last_progress = Instant::now();
                 }
                 if task.is_finished() {
-                    return Err(of_subject(format!("{name} has ended: see above, and the coordinators' logs")));
+                    return Err(other_error(format!("{name} has ended: see above, and the coordinators' logs")));
                 }
                 if last_progress.elapsed() > RECOVERY_TIMEOUT {
-                    return Err(of_subject(format!(
+                    return Err(other_error(format!(
                         "{name} has committed nothing for {} s",
                         RECOVERY_TIMEOUT.as_secs()
                     )));
@@ -152,16 +152,16 @@ impl Prober {
     }
 
     /// Stops the callers, waits up to `timeout` for each, and returns their totals.
-    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<ProbeCounts, DrillError> {
+    pub(crate) fn stop(self, runtime: &Handle, timeout: Duration) -> Result<ProbeCounts, CrashTestError> {
         self.should_stop.store(true, Ordering::SeqCst);
         self.wake_callers();
         let mut totals = ProbeCounts::default();
         for caller in self.callers {
             let joined = runtime
                 .block_on(async { tokio::time::timeout(timeout, caller.task).await })
-                .map_err(|_| of_subject(format!("{} did not end within {} s", caller.name, timeout.as_secs())))?;
-            let caller_result = joined.map_err(of_subject)?;
-            let counts = caller_result.map_err(of_subject)?;
+                .map_err(|_| other_error(format!("{} did not end within {} s", caller.name, timeout.as_secs())))?;
+            let caller_result = joined.map_err(other_error)?;
+            let counts = caller_result.map_err(other_error)?;
             totals.commits += counts.commits;
             totals.contradicted += counts.contradicted;
         }

@@ -1,16 +1,16 @@
 //! Adds malformed lines to an earthquake catalogue, so that the test also covers the job's dead letters.
 //!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `Draw` is a seeded
+//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `SeededRng` is a seeded
 //! random number generator.
 
-use ratified_drill::Draw;
+use ratified_drill::SeededRng;
 
 /// The maximum number of original lines between two malformed ones.
 const MAX_GAP: u64 = 20;
 
 /// Returns the catalogue with malformed lines inserted at random. The header stays first, and no original line changes.
 pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
-    let mut rng = Draw::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut output = Vec::with_capacity(catalogue.len() * 2);
     let mut until_next = 1 + rng.below(MAX_GAP);
     for (index, line) in catalogue.split_inclusive(|byte| *byte == b'\n').enumerate() {

@@ -5,11 +5,11 @@
 //!
 //! The columns that this file uses are 0 (household), 2 (basket id), 3 (product), 4 (quantity), 5 (sales amount), 9
 //! (week) and 10 (timestamp). A *dead letter* is a rejected record, which the job stores with its reason instead of
-//! failing. `Draw` is a seeded random number generator.
+//! failing. `SeededRng` is a seeded random number generator.
 
 use std::collections::BTreeSet;
 
-use ratified_drill::Draw;
+use ratified_drill::SeededRng;
 
 /// The maximum number of original rows between two malformed ones.
 const MAX_GAP: u64 = 20;
@@ -27,7 +27,7 @@ pub(crate) struct MalformedInput {
 
 /// Returns the file with bad rows inserted. The header stays first, and no original row changes.
 pub(crate) fn insert_malformed_rows(file: &[u8], seed: u64) -> MalformedInput {
-    let mut rng = Draw::new(seed);
+    let mut rng = SeededRng::new(seed);
     let mut output =
         MalformedInput { bytes: Vec::with_capacity(file.len() + file.len() / 8), malformed_lines: BTreeSet::new() };
     let mut line_number = 0;

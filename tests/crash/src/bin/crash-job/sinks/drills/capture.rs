@@ -56,7 +56,7 @@ pub(super) async fn run(job: &Workload, source: &str, target: &str, follows: boo
         move |change, out| out.push(Entry(logged(change))),
     );
     let changes = Job::named(&job.spec.name).source(source).map(move |change| read(&change));
-    let changes = changes.sink(job.drilled(OUT, both.build()?));
+    let changes = changes.sink(job.instrument(OUT, both.build()?));
     let stop = changes.stop_handle();
     tokio::spawn(async move {
         if follows && commits.wait_for(|count| *count >= COMMITS).await.is_ok() {

@@ -11,7 +11,7 @@ use ratified::{
     author::{Wrapped, Wrapper},
 };
 use ratified_crash::{
-    Draw,
+    SeededRng,
     job::{LETTERS, OUT, Workload},
 };
 use ratified_lake::{
@@ -23,16 +23,16 @@ use tokio::sync::OnceCell;
 use crate::sinks::lake::sink;
 
 pub(super) async fn run<F: TableFormat>(job: &Workload, table: impl Fn() -> F, seed: u64) -> Result<(), BoxError> {
-    let faults = Faults(Arc::new(Mutex::new(Draw::new(seed))));
+    let faults = Faults(Arc::new(Mutex::new(SeededRng::new(seed))));
     let sender = faults.clone();
     let own = sink(job, OUT, table()).on_request(move |request| Box::pin(sender.clone().send(request)));
     let rival = sink(job, OUT, table()).on_step(|_| {});
     let raced = Wrapped::new(own, Raced { rival, committer: OnceCell::new(), faults });
-    job.run_named(job.drilled(OUT, raced), job.files(LETTERS)?).await
+    job.run_named(job.instrument(OUT, raced), job.files(LETTERS)?).await
 }
 
 #[derive(Clone)]
-struct Faults(Arc<Mutex<Draw>>);
+struct Faults(Arc<Mutex<SeededRng>>);
 
 impl Faults {
     async fn send(self, request: Request) -> Result<Attempt, SinkError> {

@@ -37,7 +37,7 @@ pub(super) async fn run(job: &Workload, database: &str) -> Result<(), BoxError> 
             let brokers = Brokers::new(brokers)?.set("reconnect.backoff.max.ms", "200")?;
             let source = KafkaSource::new(brokers.clone(), &job.spec.location(INPUT), &job.spec.name)?.until_end();
             let topic = KafkaSink::json(brokers, &job.spec.location(OUT)).key(|row: &Row| (row.n % 2).to_string());
-            let sink = job.drilled(OUT, both(job, topic.build()?, database)?);
+            let sink = job.instrument(OUT, both(job, topic.build()?, database)?);
             job.finish_named(named.source(source.json::<u64>()).map(row).sink(sink), letters).await
         }
         #[cfg(feature = "pulsar")]
@@ -46,14 +46,14 @@ pub(super) async fn run(job: &Workload, database: &str) -> Result<(), BoxError> 
             let input = format!("{namespace}/{}", job.spec.location(INPUT));
             let source = PulsarSource::<u64>::json(&Pulsar::new(url, admin_url)?, &input)?.until_end();
             let topic = sinks::pulsar::sink(job, OUT, url, admin_url, namespace)?;
-            let sink = job.drilled(OUT, both(job, topic, database)?);
+            let sink = job.instrument(OUT, both(job, topic, database)?);
             job.finish_named(named.source(source).map(row).sink(sink), letters).await
         }
         #[cfg(feature = "topics")]
         connector @ (Connector::LocalTopic | Connector::Nats(_)) => {
             let nats = if let Connector::Nats(url) = connector { Some(url.as_str()) } else { None };
             let source = sinks::topics::open(job, INPUT, nats).await?.reader().until_end();
-            let sink = job.drilled(OUT, both(job, sinks::topics::sink(job, OUT, nats).await?, database)?);
+            let sink = job.instrument(OUT, both(job, sinks::topics::sink(job, OUT, nats).await?, database)?);
             let numbers =
                 named.source(source).parse(|input| Ok(serde_json::from_slice::<u64>(&input.message.payload)?));
             job.finish_named(numbers.map(row).sink(sink), letters).await

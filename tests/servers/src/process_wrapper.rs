@@ -9,15 +9,15 @@ use std::{
 /// An optional wrapper program, and environment variables, for a process under test. The process always keeps the id
 /// of the spawned child, so that signals reach it.
 #[derive(Debug, Clone, Default)]
-pub struct Around {
+pub struct ProcessWrapper {
     /// The wrapper and its arguments. Empty if the process runs directly.
     program: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
 }
 
-impl Around {
+impl ProcessWrapper {
     /// Runs the process directly.
-    pub fn nothing() -> Self {
+    pub fn none() -> Self {
         Self::default()
     }
 
