@@ -17,7 +17,7 @@ use super::{
 /// The maximum length of a line. A longer line is rejected, and only its start is kept.
 const MAX_LINE_BYTES: usize = 16 * 1024;
 /// The maximum number of characters of an invalid header that an error quotes.
-const MAX_TOLD_CHARS: usize = 200;
+const MAX_QUOTED_CHARS: usize = 200;
 /// The maximum number of lines above the header, such as a report's title.
 const MAX_TITLE_LINES: u64 = 20;
 /// The maximum number of lines in a catalogue. It bounds the memory for detecting duplicate ids.
@@ -116,7 +116,7 @@ impl Catalogue {
                     tally: Tally::default(),
                 });
             }
-            first.get_or_insert_with(|| text.chars().take(MAX_TOLD_CHARS).collect());
+            first.get_or_insert_with(|| text.chars().take(MAX_QUOTED_CHARS).collect());
             if line.number > MAX_TITLE_LINES || !is_title(&line.bytes) {
                 break;
             }
@@ -158,7 +158,7 @@ impl Catalogue {
             return Err(CatalogueError::TooManyLines { path: self.path.clone() });
         }
         tally.lines += 1;
-        let row = match judge(&self.layout, &mut self.order, line) {
+        let row = match validate_line(&self.layout, &mut self.order, line) {
             Ok(Some(event)) => {
                 tally.kept += 1;
                 Row::Kept(Box::new(event))
@@ -177,7 +177,7 @@ impl Catalogue {
 }
 
 /// Validates and enriches one line. Returns `None` for a valid event whose magnitude is too low.
-fn judge(layout: &Layout, order: &mut Order, line: RawLine) -> Result<Option<EnrichedEvent>, Reject> {
+fn validate_line(layout: &Layout, order: &mut Order, line: RawLine) -> Result<Option<EnrichedEvent>, Reject> {
     let RawLine { number, bytes, is_whole, .. } = line;
     let reject = |fault, line: &[u8]| Reject { line: number, fault, text: String::from_utf8_lossy(line).into_owned() };
     if !is_whole {

@@ -39,7 +39,7 @@ async fn read_all(
 }
 
 /// Summarizes each unit as its basket id, the lines of its items, and the lines of its rejected rows.
-fn told(units: &[Unit]) -> Vec<(Option<i64>, Vec<u64>, Vec<u64>)> {
+fn summarize(units: &[Unit]) -> Vec<(Option<i64>, Vec<u64>, Vec<u64>)> {
     let lines = |unit: &Unit| {
         let items = unit.basket.iter().flat_map(|basket| &basket.items).map(|item| item.line).collect();
         let rejects = unit.rejects.iter().map(|reject| reject.line).collect();
@@ -68,7 +68,7 @@ fn mixed() -> tempfile::NamedTempFile {
 async fn rows_are_grouped_into_baskets_with_their_rejected_rows() {
     let (units, positions) = read_all(&mut source(&mixed()), None, 100).await.unwrap();
     assert_eq!(
-        told(&units),
+        summarize(&units),
         [
             (None, vec![], vec![2]),
             (Some(10), vec![3, 5], vec![4]),

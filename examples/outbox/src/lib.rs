@@ -9,7 +9,7 @@
 //!
 //! [`Shop`] takes orders, [`deliver`] consumes the messages, and [`compare`] checks the result.
 
-mod found;
+mod comparison;
 
 use std::{str::FromStr, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ use ratified_postgres::{
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
-pub use self::found::{Found, compare};
+pub use self::comparison::{Comparison, compare};
 
 /// Any error of the shop.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

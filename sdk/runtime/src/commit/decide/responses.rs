@@ -86,7 +86,7 @@ pub fn interpret_keep_alive<T>(
 ) -> Result<KeepAliveResult, RuntimeError> {
     match response {
         Ok(_) => Ok(KeepAliveResult::Renewed),
-        Err(ApiError::Unanswered { .. }) => Ok(KeptAlive::Retry),
+        Err(ApiError::Unanswered { .. }) => Ok(KeepAliveResult::Retry),
         Err(error) => Err(RuntimeError::about_txn(client, id, error)),
     }
 }
@@ -137,7 +137,7 @@ mod tests {
         let (client, id) = client_and_id();
         let no_response = ApiError::Unanswered { call: "keep-alive", attempts: 1, cause: Cause::new("lost") };
         assert_eq!(interpret_keep_alive(&client, id, Ok(())).unwrap(), KeepAliveResult::Renewed);
-        assert_eq!(interpret_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeptAlive::Retry);
+        assert_eq!(interpret_keep_alive::<()>(&client, id, Err(no_response)).unwrap(), KeepAliveResult::Retry);
         let aborted = interpret_keep_alive::<()>(&client, id, rejected(Code::OutcomeAborted));
         assert!(matches!(aborted, Err(RuntimeError::TxnAborted { .. })));
     }

@@ -68,7 +68,7 @@ impl Renewal {
             let cause = response.as_ref().err().map(ToString::to_string).unwrap_or_default();
             match interpret_keep_alive(&self.client, id, response) {
                 Ok(KeepAliveResult::Renewed) => return,
-                Ok(KeptAlive::Retry) => {
+                Ok(KeepAliveResult::Retry) => {
                     tracing::warn!(%cause, "keep-alive request to the coordinator failed; the open transaction may time out");
                     tokio::time::sleep_until(end).await;
                 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use outbox::Found;
+use outbox::Comparison;
 use ratified_drill::{Findings, KillStats};
 
 /// The results of all passes.
@@ -11,7 +11,7 @@ pub(crate) struct OutboxFindings {
     /// The number of orders in one pass.
     pub(crate) orders: u32,
     /// The example's own comparison of orders and messages, summed over the passes.
-    pub(crate) found: Found,
+    pub(crate) found: Comparison,
 }
 
 impl Findings for OutboxFindings {

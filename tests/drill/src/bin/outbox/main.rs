@@ -18,7 +18,7 @@ mod model;
 use std::process::ExitCode;
 
 use clap::Args;
-use outbox::{Error, Found, Schema, compare};
+use outbox::{Comparison, Error, Schema, compare};
 use ratified_drill::{
     CrashTest, CrashTestError, JobOptions, KillTargets, NO_POSTGRES, Pass, Plan, Report, cli, other_error, require,
 };
@@ -53,7 +53,7 @@ impl Cli {
     fn run(self, plan: Plan, runtime: Handle) -> Result<Report<OutboxFindings>, CrashTestError> {
         require(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
-        let mut test = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Found::default() };
+        let mut test = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Comparison::default() };
         let stats = plan.run(&mut test)?;
         let OutboxTest { cli, postgres, found, .. } = test;
         let findings = OutboxFindings { orders: cli.orders, found };
@@ -68,7 +68,7 @@ struct OutboxTest {
     postgres: Postgres,
     /// The number of times that the shop was started.
     starts: u64,
-    found: Found,
+    found: Comparison,
 }
 
 impl CrashTest for OutboxTest {
@@ -95,7 +95,7 @@ impl CrashTest for OutboxTest {
 
     fn check_pass(&mut self, pass: &Pass, _summary: &str) -> Result<(), CrashTestError> {
         let url = self.postgres.url();
-        let found: Result<Found, Error> = self.runtime.block_on(async {
+        let found: Result<Comparison, Error> = self.runtime.block_on(async {
             let schema = Schema::new(&url, &pass.schema())?;
             compare(&schema.connect().await?).await
         });

@@ -11,8 +11,8 @@
 //! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
 //! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
 //!
-//! A *slot* is a worker's index. *Staged* rows are written to the sink but not yet visible. `Findings` is the state
-//! that step 2 reads, and `Course` is the next step of a commit. The *oracle* is the simulation's reference model of
+//! A *slot* is a worker's index. *Staged* rows are written to the sink but not yet visible. `RecoveryInput` is the state
+//! that step 2 reads, and `CommitStep` is the next step of a commit. The *oracle* is the simulation's reference model of
 //! the coordinator. A *probe* counts how often a rare path is taken.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -48,7 +48,7 @@ use crate::{
 /// Fails if another worker competes for a client, if the checkpoint must not be restored, or if one of its
 /// transactions cannot be committed.
 pub async fn recover(worker: &Rc<Worker>) -> Result<(), Failure> {
-    // `MAX_LOOKS` is the SDK's limit on recovery passes.
+    // `MAX_RECOVERY_ATTEMPTS` is the SDK's limit on recovery passes.
     for _ in 0..MAX_RECOVERY_ATTEMPTS {
         if run_recovery_pass(worker).await? == RecoveryPass::Done {
             return Ok(());
@@ -77,7 +77,7 @@ struct OpenedClient {
 async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
     let is_first_start = worker.config.is_first_start;
     let known_clients = list_clients(worker).await?;
-    // `to_raise` lists the clients whose epochs this worker must raise. Its own client comes first.
+    // `clients_to_open` lists the clients whose epochs this worker must raise. Its own client comes first.
     let mut to_open =
         clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
@@ -298,7 +298,7 @@ fn may_skip_lost_txn(worker: &Worker, findings: &RecoveryInput, error: &RuntimeE
     }
     let found = findings.clients.iter().find(|found| found.client == *client);
     let last_committed = found.and_then(|found| found.last_committed);
-    // `given_up` returns the kind of loss if the policies allow the skip.
+    // `skippable_loss` returns the kind of loss if the policies allow the skip.
     skippable_loss(&worker.recovery_rules, &policies, error, *id, last_committed).is_some()
 }
 
@@ -309,7 +309,7 @@ fn may_skip_lost_txn(worker: &Worker, findings: &RecoveryInput, error: &RuntimeE
 pub async fn abort_txn(worker: &Worker, key: &TxnKey, epoch: Epoch) -> Result<RecoveryPass, Failure> {
     let (client, id) = key;
     let result = worker.world.call_txn((client, *id), abort(epoch), None).await;
-    // `of_abort` returns `None` if the abort found the transaction committed.
+    // `interpret_abort` returns `None` if the abort found the transaction committed.
     let is_committed = interpret_abort(client, *id, result)?.is_none();
     if is_committed {
         return Ok(RecoveryPass::Retry);

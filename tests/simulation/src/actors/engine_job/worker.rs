@@ -10,7 +10,7 @@
 //!
 //! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
 //! previous owner. A *participant* must acknowledge a transaction's outcome before the coordinator finishes it.
-//! `Course` is the next step of a commit.
+//! `CommitStep` is the next step of a commit.
 //!
 //! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
 //! faults stop. A *probe* counts how often a rare path is taken.
@@ -285,7 +285,7 @@ impl Worker {
     /// later checkpoint would otherwise skip the records of the failed transaction.
     async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &SourcePositions) -> Result<(), Failure> {
         let barrier = Barrier::checkpoint(CheckpointId::new(checkpoint));
-        // `may_draw` rejects a barrier that is out of order. `drawn`, below, records that the barrier is processed.
+        // `check_barrier` rejects a barrier that is out of order. `record_barrier`, below, records that the barrier is processed.
         self.state.borrow().barriers.check_barrier(barrier)?;
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {
@@ -528,7 +528,7 @@ impl Worker {
                 match interpret_keep_alive(&self.client, id, result) {
                     Ok(KeepAliveResult::Renewed) => break,
                     // The result is unknown. Waiting for another interval could let the transaction time out.
-                    Ok(KeptAlive::Retry) => {}
+                    Ok(KeepAliveResult::Retry) => {}
                     // The main task has prepared or closed the transaction meanwhile, so the rejection is irrelevant.
                     Err(_) if self.state.borrow().open_txn != Some(id) => break,
                     Err(error) => {

@@ -8,7 +8,7 @@ use crate::Error;
 
 /// The result of comparing the orders with the delivered messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct Comparison {
     /// Orders in the database.
     pub orders: i64,
     /// Messages delivered.
@@ -16,15 +16,15 @@ pub struct Found {
     /// Orders without a message.
     pub lost: i64,
     /// Duplicate deliveries.
-    pub doubled: i64,
+    pub duplicated: i64,
     /// Messages without an order, or with a different amount than their order.
     pub phantom: i64,
 }
 
-impl Found {
+impl Comparison {
     /// Returns whether the orders and the messages match one to one.
     pub const fn is_exact(&self) -> bool {
-        self.lost == 0 && self.doubled == 0 && self.phantom == 0 && self.orders == self.deliveries
+        self.lost == 0 && self.duplicated == 0 && self.phantom == 0 && self.orders == self.deliveries
     }
 
     /// Adds the counts of two comparisons.
@@ -34,20 +34,20 @@ impl Found {
             orders: self.orders + other.orders,
             deliveries: self.deliveries + other.deliveries,
             lost: self.lost + other.lost,
-            doubled: self.doubled + other.doubled,
+            duplicated: self.duplicated + other.duplicated,
             phantom: self.phantom + other.phantom,
         }
     }
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { orders, deliveries, lost, doubled, phantom } = self;
+        let Self { orders, deliveries, lost, duplicated, phantom } = self;
         let lines = [
             ("orders", orders),
             ("messages", deliveries),
             ("lost", lost),
-            ("duplicated", doubled),
+            ("duplicated", duplicated),
             ("phantom", phantom),
         ];
         lines.into_iter().try_for_each(|(name, count)| writeln!(f, "{name:<26}{count:>14}"))
@@ -58,7 +58,7 @@ impl fmt::Display for Found {
 ///
 /// # Errors
 /// A database error.
-pub async fn compare(client: &Client) -> Result<Found, Error> {
+pub async fn compare(client: &Client) -> Result<Comparison, Error> {
     let query = "WITH came AS (SELECT number, cents, count(*) AS times FROM delivery GROUP BY number, cents)
         SELECT (SELECT count(*) FROM purchase), (SELECT count(*) FROM delivery),
             (SELECT count(*) FROM purchase p WHERE NOT EXISTS (SELECT FROM came WHERE came.number = p.number)),
@@ -66,11 +66,11 @@ pub async fn compare(client: &Client) -> Result<Found, Error> {
             (SELECT count(*) FROM came WHERE NOT EXISTS
                 (SELECT FROM purchase p WHERE p.number = came.number AND p.cents = came.cents))";
     let row = client.query_one(query, &[]).await?;
-    Ok(Found {
+    Ok(Comparison {
         orders: row.try_get(0)?,
         deliveries: row.try_get(1)?,
         lost: row.try_get(2)?,
-        doubled: row.try_get(3)?,
+        duplicated: row.try_get(3)?,
         phantom: row.try_get(4)?,
     })
 }
