@@ -102,12 +102,12 @@ pub enum MigrateError {
 }
 
 fn remedy(error: &StoreError) -> &'static str {
-    if error.is_of_the_disk() { "fix the cause and retry" } else { "repair the directory or migrate an undamaged copy" }
+    if error.is_io_error() { "fix the cause and retry" } else { "repair the directory or migrate an undamaged copy" }
 }
 
 impl MigrateError {
     /// Returns whether a file operation failed, for example on a full disk.
     pub fn is_io(&self) -> bool {
-        matches!(self, Self::Store(error) if error.is_of_the_disk())
+        matches!(self, Self::Store(error) if error.is_io_error())
     }
 }
