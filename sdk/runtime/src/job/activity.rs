@@ -25,7 +25,7 @@ impl Activity {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The job has handled a read, and no server is known to be down.
+    /// The job has handled a read or a step of a search, and no server is known to be down.
     pub(super) fn moved(&self, is_source_idle: bool, has_uncommitted_input: bool) {
         let mut times = self.times();
         times.moved_at = Some(Instant::now());

@@ -258,7 +258,7 @@ impl Reporter {
         self.end_outage();
     }
 
-    /// Notes that a read was handled. A source that waits out its own outage only looks idle.
+    /// Notes that a read, or a step of a search, was handled. A source that waits out its own outage only looks idle.
     pub(super) fn note_read(&self, is_source_idle: bool, has_uncommitted_input: bool) {
         if self.outage.is_some() || self.gauges.is_source_unreachable() {
             self.activity.interrupted();

@@ -56,9 +56,10 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// Makes an owner offer the job to a [standby](Self::standby) if it has made no progress for this time, plus its source's poll
     /// interval. That helps if only one host has lost its source, or if a step hangs. Default: the owner keeps the job.
     ///
-    /// Choose a time well above that of the slowest start, step and commit. An idle job makes progress. The job counts as
-    /// [parked](crate::job::JobState::Parked) until a copy makes progress. If no other copy takes it, the owner tries again soon after
-    /// the [timeout](Self::standby_timeout). A `channel` and a `KafkaGroup` ignore this call.
+    /// Choose a time well above that of the slowest start, step and commit. An idle job makes progress, and so does one
+    /// that searches a checkpoint for rejected records. After the offer, the job counts as
+    /// [parked](crate::job::JobState::Parked) until a copy commits or is idle. If no other copy takes it, the owner
+    /// tries again soon after the [timeout](Self::standby_timeout). A `channel` and a `KafkaGroup` ignore this call.
     pub const fn hand_over_after(mut self, limit: Duration) -> Self {
         self.job.settings.hand_over_after = Some(limit);
         self

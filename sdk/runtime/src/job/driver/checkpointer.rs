@@ -115,6 +115,10 @@ impl Checkpoints for Checkpointer<'_> {
         Ok(())
     }
 
+    fn note_progress(&self) {
+        self.reporter.note_read(false, true);
+    }
+
     async fn wait_out(&mut self, error: JobError) -> Result<(), JobError> {
         if self.reopener.is_some() {
             self.note_blockage(&error).await;

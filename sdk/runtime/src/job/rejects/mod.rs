@@ -73,6 +73,9 @@ pub(super) trait Checkpoints: Send {
     /// Commits what is staged. The transform's state must be that at the commit's position.
     fn commit(&mut self, commit: Commit) -> impl Future<Output = Result<(), JobError>> + Send;
 
+    /// Notes that the search advances, so that a long one does not look like a job that hangs.
+    fn note_progress(&self);
+
     /// Reopens the sink if the error is an outage, and the source cannot repeat its input. Otherwise returns the error.
     fn wait_out(&mut self, error: JobError) -> impl Future<Output = Result<(), JobError>> + Send;
 

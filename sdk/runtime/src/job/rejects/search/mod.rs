@@ -498,6 +498,7 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     fn report_progress(&mut self) {
+        self.checkpoints.note_progress();
         if self.reported_at.elapsed() >= PROGRESS_PERIOD {
             self.reported_at = Instant::now();
             let (checked, records) = (self.reached.max(self.piece.passing), self.groups.len());
