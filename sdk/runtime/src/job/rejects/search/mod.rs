@@ -5,6 +5,9 @@
 //! located here, by passes over shorter ranges that are then aborted. Each of those stages all uncommitted inputs before
 //! it, so the search commits them when that becomes costly. Its work is therefore proportional to the input.
 //!
+//! Those passes omit the inputs that the sink has already declined, because each rejection costs several calls. The
+//! pass that is committed sends them again.
+//!
 //! Either way, an input is rejected only if all inputs before it were staged and it then failed. Indexes from the sink
 //! only choose what to try next.
 //!
@@ -85,6 +88,8 @@ struct Piece {
     passing: usize,
     /// Inputs that bisection has found.
     bisected: BTreeMap<usize, RuntimeError>,
+    /// The inputs that the last successful probe has rejected. Later probes omit those before `passing`.
+    declined: BTreeMap<usize, RuntimeError>,
     /// Whether passes stage the dead letters of `bisected`. They do not until the search is over, because a sink that
     /// consumes its records would need the handler to run again for every probe.
     is_final: bool,
@@ -97,8 +102,29 @@ struct Piece {
 
 impl Piece {
     fn new(inputs: Range<usize>, position: Position) -> Self {
-        let (passing, bisected) = (inputs.start, BTreeMap::new());
-        Self { inputs, position, passing, bisected, is_final: false, inconclusive: 0, sent: None, stop: None }
+        Self {
+            passing: inputs.start,
+            inputs,
+            position,
+            bisected: BTreeMap::new(),
+            declined: BTreeMap::new(),
+            is_final: false,
+            inconclusive: 0,
+            sent: None,
+            stop: None,
+        }
+    }
+
+    /// Whether another pass follows a successful one that ends at this input.
+    fn is_provisional(&self, end: usize) -> bool {
+        !self.is_final && (end < self.inputs.end || !self.bisected.is_empty())
+    }
+
+    /// The rejections that a provisional pass need not find again. A missing reference may come with later inputs.
+    fn known_rejections(&self) -> BTreeMap<usize, RuntimeError> {
+        let declined = self.declined.range(..self.passing.min(self.inputs.end));
+        let lasting = declined.filter(|(_, error)| error.staging_scope() == Some(ErrorScope::Record));
+        lasting.chain(&self.bisected).map(|(input, error)| (*input, error.clone())).collect()
     }
 }
 
@@ -262,8 +288,15 @@ impl<'a, C: Checkpoints> Search<'a, C> {
     }
 
     async fn probe(&mut self, inputs: Range<usize>) -> Result<Option<Failure>, Interrupt> {
-        match self.pass(inputs).await {
+        // Without a dead-letter sink, later inputs may depend on what the handler has put in a rejected one's place.
+        let may_omit = self.piece.is_provisional(inputs.end) && self.rejects.inputs.has_letters();
+        let rejected = if may_omit { self.piece.known_rejections() } else { self.piece.bisected.clone() };
+        match self.pass_with_rejected(inputs, rejected).await {
             Err(Interrupt::Failed(failure)) => Ok(Some(failure)),
+            Ok(()) if may_omit => {
+                self.piece.declined.clone_from(&self.rejected);
+                Ok(None)
+            }
             passed => passed.map(|()| None),
         }
     }

@@ -1,6 +1,9 @@
 //! One attempt to stage a range of inputs in a new transaction.
 
-use std::{collections::VecDeque, ops::Range};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+};
 
 use tokio::time::Instant;
 
@@ -38,8 +41,17 @@ enum Tried {
 impl<C: Checkpoints> Search<'_, C> {
     /// Aborts the previous pass, then stages and flushes these inputs.
     pub(super) async fn pass(&mut self, inputs: Range<usize>) -> Result<(), Interrupt> {
+        self.pass_with_rejected(inputs, self.piece.bisected.clone()).await
+    }
+
+    /// A pass that does not send the inputs in `rejected`.
+    pub(super) async fn pass_with_rejected(
+        &mut self,
+        inputs: Range<usize>,
+        rejected: BTreeMap<usize, RuntimeError>,
+    ) -> Result<(), Interrupt> {
         self.checkpoints.sink().discard().await.map_err(JobError::from)?;
-        (self.rejected, self.reached, self.written) = (self.piece.bisected.clone(), inputs.start, Totals::default());
+        (self.rejected, self.reached, self.written) = (rejected, inputs.start, Totals::default());
         self.rewind_state().await?;
         let queue: Vec<_> = inputs.filter(|input| self.piece.is_final || !self.rejected.contains_key(input)).collect();
         // In an ordered sink, a postponed update would overwrite a later one.
