@@ -24,6 +24,9 @@ const MIN_REHEARSED_INPUTS: u64 = 10_000;
 /// it, if it has also taken as many checkpoints as the job could have needed.
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 const CHECKPOINTS_OF_TRICKLE: u64 = 2;
+/// After the passed inputs, this many are read singly, because a larger read can include the source's next
+/// transactions. The rest of a longer transaction, such as a snapshot, is read at full speed.
+const MAX_SINGLE_READS: u64 = 10_000;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::job) struct Permissions {
@@ -113,12 +116,18 @@ impl Allowance {
         self.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.ignores_boundaries)
     }
 
-    /// The size of the read that starts at this input. Reading singly lets the run end directly after a passed input.
+    /// The size of the read that starts at this input. Reading singly lets the run end at the first boundary after a
+    /// passed input.
     pub(in crate::job) fn max_read(&self, ordinal: u64) -> usize {
         let Permissions { inputs, failures_from, .. } = &self.permissions;
-        let listed = inputs.iter().map(|input| input.ordinal).min().filter(|_| !self.has_passed());
+        let listed = inputs.iter().map(|input| input.ordinal).min().filter(|_| !self.is_far_after_passed(ordinal));
         let first = listed.into_iter().chain(*failures_from).min().unwrap_or(u64::MAX);
         usize::try_from(first.saturating_sub(ordinal)).unwrap_or(usize::MAX).max(1)
+    }
+
+    fn is_far_after_passed(&self, ordinal: u64) -> bool {
+        let last = self.progress().passed.range(..TIMER).next_back().map(|(last, _)| *last);
+        self.has_passed() && last.is_none_or(|last| ordinal.saturating_sub(last) > MAX_SINGLE_READS)
     }
 
     pub(super) fn may_fail(&self, ordinal: u64) -> bool {
