@@ -3,7 +3,7 @@
 use ratified_protocol::{ClientName, LastCommitted, Outcome, Payload, Txn, TxnId, TxnState, deciding_sink};
 use serde_json::error::Category;
 
-use super::rules::{HeadCommit, HeadValue, Heads};
+use super::rules::{HeadCommit, HeadValue, Heads, has_earlier_claim};
 use crate::{
     backoff::RetryLimit,
     commit::{
@@ -167,20 +167,41 @@ impl<'a> HeadLog<'a> {
     /// Writes a head with the ledger's next checkpoint, and removes the earlier ones once it is decided. It is decided
     /// unless the listing that follows has a later epoch.
     pub(super) async fn write_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(), RuntimeError> {
+        let (head, lists) = self.put_head(token, commit).await?;
+        self.decide_head(head, &lists).await
+    }
+
+    /// Like `write_head`, for a takeover. Removes the head and returns `false` if an earlier owner has its claim again.
+    pub(super) async fn try_first_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<bool, RuntimeError> {
+        let claim = self.claim;
+        let (head, lists) = self.put_head(token, commit).await?;
+        if claim.is_superseded(&lists) || !has_earlier_claim(claim.id, lists.iter().flat_map(Records::claims)) {
+            return self.decide_head(head, &lists).await.map(|()| true);
+        }
+        claim.records.delete(Key::Head(head)).await?;
+        if heads_in(&lists).decide(head) { Ok(false) } else { Err(restored(claim.client())) }
+    }
+
+    /// Also returns the listing that followed the write.
+    async fn put_head(&self, token: u64, commit: Option<HeadCommit>) -> Result<(Head, Vec<Records>), RuntimeError> {
         let Self { session, claim } = self;
         let head = Head { epoch: claim.epoch.as_u64(), number: claim.ledger().next_checkpoint, token };
         let owner = session.owner.to_string();
         let value = HeadValue { version: Version, owner, targets: session.targets.clone(), commit };
         claim.records.put(Key::Head(head), &serde_json::to_vec(&value).unwrap_or_default()).await?;
-        let lists = claim.records.list().await?;
-        if !heads_in(&lists).decide(head) {
-            if claim.is_superseded(&lists) {
-                return Err(rivals::fenced(session, claim, &lists).await);
+        Ok((head, claim.records.list().await?))
+    }
+
+    async fn decide_head(&self, head: Head, lists: &[Records]) -> Result<(), RuntimeError> {
+        let Self { session, claim } = self;
+        if !heads_in(lists).decide(head) {
+            if claim.is_superseded(lists) {
+                return Err(rivals::fenced(session, claim, lists).await);
             }
             return Err(restored(claim.client()));
         }
         let is_earlier = |key| matches!(key, Key::Head(other) if other < head);
-        if let Err(error) = claim.delete(&lists, is_earlier).await {
+        if let Err(error) = claim.delete(lists, is_earlier).await {
             tracing::debug!(client = %claim.client(), %error, "cannot remove old head records; the next one does");
         }
         Ok(())

@@ -21,8 +21,11 @@
 //! 5. It writes that commit in a head of its own epoch.
 //! 6. It publishes the last commit, and aborts the other transactions of step 3.
 //!
-//! A running job repeats this after a temporary failure, but only while no other process has a later epoch. A command requires
-//! the epoch and the last commit of its preview.
+//! A failover can undo step 2. The earlier owner can then make direct commits, which the head of step 5 would hide. If
+//! the listing after that head has an earlier claim, the process removes the head, and returns to step 2 once.
+//!
+//! A running job repeats the takeover after a temporary failure, but only while no other process has a later epoch.
+//! A command requires the epoch and the last commit of its preview.
 //!
 //! # Commits
 //!
@@ -42,7 +45,7 @@ use ratified_protocol::{CheckpointId, EndReason, Epoch, LastCommitted, Payload, 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::connector::{Head, author::Version};
+use crate::connector::{Claim, Head, author::Version};
 
 /// Takes the place of the coordinator's store id in claims and commit records.
 pub(crate) const NO_STORE: Uuid = Uuid::max();
@@ -152,6 +155,11 @@ impl HeadCommit {
         last.payload = Some(self.payload);
         last
     }
+}
+
+/// Whether an earlier owner may still be able to make a direct commit, which needs only its claim.
+pub(crate) fn has_earlier_claim(own: Claim, listed: impl IntoIterator<Item = Claim>) -> bool {
+    listed.into_iter().any(|other| own.outranks(other))
 }
 
 /// Whether two lists of targets belong to different jobs. One job may gain or lose some.

@@ -90,13 +90,14 @@ impl<'a> Takeover<'a> {
 
         let claim = self.context.new_claim(&client, epoch);
         session.set_claim(claim.clone());
-        session.retry_claims(limit, || self.claim_epoch(&claim)).await?;
-        let is_owner = async {
-            let lists = session.retry_claims(limit, || claim.records.list()).await?;
-            self.check_not_superseded(&claim, &lists).await.map(|()| true)
+        let mut may_repeat = true;
+        let (found, staged) = loop {
+            self.fence_earlier_owners(&claim).await?;
+            match session.retry_claims(limit, || self.adopt_last_commit(&claim, may_repeat)).await? {
+                Some(adopted) => break adopted,
+                None => may_repeat = false,
+            }
         };
-        fence_sink(self.context, &client, epoch, boxed(is_owner)).await?;
-        let (found, staged) = session.retry_claims(limit, || self.adopt_last_commit(&claim)).await?;
 
         let last = found.last_txn();
         match condition {
@@ -209,6 +210,16 @@ impl<'a> Takeover<'a> {
         Err(RuntimeError::Contended { client })
     }
 
+    async fn fence_earlier_owners(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
+        let Self { session, limit, .. } = *self;
+        session.retry_claims(limit, || self.claim_epoch(claim)).await?;
+        let is_owner = async {
+            let lists = session.retry_claims(limit, || claim.records.list()).await?;
+            self.check_not_superseded(claim, &lists).await.map(|()| true)
+        };
+        fence_sink(self.context, claim.client(), claim.epoch, boxed(is_owner)).await
+    }
+
     /// A later owner requests its epoch first, so it either shows in this listing or removes this claim.
     async fn claim_epoch(&self, claim: &WriterClaim) -> Result<(), RuntimeError> {
         let lists = claim.evict_others(self.session).await?;
@@ -221,7 +232,13 @@ impl<'a> Takeover<'a> {
 
     /// Also returns the staged transactions. They were listed before the new head was decided, so no later owner has
     /// staged them, and only the last commit among them can ever be published.
-    async fn adopt_last_commit(&self, claim: &WriterClaim) -> Result<(Recorded, Vec<TxnId>), RuntimeError> {
+    ///
+    /// With `may_repeat`, returns `None` if an earlier owner must be fenced again.
+    async fn adopt_last_commit(
+        &self,
+        claim: &WriterClaim,
+        may_repeat: bool,
+    ) -> Result<Option<(Recorded, Vec<TxnId>)>, RuntimeError> {
         let staged = claim.records.staged(self.session).await?;
         let mut found = match HeadLog::new(self.session, claim).read(Outcomes::Settle(self.limit)).await {
             // The operator has confirmed a repair from what the destination has now.
@@ -234,9 +251,12 @@ impl<'a> Takeover<'a> {
             found.last = Some(imported.last.clone());
         }
         claim.ledger().next_checkpoint = Progress::resumed(found.last.as_ref())?.checkpoint().as_u64();
-        HeadLog::new(self.session, claim)
-            .write_head(self.heads.token, found.last.as_ref().and_then(HeadCommit::of))
-            .await?;
-        Ok((found, staged))
+        let log = HeadLog::new(self.session, claim);
+        let commit = found.last.as_ref().and_then(HeadCommit::of);
+        if may_repeat {
+            return Ok(log.try_first_head(self.heads.token, commit).await?.then_some((found, staged)));
+        }
+        log.write_head(self.heads.token, commit).await?;
+        Ok(Some((found, staged)))
     }
 }
