@@ -166,7 +166,9 @@ async fn owner_of_epoch(claim: &WriterClaim, lists: &[Records], epoch: Epoch) ->
 /// The error of a newcomer that has found another writer's data.
 pub(crate) async fn ahead(session: &Session, claim: &WriterClaim, place: String, foreign: Foreign) -> RuntimeError {
     let lists = claim.records.list().await.unwrap_or_default();
-    let place = match other_writer(claim, &lists).await {
+    // With head records, the process already has a claim of its own, which a reader would take for the other writer's.
+    let own = session.claim().filter(|own| own.client() == claim.client());
+    let place = match other_writer(own.as_deref().unwrap_or(claim), &lists).await {
         Some(other) => format!("{place}, written by {}", Escaped(&other)),
         None => place,
     };
