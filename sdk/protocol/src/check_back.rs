@@ -1,7 +1,8 @@
 //! Check-back (Pulsar's PIP-31): the settings and results that requests and responses share.
 //!
-//! If a transaction stays PREPARED, its owner may have died. The coordinator then offers a check to a named group, and
-//! any member of that group can report the outcome.
+//! If a transaction stays PREPARED, the process that prepared it may have died. The coordinator then requests the
+//! outcome from a named group of processes, which can look it up, for example in their own database. One such request
+//! is a *check*. Any member of the group can respond with a `Verdict`.
 
 use serde::{Deserialize, Deserializer, Serialize};
 

@@ -22,6 +22,8 @@ impl fmt::Display for Escaped<'_> {
 
 /// Returns whether `c` is a control, invisible or bidirectional formatting character.
 pub fn needs_escaping(c: char) -> bool {
+    // The other code points are zero-width characters, bidirectional controls, the line and paragraph separators, the
+    // byte order mark, annotation marks and Unicode tag characters.
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{feff}')
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
@@ -33,6 +35,8 @@ mod tests {
 
     #[test]
     fn only_control_and_invisible_characters_are_escaped() {
+        // After the harmless start come a forged log line, the terminal code that clears the screen, a right-to-left
+        // override and an invisible tag character.
         let text = "host:7 \"ä\"\n2026-01-01 ERROR\u{1b}[2J\u{202e}\u{e0041}";
         assert_eq!(Escaped(text).to_string(), "host:7 \"ä\"\\n2026-01-01 ERROR\\u{1b}[2J\\u{202e}\\u{e0041}");
     }

@@ -1,7 +1,7 @@
 //! The HTTP headers with which the coordinators of a cluster forward a request to the owner of its partition.
 //!
-//! Each client belongs to one partition, and one coordinator at a time owns that partition. `GET /v1/cluster` lists the
-//! owners.
+//! Each client (a named writer, like Kafka's transactional id) belongs to one partition, and one coordinator at a time
+//! owns that partition. `GET /v1/cluster` lists the owners.
 //!
 //! 1. A coordinator that is not the owner forwards the request, with `Ratified-Hops`, `Ratified-Partition` and
 //!    `Ratified-Caller`. A request is forwarded at most once.
@@ -9,7 +9,8 @@
 //! 3. If no owner is found, the caller gets 503 `COORDINATOR_LOADING`, and the request was not applied. After 503
 //!    `STORAGE_UNAVAILABLE`, it may have been applied.
 //!
-//! An operator action can be forwarded to several partitions. The audit log lists their records of it as one entry.
+//! An operator action, such as retiring a participant, can be forwarded to several partitions. Each partition records
+//! the action, and the audit log shows these records as one entry.
 
 /// Response header: the URL of the coordinator that owns the client's partition. Later requests may go there directly.
 pub const OWNER_HEADER: &str = "ratified-owner";

@@ -382,7 +382,8 @@ impl Incarnation {
     }
 
     /// Makes the `open` fail with [`Code::Fenced`](crate::Code::Fenced) unless the client has this epoch. Epoch 0
-    /// stands for an unknown or forgotten client. Retries of an `open` that took effect still succeed.
+    /// stands for a client that is unknown, or that an operator has deleted with `forget`. Retries of an `open` that
+    /// took effect still succeed.
     #[must_use]
     pub const fn if_epoch(mut self, epoch: Option<Epoch>) -> Self {
         self.required_epoch = epoch;
@@ -427,11 +428,14 @@ mod tests {
         let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
         assert_eq!(id.parse::<TxnId>().map(|i| i.to_string()), Ok(id.to_owned()));
         for invalid in [
+            // Other spellings of the valid id.
             "0190F2C4-7A61-7C3E-9D0A-0D0F6B1C2E3F",
             "0190f2c47a617c3e9d0a0d0f6b1c2e3f",
             "{0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f}",
             "urn:uuid:0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f",
+            // Version 4, as the first digit of the third group shows.
             "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f",
+            // Not the RFC 4122 variant, in which the fourth group starts with 8, 9, a or b.
             "0190f2c4-7a61-7c3e-1d0a-0d0f6b1c2e3f",
             "",
         ] {

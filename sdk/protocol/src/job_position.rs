@@ -1,20 +1,27 @@
-//! Reads the payload that a job commits, to show its source position (such as Kafka offsets) to operators.
+//! Extracts a job's source position (such as Kafka offsets) from the payload of its commit, as text for operators.
 //!
-//! The coordinator otherwise treats payloads as opaque, and none of its rules depends on the result. The runtime
-//! defines these formats in `commit/payload.rs` and `connector/position/`. Any other payload has no position.
+//! A job stores a binary *payload* with each commit, from which it recovers after a crash. The coordinator otherwise
+//! treats payloads as opaque, and none of its rules depends on the result. The runtime defines the format in
+//! `commit/payload.rs` and `connector/position/`. A payload in any other format has no position.
+//!
+//! A payload starts with these fields, in order. Each of the last three begins with its length as a little-endian u32.
 //!
 //! ```text
-//! payload   version u8, kind u8, slot u32, [name of the deciding sink], [handle], position
-//! position  version u8, then JSON (1), a value (2), or a description and a nested position (3 and 4)
-//! value     tag u8, then the data of that tag
+//! version   u8
+//! kind      u8: which of the handle and the position are present
+//! slot      u32: the index of the worker that began the transaction (skipped here)
+//! sink      only in version 2, a direct commit: the name of the sink whose own commit decides the transaction
+//! handle    optional: identifies the sink's staged data (skipped here)
+//! position  see below
 //! ```
 //!
-//! The name, the handle, the position and the description each start with their length as a little-endian u32. The
-//! handle identifies the sink's staged data, and is skipped here.
+//! The first byte of a position is its own version, which determines the rest:
 //!
-//! The *slot*, the index of the worker that began the transaction, is skipped too. The name is present only for a
-//! *direct commit*, in which a sink's own commit decides the transaction. A position's *description* is text that the
-//! source has already formatted for operators.
+//! ```text
+//! 1         JSON text
+//! 2         a binary value: a tag byte (see `tag`), then the data of that tag
+//! 3 and 4   a description that the source has formatted for operators, then a nested position; each has a u32 length
+//! ```
 
 use std::fmt::Write as _;
 
@@ -227,20 +234,27 @@ mod tests {
     /// Builds a version 1 payload with the handle `7` and this position.
     fn payload(position: &[u8]) -> Vec<u8> {
         let length = u32::try_from(position.len()).unwrap().to_le_bytes();
+        // Version 1, kind 2 (handle and position), slot 0 in four bytes, the handle's length 1 in four bytes, and `7`.
         [b"\x01\x02\0\0\0\0\x01\0\0\x007", &length[..], position].concat()
     }
 
     #[test]
     fn every_position_version_is_rendered_and_other_payloads_are_not() {
         let positions: [(&[u8], _); 4] = [
+            // Version 1, then JSON.
             (b"\x01[7]", "[7]"),
+            // Version 2, then MAP, TEXT of 2 bytes `at`, SEQUENCE, UNSIGNED with the varint 300 (ac 02), SOME, SIGNED
+            // with the zigzag code of -2 (03), END, END.
             (b"\x02\x0f\x0a\x02at\x0e\x03\xac\x02\x0d\x04\x03\x10\x10", "{at: [300, -2]}"),
+            // Version 3, a description of 6 bytes, and a nested position of 3 bytes: version 2, UNSIGNED, 7.
             (b"\x03\x06\0\0\0line 7\x03\0\0\0\x02\x03\x07", "line 7"),
+            // Version 4, an empty description, and the same nested position.
             (b"\x04\0\0\0\0\x03\0\0\0\x02\x03\x07", "7"),
         ];
         for (position, text) in positions {
             let payload = payload(position);
             assert_eq!(describe_position(&payload).as_deref(), Some(text));
+            // Every truncated form of the payload is rejected.
             assert!((0..payload.len()).all(|length| describe_position(&payload[..length]).is_none()));
         }
         assert_eq!(describe_position(&payload(b"\x05new")), None);
@@ -248,6 +262,7 @@ mod tests {
 
     #[test]
     fn deep_nesting_is_truncated() {
+        // A binary position (version 2) that opens 60,000 nested sequences (tag 14).
         let nested = [vec![2], vec![14; 60_000]].concat();
         assert_eq!(describe_position(&payload(&nested)), Some("[".repeat(256) + "..."));
     }

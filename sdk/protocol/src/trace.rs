@@ -123,6 +123,8 @@ mod tests {
     #[test]
     fn extra_fields_and_flags_of_later_versions_are_ignored() {
         let parse = |text: &str| text.parse::<TraceParent>().map(|parent| parent.to_string());
+        // The fields are version, trace id, span id and flags. `cc` is a future version, and `fe` sets every flag
+        // except `SAMPLED`.
         let known = format!("00-{TRACE}-00f067aa0ba902b7-00");
         assert_eq!(parse(&format!("cc-{TRACE}-00f067aa0ba902b7-fe-what-comes")), Ok(known.clone()));
         assert_eq!(parse(&format!("cc-{TRACE}-00f067aa0ba902b7-fe")), Ok(known));

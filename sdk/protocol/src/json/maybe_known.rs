@@ -19,7 +19,7 @@ pub trait WireEnum: Copy + PartialEq + 'static {
 
 /// An enum value in a response, which may come from a newer coordinator. Requests accept only known values.
 ///
-/// Handle an unknown value according to the class of the HTTP status.
+/// If a value is unknown, rely on the response's HTTP status instead: 2xx, 4xx or 5xx.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MaybeKnown<T> {
     /// A value that this release recognizes.

@@ -1,11 +1,13 @@
 //! Batch requests, which run many operations in one durable write.
 //!
-//! A [`BatchRequest`] is for one client (`POST /v1/clients/{name}/batch`). A [`ManyRequest`] names a client in each
-//! operation (`POST /v1/batch`). An operation is one flat JSON object: `op`, `txnId`, and the fields of the equivalent
-//! single request.
+//! An *operation*, also called an *item*, is one flat JSON object: `op`, `txnId`, and the fields of the equivalent
+//! single request. Each belongs to a *client*: a named writer, like Kafka's transactional id. There are two kinds of
+//! batch:
 //!
-//! So *many* in a type's name means many clients. A *client* is a named writer, like Kafka's transactional id. *Item*
-//! and *operation* mean the same: one entry of a batch. `Problem` is the protocol's error response.
+//! * A [`BatchRequest`] is for one client (`POST /v1/clients/{name}/batch`).
+//! * A [`ManyRequest`] is for many clients, and names one in each operation (`POST /v1/batch`).
+//!
+//! A parse error is a `Problem`, the protocol's error response.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
@@ -303,6 +305,7 @@ mod tests {
             r#""op":"commit""#,
             r#""op":"abort","epoch":3"#,
             r#""op":"ack","participant":"p","outcome":"ABORTED""#,
+            // `get`, with spaces and a JSON escape for the letter `e`.
             r#" "op" : "g\u0065t" "#,
         ];
         let with_ids = |op: &&str| format!(r#"{{"clientName":"job.7","txnId":"{ID}",{op}}}"#);

@@ -4,8 +4,9 @@
 //! body again through `serde_json::Value`, which reports the exact error but costs several times as much. The two
 //! parsers must return the same operations for any body that this one accepts.
 //!
-//! A `ManyItem` is one operation of such a batch, with its client's name. *Member* is JSON's term for a field of an
-//! object. Building an operation takes its own fields out of `Members`, so any field that is left over is not allowed.
+//! Each operation is first deserialized into `Members`, which has the fields (in JSON terms, members) of every kind of
+//! operation. `into_item` then takes out the fields that belong to this kind, and builds a `ManyItem`: the operation
+//! with its client's name. A field that is left over makes the operation invalid.
 
 use std::fmt;
 

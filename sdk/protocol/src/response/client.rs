@@ -1,11 +1,7 @@
 //! Responses about a client: the result of `open`, its last commit, and its entry in a listing.
 //!
-//! A client is a named writer, like Kafka's transactional id. The process that opened it last is its *owner*, and
-//! holds its current epoch.
-//!
-//! The coordinator retains the outcomes of finished transactions for a while, and then *evicts* them. Its *store* is
-//! its database. After a restore from a backup, a client is frozen until an operator *accepts* that later commits may
-//! be lost. An operator can also *forget* a client, which deletes its outcomes.
+//! A client is a named writer, like Kafka's transactional id. The process that opened it last is its *owner*, and holds
+//! its current epoch.
 
 use std::collections::BTreeMap;
 
@@ -65,10 +61,12 @@ pub struct OpenAnswer {
     pub last_committed: Option<LastCommitted>,
     /// The greatest id ever begun. New ids must be greater.
     pub newest_txn_id: Option<TxnId>,
-    /// The greatest id whose outcome has been evicted. New ids must be greater.
+    /// The greatest id whose outcome has been evicted: the coordinator retains outcomes only for a while. New ids must
+    /// be greater.
     pub evicted_through: Option<TxnId>,
-    /// The stores that this store was restored from, once an operator has accepted the restore for this client. A
-    /// caller that last used one of them may continue with this store.
+    /// If the coordinator's store (its database) was restored from a backup: the stores that it was restored from. They
+    /// are listed only once an operator has accepted, for this client, that later commits may be lost. A caller that
+    /// last used one of them may then continue with this store.
     #[serde(default)]
     pub accepted_from: Vec<StoreId>,
 }
@@ -100,7 +98,8 @@ pub struct ClientItem {
     pub epoch: Epoch,
     /// The owner of the current epoch.
     pub owner: Option<String>,
-    /// Whether the client was forgotten. Only a tombstone remains, which prevents the reuse of its ids and epochs.
+    /// Whether an operator has deleted the client's outcomes with `forget`. Only a tombstone remains, which prevents
+    /// the reuse of its ids and epochs.
     pub forgotten: bool,
     /// Whether the client was restored from a backup and is frozen until an operator accepts the restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

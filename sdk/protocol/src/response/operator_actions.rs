@@ -1,10 +1,8 @@
-//! Responses about operator actions: the preview of a dry run, and the entries of the audit log.
+//! Responses about operator actions, such as aborting a stuck transaction: the preview of a dry run, and the entries of
+//! the audit log.
 //!
-//! The *subject* of an action is the transaction, client, participant or store that it applies to.
-//!
-//! A *client* is a named writer, a *participant* is a party that must acknowledge outcomes, and the *store* is the
-//! coordinator's database. Three fields have short wire names: `act` is the kind of action, `by` is who performed it,
-//! and `means` explains its consequences.
+//! The *subject* of an action is the thing that it applies to. That is a transaction, a client (a named writer), a
+//! participant (a party that must acknowledge outcomes), or the store (the coordinator's database).
 
 use serde::{Deserialize, Serialize};
 

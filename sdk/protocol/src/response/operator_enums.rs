@@ -1,9 +1,7 @@
 //! The enums in responses for operators: in the audit log, in dry runs, and in the listing of stuck transactions.
 //!
-//! They refer to clients (named writers) and participants (resources that apply outcomes, such as sinks).
-//!
-//! The *store* is the coordinator's database. The *subject* of an operator action is the thing that it applies to. In a
-//! *check-back*, the coordinator requests the outcome of a PREPARED transaction from a group of processes.
+//! An operator action applies to one *subject*. That is a transaction, a client (a named writer), a participant (a
+//! resource that applies outcomes, such as a sink), or the store (the coordinator's database).
 
 use std::fmt;
 
@@ -101,7 +99,8 @@ wire_enums! {
         Job = "JOB",
         /// The transaction is PREPARED. Its job commits it when the checkpoint completes.
         JobCommit = "JOB_COMMIT",
-        /// The transaction is PREPARED. A member of its [check-back](crate::CheckBack) group must report the outcome.
+        /// The transaction is PREPARED, and names a [check-back](crate::CheckBack) group: processes that can look up
+        /// its outcome. One of them must report that outcome.
         Check = "CHECK",
         /// The transaction is decided. Its participants must acknowledge the outcome.
         Acks = "ACKS",

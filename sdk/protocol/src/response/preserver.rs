@@ -1,7 +1,8 @@
-//! Responses of the preserver, which retains the outcomes of finished transactions so that a retry can learn them.
+//! Responses from the *preserver*: the coordinator's table of finished transactions' outcomes, from which a retried
+//! commit or abort gets its result. It follows Pulsar's proposal PIP-255.
 //!
-//! The preserver is part of the coordinator, and follows Pulsar's proposal PIP-255. It keeps outcomes for each
-//! *client*, a named writer like Kafka's transactional id, and *evicts* old ones. Transaction ids increase over time.
+//! The table keeps outcomes for each *client*, a named writer like Kafka's transactional id, and evicts old ones.
+//! Transaction ids increase over time, so a greater id is a newer one.
 
 use serde::{Deserialize, Serialize};
 

@@ -66,7 +66,7 @@ codes! {
     Unauthenticated = "UNAUTHENTICATED", 401, false, false, "Authentication failed";
     /// The caller lacks a required permission.
     Forbidden = "FORBIDDEN", 403, false, false, "Permission denied";
-    /// The request is cross-origin, or `Host` is not one of this server's names.
+    /// The request is cross-origin, or `Host` is not one of this coordinator's names.
     CrossOrigin = "CROSS_ORIGIN", 403, false, false, "Cross-origin request rejected";
     /// No transaction with this id was begun in this store.
     TxnNotFound = "TXN_NOT_FOUND", 404, false, false, "Transaction not found";

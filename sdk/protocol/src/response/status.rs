@@ -1,8 +1,7 @@
 //! Responses about the coordinator itself: its status and statistics, its configuration, and its version.
 //!
 //! The statistics are a time series for charts. The coordinator takes a sample at a fixed interval, and each sample is
-//! a `Point`. A *client* is a named writer, and a *participant* is a party, such as a sink, that must acknowledge a
-//! transaction's outcome. In field names, *ending* means COMMITTING or ABORTING: decided, but not yet acknowledged.
+//! a `Point`.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +56,7 @@ impl ConfigAnswer {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Totals {
-    /// Clients, excluding forgotten ones.
+    /// Clients (named writers, like Kafka's transactional ids), excluding those in `tombstones`.
     pub clients: u64,
     /// Clients that an operator has deleted (*forgotten*). Each leaves a tombstone, which prevents the reuse of its ids
     /// and epochs.
@@ -66,7 +65,7 @@ pub struct Totals {
     pub transactions: BTreeMap<MaybeKnown<TxnState>, u64>,
     /// Retained outcomes of finished transactions.
     pub outcomes: BTreeMap<MaybeKnown<Outcome>, u64>,
-    /// Pending participant acknowledgements.
+    /// The acknowledgements of outcomes that participants, such as sinks, have yet to send.
     pub pending_acks: u64,
     /// Requests that wait for the coordinator's state machine.
     pub queued: u64,

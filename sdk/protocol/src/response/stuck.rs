@@ -18,7 +18,8 @@ pub struct WaitsFor {
     /// If `kind` is ACKS: the participants, such as sinks, that have not acknowledged the outcome.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub participants: Vec<ParticipantName>,
-    /// For a direct commit: the sink whose own commit decides the transaction. The job supplies this text.
+    /// Set if a sink's own commit decides the transaction, and the coordinator only records the outcome afterwards: the
+    /// name of that sink. The job supplies this text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deciding_sink: Option<String>,
 }

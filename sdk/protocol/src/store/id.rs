@@ -3,8 +3,8 @@
 //! The *store* is the coordinator's database. Its UUID is called the *cluster id*, even on a single node. In a cluster,
 //! the store is divided into partitions, each owned by one coordinator at a time.
 //!
-//! A *load* is one start of a coordinator on the store, or one new owner of a partition. The count only grows, so a
-//! client that sees it decrease knows that the store was rolled back.
+//! A *load* is one start of a coordinator on the store, or one new owner of a partition. The load count is like a Raft
+//! term: it only grows, so a client that sees it decrease knows that the store was rolled back.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -175,6 +175,7 @@ mod tests {
 
     #[test]
     fn malformed_or_non_canonical_ids_are_rejected() {
+        // `{c}` stands for a valid cluster id.
         let invalid_ids = [
             "12",
             ".12",

@@ -47,7 +47,8 @@ impl<T> AttemptOutcome<T> {
     }
 }
 
-/// Classifies a response by its status and body. The caller must still check the store of a `Final` outcome.
+/// Classifies a response by its status and body. For a `Final` outcome, the caller must still check the
+/// `Ratified-Store` header.
 pub(super) fn classify_response(
     request: &Request<'_, AnyResponse>,
     decode: DecodeResponse,
@@ -75,6 +76,7 @@ pub(super) fn classify_response(
         // The coordinator's error code always agrees with the HTTP status. For a code that this version does not know,
         // the status in the body is compared instead.
         Some(problem) if problem.code.known().map_or(problem.status, Code::status) == response.status => problem,
+        // The header shows that the coordinator sent this error, but its body was cut off.
         None if response.store.is_some() && is_truncated(response.body.bytes()) => {
             return invalid_response(response, "the body is truncated");
         }

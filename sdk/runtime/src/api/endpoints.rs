@@ -1,14 +1,13 @@
-//! Chooses the order in which a request tries the coordinator's URLs.
+//! Chooses the order in which a request tries the coordinator's URLs, which are called *endpoints*.
 //!
-//! In a cluster, each client name belongs to a partition, and one node owns each partition. Any node forwards a request
-//! to the owner, and reports the owner's URL in the `Ratified-Owner` header. A request therefore tries:
+//! Most requests concern one client: a named writer, like Kafka's `transactional.id`. In a cluster, each client belongs
+//! to a partition, and one node owns each partition. The SDK does not compute the partition, but learns it from the
+//! first response. Any node forwards a request to the owner, and reports the owner's URL in the `Ratified-Owner`
+//! header. A request therefore tries:
 //!
 //! 1. the owner of its client's partition, if an earlier response has identified it;
 //! 2. the configured URLs, starting after the one that failed last;
 //! 3. the configured URLs that are being avoided because they were recently unreachable.
-//!
-//! An *endpoint* is one such URL. A *client name* identifies a writer, like Kafka's `transactional.id`. The SDK does
-//! not compute its partition, but learns it from the first response.
 
 use std::{
     collections::BTreeMap,
@@ -291,10 +290,12 @@ impl Endpoints {
     /// It is also avoided for a while: other nodes may reach it, and report it as the owner, when this host cannot.
     pub(super) fn record_failure(&self, endpoint: &Endpoint, partition: Option<u16>, failure: EndpointFailure) {
         let mut routing = self.lock();
+        // If this was the first of the configured endpoints, later requests start with the next one.
         if self.configured_in_order(&routing).next().is_some_and(|first| first.base == endpoint.base) {
             let index = self.configured.iter().position(|other| other.base == endpoint.base).unwrap_or_default();
             routing.first_index = (index + 1) % self.configured.len().max(1);
         }
+        // Forget it as an owner: of all its partitions if it is unreachable, and otherwise only of this one.
         let is_unreachable = failure == EndpointFailure::Unreachable;
         routing.owners.retain(|owned_partition, owner| {
             let has_failed = owner.base == endpoint.base && (is_unreachable || partition == Some(*owned_partition));
@@ -404,6 +405,7 @@ mod tests {
             self.record_response(&responder, Some(client), &response);
         }
 
+        /// Records a failed attempt at the client's first candidate.
         fn first_fails(&self, client: &ClientName, failure: EndpointFailure) {
             let candidates = self.candidates(Some(client));
             self.record_failure(&candidates.endpoints[0], candidates.partition, failure);
@@ -412,6 +414,7 @@ mod tests {
 
     #[test]
     fn configured_urls_rotate_after_a_failure() {
+        // The third URL is a duplicate of the first.
         let all = endpoints("http://a:1, http://b:1,http://a:1/,http://c:1");
         assert_eq!(all.order(&job(1)), [A, B, C]);
         all.first_fails(&job(1), EndpointFailure::Unavailable);
@@ -422,6 +425,7 @@ mod tests {
         assert_eq!(all.order(&job(2)), [A, C, B], "the unreachable URL is tried last");
         all.first_fails(&job(1), EndpointFailure::Unreachable);
         all.first_fails(&job(1), EndpointFailure::Unreachable);
+        // All three are now avoided, so only the rotation determines their order.
         assert_eq!(all.order(&job(2)), [A, B, C]);
     }
 
@@ -439,10 +443,11 @@ mod tests {
         assert_eq!(all.order(&job(1)), [B, A], "an owner that was only unavailable is followed again");
     }
 
-    /// The other nodes may be unable to forward to it.
+    /// Requests must keep going to that node directly, because the other nodes may be unable to forward to it.
     #[test]
     fn responder_that_reports_no_owner_is_recorded_as_the_owner() {
         let all = endpoints("http://a:1,http://b:1");
+        // A responds for job 1, and then fails for job 2. The rotation moves on to B, but job 1 stays with its owner A.
         all.first_responds(&job(1), 3, "");
         all.first_fails(&job(2), EndpointFailure::Unavailable);
         assert_eq!((all.order(&job(1)), all.order(&job(2))), (vec![A.into(), B.into()], vec![B.into(), A.into()]));
@@ -471,6 +476,7 @@ mod tests {
         }
         all.first_fails(&job(3), EndpointFailure::Unreachable);
         assert_eq!(all.order(&job(4)), [A], "the unreachable owner has lost all its partitions");
+        // A reports C as the owner again. The report is ignored after 59 s, and followed after 61 s.
         tokio::time::advance(Duration::from_secs(59)).await;
         all.first_responds(&job(3), 3, C);
         assert_eq!(all.order(&job(3)), [A]);
@@ -479,6 +485,7 @@ mod tests {
         assert_eq!(all.order(&job(3)), [C, A]);
 
         all.first_fails(&job(3), EndpointFailure::Unreachable);
+        // After this second failure, C is still avoided at 61 s, and is followed again at 121 s.
         for (seconds, order) in [(61, vec![A]), (60, vec![C, A])] {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             all.first_responds(&job(3), 3, C);

@@ -89,8 +89,8 @@ use crate::{
 ///
 /// # Failover
 /// A 429 does not move a request to the next URL. A coordinator that responds to neither a request nor `/healthz`
-/// within three tenths of `request_timeout` (10 s) is avoided for at least 60 s. The client follows `Ratified-Owner`,
-/// but never from `https` to `http`.
+/// within three tenths of `request_timeout` (3 s by default) is avoided for at least 60 s. The client follows the
+/// `Ratified-Owner` header, which names the partition's owner, but never from `https` to `http`.
 #[derive(Clone)]
 pub struct CoordinatorApi {
     endpoints: Arc<Endpoints>,
@@ -210,8 +210,8 @@ impl CoordinatorApi {
         self.options.tracer.as_ref().and_then(Tracer::current)
     }
 
-    /// Returns the identity of the coordinator's store (its database), or `None` if none is known yet. It has the
-    /// greatest load counts observed so far, where a load is one start of the store or of a partition.
+    /// Returns the identity of the coordinator's store (its database), or `None` if none is known yet. It includes the
+    /// greatest *load count* observed so far: the number of times that the store, or each partition, has been started.
     pub fn known_store(&self) -> Option<StoreIdentity> {
         self.store_tracker.known()
     }

@@ -1,18 +1,17 @@
 //! The retry loop for all requests to the coordinator, including commits. It retries a request until the coordinator
 //! responds or the request's deadline passes. Callers such as `client/final_response.rs` interpret the result.
 //!
-//! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
-//! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay.
-//! 3. `attempt` sends the request to one URL and classifies the response. It also checks that the coordinator's store
-//!    (its durable state) has not been replaced or rolled back.
-//!
 //! A retry is safe because every request is idempotent: the coordinator returns the existing outcome of a decided
-//! transaction.
+//! transaction. The loop has three levels:
 //!
-//! In a cluster, each client name belongs to a *partition*, which one node owns at a time. To detect a rollback, a
-//! request reports the last state of the store that this process has seen (the `Ratified-Known` header), and the
-//! response reports the current one. `store_tracker.rs` compares them. Its `StoreExpectation` is what was known when
-//! the request was sent.
+//! 1. `send_with_retries` runs rounds of attempts, and backs off between them.
+//! 2. `try_each_endpoint` is one round. It tries the coordinator's URLs in turn, without a delay. In a cluster, each
+//!    client name belongs to a *partition*, and the node that is known to own that partition is tried first.
+//! 3. `attempt` sends the request to one URL and classifies the response.
+//!
+//! `attempt` also checks that the coordinator's database, the *store*, has not been replaced or rolled back. The
+//! request carries the store's identity as this process last saw it (the `Ratified-Known` header), and the response
+//! carries the current one. `store_tracker.rs` compares the two.
 
 use std::sync::Arc;
 
@@ -175,6 +174,7 @@ impl CoordinatorApi {
         candidates: &Candidates,
     ) -> AttemptOutcome<AnyResponse> {
         let partition = candidates.partition;
+        // Take a snapshot of what is known about the store, to compare the response with.
         let expectation = match self.store_tracker.expectation_for(partition) {
             Ok(expectation) => expectation,
             Err(store_changed) => return AttemptOutcome::Final(Err(store_changed)),
@@ -197,6 +197,7 @@ impl CoordinatorApi {
             }
         };
 
+        // Classify the response. If the fault may lie with this URL, later requests try another one first.
         let outcome = classify_response(request, decode, &mut response);
         if outcome.is_endpoint_failure() {
             let is_other_server = matches!(outcome, AttemptOutcome::RejectedBeforeProcessing(_));
@@ -205,21 +206,27 @@ impl CoordinatorApi {
         }
         let AttemptOutcome::Final(result) = outcome else { return outcome };
 
-        // Only a result that reaches the caller must identify its store. A proxy's 503, for example, cannot.
+        // The remaining steps check the store. Only a final result must identify it, since a proxy's 503, for example,
+        // cannot.
         let Some(store) = &response.store else { return classify_without_store_header(request, &response, result) };
         let error_code = result.as_ref().err().and_then(ApiError::code);
+        // The coordinator has found that its store is not the one in the request's `Ratified-Known` header.
         if error_code == Some(Code::StoreChanged) {
             return AttemptOutcome::Final(Err(self.store_tracker.record_store_changed(&expectation, store)));
         }
-        // The request had no effect. The restored store is not recorded, because an operator has yet to accept it.
+        // The store was restored from a backup, and the request had no effect. The new identity is not recorded,
+        // because an operator has yet to accept the restore.
         if error_code == Some(Code::StoreRestored) {
             return AttemptOutcome::Final(result);
         }
+        // An outdated identity need not mean a rollback: it may come from a node that has lost the partition and not
+        // noticed yet. Retry to find out.
         if request.client.is_some() && self.store_tracker.may_be_from_fenced_owner(&expectation, store) {
             // This records the client's partition, so the retry can send the partition's `Ratified-Known` header.
             self.endpoints.record_response(endpoint, request.client, &response);
             return invalid_response(&response, "it came from a previous owner of the partition");
         }
+        // Record the store. This fails if it is an older copy, or another store that is no accepted restore of ours.
         let restored_from =
             if result.is_ok() { accepted_from(request.call, response.body.bytes()) } else { Vec::new() };
         if let Err(store_changed) = self.store_tracker.observe(&expectation, store, &restored_from) {

@@ -4,8 +4,8 @@
 //! its responses could duplicate or lose output. Each response identifies the store (see [`StoreIdentity`]) by:
 //!
 //! * its *cluster id*, a UUID that even a single node has. A store that is restored from a backup gets a new one.
-//! * its current *load*, meaning one start of the store. Each load has a count, one above the previous load's, and a
-//!   random *nonce*. In a cluster, each partition has its own loads. A `KnownStore` is one load, with its cluster id.
+//! * its current *load*, meaning one start of the store. Like a Raft term, the *load count* grows by one with each
+//!   start. Each load also has a random *nonce*. In a cluster, each partition has its own loads.
 //!
 //! For example, after load 5, a response from load 4 reveals a rollback. So does load 5 with another nonce: the store
 //! was rolled back and then started again. For each attempt:
@@ -14,8 +14,11 @@
 //! 2. The coordinator returns `STORE_CHANGED` if its history lacks that load.
 //! 3. `observe` checks the store in the response against the snapshot, and records it.
 //!
-//! After one mismatch, every later request fails. A different store is allowed only if an operator has accepted it as a
-//! restore of the known one.
+//! After one mismatch, every later request fails. There is one exception, an *accepted restore*: the new store was
+//! restored from a backup of the known one, and an operator has agreed to continue from it.
+//!
+//! A new process has seen no response yet. It calls `expect_store` with the identities that earlier processes have
+//! saved.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,6 +43,7 @@ pub(crate) struct StoreExpectation {
 /// A `Ratified-Known` header, as a value and as text.
 #[derive(Debug)]
 struct KnownStoreHeader {
+    /// The cluster id, and the count and nonce of one load.
     load: KnownStore,
     text: Arc<str>,
 }
@@ -65,8 +69,8 @@ pub(crate) struct StoreTracker {
 struct State {
     /// The store, with the newest known load of each partition.
     known: Option<Arc<StoreIdentity>>,
-    /// Stores with another cluster id that `expect_store` received before the first response. That response must come
-    /// from an accepted restore of each of them, or from that store itself.
+    /// Saved identities from `expect_store` whose cluster id differs from that of `known`. The first response settles
+    /// which one is current: its store must be each of them, or an accepted restore of it.
     other_expected: Vec<StoreIdentity>,
     has_observed_response: bool,
     /// Loads from `expect_store` that the coordinator has not yet checked against its history.
@@ -204,7 +208,8 @@ impl StoreTracker {
         state.check_other_expected(observed, accepted_from)?;
         state.check_against_known(expectation, observed)?;
 
-        // The coordinator has checked the load in the request's header only if that load's partition has responded.
+        // A load from `expect_store` is confirmed once a request has carried it, and the load's own partition has
+        // responded without an error about it.
         let is_confirmed = |load: &KnownStore| expectation.has_header_for(load) && observed.includes_partition_of(load);
         state.unconfirmed_loads.retain(|load| !is_confirmed(load));
         state.merge(observed);
@@ -213,10 +218,12 @@ impl StoreTracker {
 
     /// Returns whether a response may come from a former owner of the partition that has not noticed its fencing yet.
     ///
-    /// That is possible if the response has an older load than the known one, and the request had no `Ratified-Known`
-    /// header because its partition was not known. It does not prove a rollback, so the caller retries with the header.
+    /// A request for a partition that is not known yet may lack the `Ratified-Known` header, so a former owner can
+    /// serve it. The response then has an older load than the known one. That does not prove a rollback, so the caller
+    /// retries with the header.
     pub(crate) fn may_be_from_fenced_owner(&self, expectation: &StoreExpectation, observed: &StoreIdentity) -> bool {
         let Some(known) = &expectation.known else { return false };
+        // The request had no header, the store is the same, its load is outdated, and a retry would have a header.
         expectation.header.is_none()
             && known.cluster_id() == observed.cluster_id()
             && known.is_invalid_successor(observed)
@@ -236,6 +243,7 @@ impl StoreTracker {
     /// checkpoint. The next requests make the coordinator check that its history contains those loads.
     pub(crate) fn expect_store(&self, expected: &StoreIdentity) -> Result<(), ApiError> {
         let mut state = self.lock();
+        // The current store is an accepted restore of this one, so there is nothing to check.
         if state.restored_from.contains(&expected.cluster_id()) {
             return Ok(());
         }
@@ -298,6 +306,7 @@ mod tests {
         let tracker = StoreTracker::default();
         observe(&tracker, &identity(1, "5", None)).unwrap();
         let error = observe(&tracker, &identity(1, "4", None)).unwrap_err().to_string();
+        // `e01` is the end of store 1's UUID, and the load count follows it.
         assert!(error.contains("e01.5 and now is") && error.contains("e01.4: an older copy"), "{error}");
         assert!(tracker.expectation_for(None).is_err());
     }
@@ -331,6 +340,7 @@ mod tests {
     fn accepted_restore_replaces_the_known_store() {
         let tracker = StoreTracker::default();
         tracker.expect_store(&identity(1, "5", Some(1))).unwrap();
+        // The new store was restored from a backup of store 1, taken at load count 3.
         let accepted_from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
         tracker.observe(&tracker.expectation_for(None).unwrap(), &identity(2, "1", Some(7)), &accepted_from).unwrap();
         assert_eq!(tracker.known(), Some(identity(2, "1", Some(7))));
@@ -341,6 +351,7 @@ mod tests {
 
     #[test]
     fn with_two_expected_stores_the_responder_must_be_a_restore_of_the_other() {
+        // The new store was restored from a backup of store 1, taken at load count 3.
         let accepted_from = ["0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e01.3".parse().unwrap()];
         let original = identity(1, "5", Some(1));
         let restored = identity(2, "4", Some(4));

@@ -39,6 +39,7 @@ struct ScriptedServer {
 impl ScriptedServer {
     async fn start(script: Vec<String>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // `/below` is a path prefix, as behind a reverse proxy. Every request must keep it.
         let url = format!("http://{}/below", listener.local_addr().unwrap());
         let requests = Arc::new(Mutex::new(Vec::new()));
         let known_headers = Arc::new(Mutex::new(Vec::new()));
@@ -125,26 +126,34 @@ async fn commit_is_retried_after_every_kind_of_invalid_response() {
     // Changing the last digits of `ID` makes this a response for another transaction.
     let other_id = txn("COMMITTED").replace("2e3f", "2e40");
     let script = vec![
+        // The connection is closed without a response.
         String::new(),
+        // Bodies that are no transaction.
         coordinator_response(200, 1, html),
         coordinator_response(200, 1, ""),
         coordinator_response(200, 1, "{}"),
+        // Another transaction, another client, and two states that cannot follow a commit.
         coordinator_response(200, 1, &other_id),
         coordinator_response(200, 1, &txn("COMMITTED").replace("job.0", "job.1")),
         coordinator_response(200, 1, &txn("OPEN")),
         coordinator_response(200, 1, &txn("ABORTED")),
+        // A truncated body: the extra digit announces more bytes than are sent.
         coordinator_response(200, 1, &txn("COMMITTED")).replace("content-length: ", "content-length: 9"),
+        // A success without the `Ratified-Store` header.
         http(200, "", &txn("COMMITTED")),
+        // Rejections by a proxy, and a missing permission.
         http(404, "", html),
         http(302, "location: /elsewhere\r\n", ""),
         http(401, "", html),
         coordinator_response(403, 1, &problem(Code::Forbidden)),
+        // Retryable statuses.
         http(408, "", html),
         http(500, "", html),
         http(502, "retry-after: 0\r\n", html),
         coordinator_response(500, 1, &problem(Code::TxnNotFound)),
         coordinator_response(503, 1, &problem(Code::CoordinatorLoading)),
         coordinator_response(429, 1, &problem(Code::Overloaded)),
+        // The only valid response.
         coordinator_response(202, 1, &txn("COMMITTING")),
     ];
     let script_length = script.len();
@@ -170,6 +179,7 @@ async fn oversized_response_is_discarded_and_retried() {
 /// A proxy's error page, even a 404, reveals nothing about the transaction.
 #[tokio::test]
 async fn proxy_rejection_fails_a_get_at_once_and_a_commit_at_the_deadline() {
+    // The page contains a terminal control code, which the error message must escape.
     let html = "<html>\u{1b}[2J";
     for status in [302, 400, 401, 403, 404, 405, 409, 410, 413, 421] {
         let server = ScriptedServer::start(vec![http(status, "", html); 60]).await;
@@ -191,6 +201,8 @@ async fn proxy_rejection_fails_a_get_at_once_and_a_commit_at_the_deadline() {
 
 #[tokio::test]
 async fn missing_permission_fails_a_get_at_once_and_a_commit_retries_until_it_is_granted() {
+    // The script has 60 rejections, and then a success. Only a missing permission is retried past the call deadline, so
+    // only then does the commit reach the 61st response.
     for (code, commit_succeeds) in [(Code::Unauthenticated, true), (Code::Forbidden, true), (Code::CrossOrigin, false)]
     {
         let mut script = vec![http(code.status(), "", &problem(code)); 60];
@@ -221,6 +233,7 @@ async fn unknown_codes_and_states_are_handled_by_http_status() {
     assert_eq!(error.to_string(), "the coordinator rejected the request: MOON_IS_FULL: d");
     assert_eq!((error.code(), server.requests().len()), (None, 3));
 
+    // `SEALED` is a state that this release does not know.
     let server = ScriptedServer::start(vec![coordinator_response(202, 1, &txn("SEALED"))]).await;
     assert_eq!(commit(&server.api()).await.unwrap().state.to_string(), "SEALED");
 }
@@ -243,6 +256,7 @@ async fn request_carries_the_current_trace_context() {
 async fn request_carries_the_known_store() {
     const NONCE: &str = "6ba7b8109dad41d180b400c04fd430c8";
     let headers = format!("ratified-store: {STORE}.7\r\nratified-load: {NONCE}\r\n");
+    // The same load count with another nonce: the store was rolled back and started again.
     let changed = format!("ratified-store: {STORE}.7\r\nratified-load: 7ba7b8109dad41d180b400c04fd430c8\r\n");
     let script = vec![http(200, &headers, &txn("COMMITTED")), http(409, &changed, &problem(Code::StoreChanged))];
     let server = ScriptedServer::start(script).await;
@@ -365,8 +379,9 @@ async fn listings_carry_their_query() {
     assert_eq!(server.requests(), [line]);
 }
 
-/// The second call goes to the reported owner. That reports an unreachable owner, so the third call falls back to the
-/// configured URL. It must do so without a backoff, which is set to an hour.
+/// The first call goes to the configured URL, which reports the owner of partition 3. The second call goes to that
+/// owner, which reports an unreachable URL as the new owner. The third call therefore falls back to the configured URL.
+/// It must do so without a backoff, which is set to an hour.
 #[tokio::test]
 async fn requests_go_to_the_partition_owner_until_it_fails() {
     let response_with_owner = |loads: u64, owner: &str| {
@@ -392,7 +407,8 @@ async fn response_from_an_older_load_is_retried_with_the_known_store_header() {
     let server = ScriptedServer::start(vec![response_from_load(4), response_from_load(5)]).await;
     let api = server.api();
     let newest = format!("{STORE}.3:5.6ba7b8109dad41d180b400c04fd430c8");
-    // With two known partitions, the first request has no `Ratified-Known` header.
+    // Record partition 3 at load count 5, and partition 4 at load count 9. The client's own partition is not known yet,
+    // so the first request has no `Ratified-Known` header.
     let observed = format!("{newest},4:9").parse().unwrap();
     api.store_tracker.observe(&api.store_tracker.expectation_for(None).unwrap(), &observed, &[]).unwrap();
     assert_eq!(commit(&api).await.unwrap().state, TxnState::Committed);
@@ -433,6 +449,7 @@ async fn long_call_to_a_healthy_coordinator_does_not_fail_over() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let unused = ScriptedServer::start(vec![]).await;
     let urls = format!("http://{},{}", listener.local_addr().unwrap(), unused.url);
+    // This coordinator holds the call until it has responded to one health probe.
     let slow = tokio::spawn(async move {
         let (mut call, _) = listener.accept().await.unwrap();
         read_request(&mut call).await;

@@ -1,10 +1,12 @@
-//! Configures and opens a [`Client`]. Each process that opens a client name is a *copy* of that client.
+//! Configures and opens a [`Client`]: a named writer, like Kafka's `transactional.id`. Each process that opens the name
+//! is a *copy* of that client, and only one copy is active. `open` takes these steps:
 //!
-//! `open` validates the options, locks the pending file, and takes a new epoch, which fences all other copies. It then
-//! checks that the coordinator has lost no commit (`loss_check.rs`), and starts the background tasks.
-//!
-//! The *pending file* is the client's local record of its unfinished ids and its last commit. A *standby* is a copy
-//! that waits for the active one to stop. The coordinator's *store* is its database.
+//! 1. It validates the options, and locks the *pending file*: the local record of the client's unfinished transaction
+//!    ids and its last commit.
+//! 2. It takes a new epoch at the coordinator, which fences all other copies. A *standby* first waits until the active
+//!    copy has stopped.
+//! 3. It compares the file with the coordinator, whose database (the *store*) may have lost commits (`loss_check.rs`).
+//! 4. It starts the background tasks.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -59,7 +61,7 @@ impl ClientBuilder {
         }
     }
 
-    /// Sets the coordinator's URL, or several separated by commas. As for a job, credentials come from
+    /// Sets the coordinator's URL, or several separated by commas. Credentials come from the environment variable
     /// `RATIFY_TOKEN_FILE` or `RATIFY_TOKEN`, and TLS files from `RATIFY_CA`, `RATIFY_CERT` and `RATIFY_KEY`.
     pub fn coordinator(mut self, urls: impl AsRef<str>) -> Self {
         self.api = Some(CoordinatorApi::from_environment(urls.as_ref()));
@@ -72,11 +74,11 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the local directory for pending ids. It is created if necessary, and clients with different names can share
-    /// it.
+    /// Sets the local directory that records the ids of unfinished transactions. It is created if necessary, and
+    /// clients with different names can share it.
     ///
-    /// Losing it loses no commit. But a client without it cannot notice that the coordinator has lost its store or was
-    /// restored.
+    /// If the directory is lost, no commit is lost. But the client can then no longer notice that the coordinator has
+    /// lost its database, or was restored from a backup.
     pub fn pending_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.pending_dir = Some(dir.into());
         self
@@ -96,14 +98,14 @@ impl ClientBuilder {
         self
     }
 
-    /// Makes [`open`](Self::open) wait until the active copy has called [`Client::close`], or has shown no sign of life
-    /// for the [timeout](Self::standby_timeout). After [`TxnError::Fenced`], open the client again to wait again.
-    /// Default: `false`.
+    /// Makes [`open`](Self::open) wait until the active copy (the process that has the client open) has called
+    /// [`Client::close`], or has shown no sign of life for the [timeout](Self::standby_timeout). After
+    /// [`TxnError::Fenced`], open the client again to become a standby again. Default: `false`.
     ///
-    /// Each replica needs its own pending directory, and access to the staged work of the others.
+    /// Each copy needs its own pending directory, and access to the staged work of the others.
     ///
-    /// Heartbeats appear in the coordinator as empty aborted transactions. A standby needs the coordinator at its
-    /// start, and waits out later outages.
+    /// The active copy's heartbeats appear in the coordinator as empty aborted transactions. A standby must be able to
+    /// reach the coordinator when it starts, and waits out later outages.
     pub const fn standby(mut self, is_standby: bool) -> Self {
         self.is_standby = is_standby;
         self
@@ -116,10 +118,12 @@ impl ClientBuilder {
         self
     }
 
-    /// Opens the client although a restore has lost its commits up to this one, which [`TxnError::CommitsLost`] names.
+    /// Lets the client open although the coordinator was restored from a backup that lacks some of its commits.
+    /// `newest` is the newest lost commit, which [`TxnError::CommitsLost`] names.
     ///
-    /// [`Client::last_commit`] is then that of the backup, so take your position from the destination. After the next
-    /// commit, no copy needs this option. The loss of a later commit stops the client again.
+    /// [`Client::last_commit`] then returns the last commit in the backup, so read your true source position from the
+    /// destination instead. Once the client has committed again, no copy needs this option. If a later commit is lost,
+    /// the client stops again.
     ///
     /// An operator can give the id in the environment variable `RATIFY_ACCEPT_LOST_COMMITS` instead, or the ids of
     /// several clients with commas between them.
@@ -131,8 +135,9 @@ impl ClientBuilder {
     /// Opens the client, and fences any other copy of it. Call [`Client::recover`] next.
     ///
     /// # Errors
-    /// [`TxnError::StoreLost`] or [`TxnError::CommitsLost`] if the client has run before and the coordinator lacks that
-    /// run. An invalid option or an unusable pending directory fails before any other copy is fenced.
+    /// [`TxnError::StoreLost`] or [`TxnError::CommitsLost`] if the client has run before, and the coordinator has lost
+    /// its state or some of its commits. An invalid option or an unusable pending directory fails before any other copy
+    /// is fenced.
     pub async fn open(self) -> Result<Client, TxnError> {
         let name: ClientName = self
             .name
@@ -227,6 +232,7 @@ async fn send_open(
         None => request.create = true,
     }
     let mut opened = api.open(name, &request).await?;
+    // The response to `open` lists at most 1000 unfinished transactions, so fetch any others.
     complete_unfinished(api, name, &mut opened).await?;
     Ok(opened)
 }

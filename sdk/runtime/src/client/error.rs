@@ -1,7 +1,9 @@
-//! The errors of a [`Client`](super::Client). A *copy* is one of the processes that open the same client name.
+//! The errors of a [`Client`](super::Client), a named writer that runs transactions. Each process that opens the name
+//! is a *copy* of the client.
 //!
-//! An id is *pending* from `begin` until `finish`, and is kept in a file in the local *pending directory* for that
-//! time. The coordinator's *store* is its database. *Staged* work is written but not yet visible.
+//! A program begins a transaction, and *stages* its work: it writes the work without making it visible. After the
+//! decision, it publishes or discards that work, and calls `finish`. Until then, the transaction's id is *pending*, and
+//! is kept in a file in the local *pending directory*.
 
 use std::{fmt, path::PathBuf};
 
@@ -71,7 +73,7 @@ pub enum TxnError {
         /// The transaction.
         id: TxnId,
     },
-    /// The coordinator has lost this client's state: its store was replaced, rolled back or restored.
+    /// The coordinator has lost this client's state: its store (its database) was replaced, rolled back or restored.
     #[error(
         "client {client} has run before, but the coordinator has lost it or was restored; pending ids: {}. Check the \
          coordinator's URL. After `ratifyd restore`, run `ratify accept`. Otherwise compare the destination with the \

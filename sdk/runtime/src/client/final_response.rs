@@ -5,8 +5,7 @@
 //! the client's deadline has passed.
 //!
 //! Each function takes the transaction's `Lease`, the exclusive right within this process to act on it. An error drops
-//! the lease, which leaves the transaction to `Client::recover`. The *pending file* is the local record of unfinished
-//! ids.
+//! the lease, which leaves the transaction to `Client::recover`.
 
 use ratified_protocol::{Code, CommitRequest, EpochRequest, Outcome, Payload};
 
@@ -26,7 +25,8 @@ pub(super) async fn send_commit(lease: &mut Lease, payload: Payload) -> Result<(
     let request = CommitRequest { epoch: Some(client.epoch), checkpoint_id: None, payload: Some(payload) };
     let result = match with_stderr_warnings(client.api().commit(&client.name, lease.id, &request, None)).await {
         Ok(_) => Ok(()),
-        // The coordinator forgets a transaction that has begun only if its store is rolled back.
+        // The coordinator does not know the transaction, although it was begun. That happens only if the coordinator's
+        // database was rolled back, and the transaction can then never commit.
         Err(error) if error.code() == Some(Code::TxnNotFound) => Err(TxnError::Aborted { id: lease.id, reason: None }),
         Err(error) => Err(lease.map_api_error(error)),
     };
@@ -46,7 +46,8 @@ pub(super) async fn abort(lease: Lease) -> Result<AbortedTxn, TxnError> {
     Ok(AbortedTxn::new(lease, Some(&txn)))
 }
 
-/// Removes the pending id, and acknowledges `outcome`. `None` means that the coordinator awaits no acknowledgement.
+/// Removes the id from the local file of unfinished transactions, and acknowledges `outcome`. `None` means that the
+/// coordinator awaits no acknowledgement.
 ///
 /// The id is removed first, because an acknowledged outcome can expire, and a leftover id could then not be resolved. A
 /// crash between the two steps loses nothing: the coordinator lists the transaction until it is acknowledged.

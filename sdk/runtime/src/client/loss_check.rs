@@ -3,9 +3,9 @@
 //! The client's local [`PendingFile`] remembers two facts for this:
 //!
 //! * The identity of the coordinator's *store*, its database: a UUID (`cluster_id`) and a count of the coordinator's
-//!   starts. It reveals a store that was replaced, or rolled back past a start.
+//!   starts. It reveals a store that was replaced, or rolled back to before one of those starts.
 //! * The id of the client's last commit. It reveals the remaining case: a rollback to a disk snapshot that was taken
-//!   while the coordinator was running, and so has the same identity.
+//!   since the coordinator's latest start, and so has the same identity.
 
 use ratified_protocol::{OpenAnswer, TxnId};
 
@@ -55,8 +55,8 @@ pub(super) async fn check_and_update(
     file.advance_last_commit(coordinator_commit).await
 }
 
-/// Records the store and the last commit that a standby (a process that waits to take the client over) has polled, so
-/// that [`check_and_update`] has something to compare with when it takes over.
+/// Records the store and the last commit that a standby (a process that waits to take the client over) has read from
+/// the coordinator. [`check_and_update`] then has something to compare with when the standby takes over.
 pub(super) async fn record_standby_poll(
     file: &PendingFile,
     store: Option<StoreIdentity>,

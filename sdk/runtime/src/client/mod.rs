@@ -108,8 +108,8 @@ impl Client {
         &self.0.name
     }
 
-    /// Returns the unfinished transactions that the program does not hold, oldest first. Call it after `open`, and
-    /// after an error or a cancellation has dropped a transaction.
+    /// Returns the unfinished transactions for which the program holds no value, such as an `OpenTxn`, oldest first.
+    /// Call it after `open`, and after an error or a cancellation has dropped a transaction.
     ///
     /// It repeats a commit that this process has started, and aborts a transaction that was dropped while it was open.
     /// It drops an id that another copy has finished and that has since expired.
@@ -124,9 +124,9 @@ impl Client {
         with_stderr_warnings(recovery::recover(&self.0)).await
     }
 
-    /// Takes the ids of the staged work that you find, and returns those that are aborted. A fenced copy leaves such
-    /// work if it dies before it has called [`recover`](Self::recover). Any copy may call this at any time, and it
-    /// changes nothing.
+    /// Helps to clean up leftover staged work: pass the transaction ids of the work that you find, and it returns those
+    /// that are aborted. A fenced copy leaves such work if it dies before it has called [`recover`](Self::recover). Any
+    /// copy may call this at any time, and it changes nothing.
     ///
     /// It never returns the id of another client. Nor does it return an expired one, which may have been committed.
     ///
@@ -170,8 +170,8 @@ impl Client {
         }
     }
 
-    /// Returns the committed transaction that began last, as far as this client knows. It never expires, so its payload
-    /// can hold a source position. Read it after [`recover`](Self::recover).
+    /// Returns the committed transaction that began last, as far as this client knows. The coordinator retains it
+    /// without a time limit, so its payload can hold a source position. Read it after [`recover`](Self::recover).
     pub fn last_commit(&self) -> Option<LastCommit> {
         self.0.last_commit()
     }

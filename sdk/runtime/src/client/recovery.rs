@@ -1,16 +1,18 @@
 //! Finds the state of each transaction that the program has dropped, or that an earlier process has left unfinished.
+//! Their ids come from the coordinator and from the *pending file*, the client's local record of unfinished ids.
 //!
-//! `resolve` handles one transaction:
+//! `resolve` handles one transaction, while it holds its `Lease`, the exclusive right within this process to act on it:
 //!
 //! 1. If this process has sent a commit without learning its outcome, it sends that commit again.
 //! 2. It looks up the transaction at the coordinator.
 //! 3. It aborts an open transaction, and returns any other to the program to publish, discard or decide.
 //!
-//! A `Lease` is the exclusive right to act on one transaction. A *copy* is any process that opens the same client name.
+//! The lookup ends in `OutcomeLost` in two cases:
 //!
-//! The *pending file* is the local record of unfinished ids. An id *predates a restore* if it was unfinished when
-//! the coordinator was restored from a backup, which may lack its commit. An outcome *expires* when the coordinator
-//! stops retaining it, some time after the transaction has finished.
+//! * The outcome has *expired*: the coordinator retains it only for a while after the transaction has finished. Another
+//!   *copy* of the client (a process with the same client name) has then finished it, so the id is dropped.
+//! * The id *predates a restore*: it was unfinished when the coordinator was restored from a backup, which may lack its
+//!   commit. Only the user can resolve it.
 
 use std::sync::Arc;
 
@@ -61,7 +63,9 @@ async fn find_aborted(client: &Arc<Shared>) -> Result<Vec<Recovered>, TxnError> 
     let mut aborted = Vec::new();
     for lease in client.lease_all_dropped() {
         match look_up(&lease).await {
+            // Undecided or committed: left to the successor.
             Ok(Some(txn)) if known_state(&txn)?.outcome() != Some(Outcome::Aborted) => {}
+            // Aborted, or never begun.
             Ok(found) => aborted.push(Recovered::Aborted(AbortedTxn::new(lease, found.as_ref()))),
             Err(TxnError::OutcomeLost { .. }) => {}
             Err(error) => return Err(error),
@@ -145,6 +149,7 @@ pub(super) async fn forget_if_lost(lease: Lease) -> Result<(), TxnError> {
         Err(TxnError::OutcomeLost { .. }) => {}
         other => return other.map(drop),
     }
+    // The outcome is lost. Fetch the transaction again, to see whether the coordinator needs cleaning up too.
     let client = &lease.client;
     match client.api().get(&client.name, lease.id, None).await {
         // The restored coordinator has the transaction as unfinished, and would list it at every `open`.

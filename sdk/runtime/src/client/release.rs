@@ -1,10 +1,9 @@
-//! Releases a client, so that a standby process can take over without waiting for its timeout.
+//! Releases a client (a named writer), so that a standby process can take over without waiting for its timeout.
 //!
-//! The coordinator has no call for this. The process instead opens the client once more, and writes a marker to the
-//! `owner` field, which normally holds a host and process id.
-//!
-//! Opening a client (a named writer) advances its epoch, which fences the previous process. A standby polls `owner`,
-//! and treats either marker as a sign that the client is free.
+//! The coordinator has no call for this. The process instead opens the client once more, which advances its epoch and
+//! so fences the process's own requests. In that request it writes a marker to the `owner` field, which normally holds
+//! a host and process id. There is one marker for each `ReleaseReason`. A standby polls `owner`, and treats any marker
+//! as a sign that the client is free.
 
 use ratified_protocol::{ClientName, Code, Epoch, Incarnation, OpenRequest, TxnId};
 use uuid::Uuid;
@@ -19,8 +18,8 @@ const COMMITS_LOST_PREFIX: &str = "(stopped) lost commit ";
 pub(super) enum ReleaseReason {
     /// The program has called `Client::close`.
     Closed,
-    /// A restore of the coordinator has lost the commits up to this one. The marker also stops a process whose own
-    /// pending directory has no record of them.
+    /// The coordinator was restored from a backup and has lost commits, of which this is the newest. The marker also
+    /// stops other processes of the client, whose own local files have no record of those commits.
     CommitsLost(TxnId),
 }
 

@@ -1,14 +1,15 @@
-//! Failover between several processes (*copies*) of one [`Client`](super::Client). It uses the timing and the rules of
-//! a job's standby (`commit/standby/`). A client has no destination, so all signs of life are at the coordinator.
+//! Failover between several processes (*copies*) of one [`Client`](super::Client). One copy is active, and the others
+//! are standbys.
 //!
-//! 1. The active copy sends heartbeats. Each is an empty transaction, which needs no further permission or recovery.
-//! 2. Each standby polls the client's epoch, last commit and open transactions.
-//! 3. If nothing new appears for the standby timeout, or the active copy has released the client, a standby opens it.
-//!    That request is conditional on the epoch that was polled, so only one standby succeeds.
+//! 1. The active copy sends heartbeats. Each is an empty transaction, because that needs no further permission and no
+//!    recovery.
+//! 2. Each standby polls the coordinator for signs of life: a change of the client's epoch or last commit, or a new
+//!    open transaction.
+//! 3. If none appears for the standby timeout, or the active copy has released the client, a standby opens it. That
+//!    request is conditional on the epoch that was polled, so only one standby succeeds.
 //!
-//! `Signs` is the failure detector that jobs use too. It compares each poll's `Reading` with the earlier ones, and
-//! `is_free` once nothing new has appeared for the timeout. In its local `PendingFile`, a standby remembers the
-//! coordinator's store (its database) and the last commit, in order to notice if they are lost.
+//! Step 2 reuses the failure detector of jobs, `Signs` in `commit/standby/`. It compares each poll's result, a
+//! `Reading`, with the earlier ones. Its `is_free` returns true once nothing new has appeared for the timeout.
 
 use std::{collections::BTreeMap, sync::Weak, time::Duration};
 
@@ -51,9 +52,9 @@ impl<'a> Candidate<'a> {
     pub(super) async fn wait_until_free(&mut self, pending_file: &PendingFile) -> Result<Epoch, TxnError> {
         let mut signs = Signs::new(self.timing.timeout);
         loop {
-            // The coordinator may be restored from a backup while this copy waits, which changes its store's identity.
-            // Only the response to `open` shows whether an operator has approved that. So each poll uses a new tracker,
-            // which has seen no store and therefore rejects none.
+            // Requests normally fail once the coordinator's database (its store) has changed its identity, as it does
+            // in a restore from a backup. Only the response to `open` shows whether an operator has approved that, so
+            // polls must not fail on it. Each poll therefore uses a new tracker, which has seen no store yet.
             let api = self.api.with_own_store_tracker();
             let api = if self.has_polled { api.with_deadline(Instant::now() + self.timing.period()) } else { api };
             match poll_client(&api, self.name).await {
@@ -66,6 +67,8 @@ impl<'a> Candidate<'a> {
                     if item.unaccepted || is_released || signs.is_free(Instant::now()) {
                         return Ok(item.epoch);
                     }
+                    // Save the store's identity and the last commit locally, so that a takeover notices if the
+                    // coordinator has lost them in the meantime.
                     let last_commit = item.last_committed.map(|last| last.txn_id);
                     record_standby_poll(pending_file, api.known_store(), last_commit).await?;
                     let owner = item.owner.as_deref().unwrap_or("another copy");
@@ -98,8 +101,9 @@ impl<'a> Candidate<'a> {
 
 /// Reads the client's record and its signs of life. Returns `None` if the client is unknown or forgotten.
 ///
-/// `Signs` counts a new key as a sign of life, but not a key that disappears. Each open transaction therefore gets its
-/// own key, so that its timeout is not mistaken for activity.
+/// A `Reading` is a set of keys. `Signs` counts a new key as a sign of life, but not a key that disappears. The epoch
+/// and the last commit form one key. Each open transaction gets its own, so that its timeout is not mistaken for
+/// activity.
 async fn poll_client(api: &CoordinatorApi, name: &ClientName) -> Result<Option<(ClientItem, Reading)>, ApiError> {
     let Some(item) = client_item(api, name).await?.filter(|item| !item.forgotten) else { return Ok(None) };
     let mut keys = vec![format!("{} {:?}", item.epoch, item.last_committed.as_ref().map(|last| last.txn_id))];

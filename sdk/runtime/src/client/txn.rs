@@ -1,13 +1,15 @@
 //! The transactions of a [`Client`](super::Client), with one type for each state. Each step consumes one and returns
-//! the next: [`OpenTxn`], optionally [`PreparedTxn`], and then [`CommittedTxn`] or [`AbortedTxn`].
+//! the next:
+//!
+//! 1. With an [`OpenTxn`], the program *stages* its work: it writes the work durably but invisibly.
+//! 2. It commits or aborts, optionally by way of a [`PreparedTxn`]. A commit or prepare carries a *payload*: the
+//!    program's own data, which the coordinator stores with the transaction and returns during recovery.
+//! 3. With a [`CommittedTxn`], it *publishes* the work: it makes it visible. With an [`AbortedTxn`], it discards it.
+//! 4. `finish` removes the id from the local *pending file* of unfinished transactions, and acknowledges the outcome to
+//!    the coordinator.
 //!
 //! Each value holds a `Lease`, the exclusive right to act on its transaction. If the value is dropped before `finish`,
 //! `Client::recover` returns the transaction again.
-//!
-//! To *stage* work is to write it durably but invisibly. To *publish* it is to make it visible, after the commit.
-//! `finish` then acknowledges the outcome to the coordinator, and removes the id from the local *pending file* of
-//! unfinished transactions. The *payload* is the program's own data, which the coordinator stores with the transaction
-//! and returns during recovery.
 
 use std::fmt;
 

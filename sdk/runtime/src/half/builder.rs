@@ -1,9 +1,12 @@
-//! Configures and opens one instance of a service that sends half messages. All its instances form a group.
+//! Configures and opens one *instance* (process) of a service that sends half messages. All its instances form a
+//! *group*.
+//!
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. If its sender does not report the outcome, the coordinator requests it from the group with a *check*
+//! (`check_back.rs`).
 //!
 //! `open` fences the previous process with the same instance name, resumes that process's messages, and starts the
-//! background tasks. A check is the coordinator's request for the outcome of an undecided message (`check_back.rs`).
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
+//! background tasks.
 
 use std::{
     future::Future,
@@ -173,6 +176,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     /// # Errors
     /// See [`HalfError`]. Opening again is always safe.
     pub async fn open(self) -> Result<HalfMessages<S>, HalfError> {
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         crate::warnings::reported(self.open_instance()).await
     }
 

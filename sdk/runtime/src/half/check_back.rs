@@ -1,11 +1,13 @@
-//! Check-back: the coordinator requests the outcome of a local transaction whose sender has not reported it.
+//! Check-back: the coordinator requests the outcome of a half message whose sender has not reported it.
+//!
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. If the sender dies in between, any *instance* (process) of the sending service can look the outcome
+//! up:
 //!
 //! 1. Each instance that has a check callback long-polls the coordinator for the due checks of its group (the service).
 //! 2. It runs the application's callback, which looks up the local transaction in the database.
-//! 3. It reports the result. Commit or abort decides the message, and after "unknown" the coordinator checks again.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service. `Verdict` is the result of a check: commit, abort or unknown.
+//! 3. It reports the result, a `Verdict`. Commit or abort decides the message, and after "unknown" the coordinator
+//!    checks again.
 
 use std::{future::Future, sync::Arc, time::Duration};
 

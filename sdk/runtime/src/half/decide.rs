@@ -1,10 +1,10 @@
-//! A prepared message, and the two calls with which its sender decides it: `commit` and `rollback`.
+//! A prepared half message, `Half`, and the two calls with which its sender decides it: `commit` and `rollback`.
 //!
-//! Both record the decision at the coordinator, and then queue it for the task that applies it to the sink (`apply/`).
-//! If the sender calls neither, the coordinator requests the outcome from the service with a check (`check_back.rs`).
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. Both calls record the decision at the coordinator. They then queue it in the sending process (the
+//! `instance`), for the task that applies it to the sink (`apply/`).
 //!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
-//! `Half` is one such message, and its `instance` is the process that sent it.
+//! If the sender calls neither, the coordinator requests the outcome from the service with a *check* (`check_back.rs`).
 
 use std::{fmt, sync::Arc};
 
@@ -55,6 +55,7 @@ impl<S: TwoPhaseSink> Half<S> {
         let HalfId { client, txn_id } = &self.id;
         // Only the commits that are queued by now must be published before this one (`apply/queue.rs`).
         let called_at = self.instance.apply_queue.borrow().end();
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         let response =
             reported(self.instance.coordinator.commit(client, *txn_id, &CommitRequest::default(), None)).await;
         response.map_err(|error| to_half_error(&self.id, error))?;

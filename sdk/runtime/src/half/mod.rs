@@ -1,4 +1,5 @@
-//! Half messages (PIP-31): update a database and publish a message atomically, without an outbox table.
+//! Half messages, as in RocketMQ and Pulsar's proposal PIP-31: update a database and publish a message atomically,
+//! without an outbox table.
 //!
 //! The message is staged in a [`TwoPhaseSink`] and prepared at the coordinator before the local transaction begins. It
 //! stays invisible until it is committed. If the process dies first, the coordinator sends a *check* to the *group*
@@ -36,10 +37,11 @@
 //!   cannot commit afterwards. `DecisionRow` in `ratified-postgres` does this.
 //! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that
 //!   order.
-//! * The credential needs `write` on `<group>~*`, and `enlist` and `apply` on the group.
+//! * The credential needs the permission `write` on the client names `<group>~*`, and `enlist` and `apply`
+//!   on the group.
 //!
-//! [`HalfMessagesBuilder`] has the timeouts. A check that finds a committed transaction for a discarded message logs an
-//! error and increments `ratified_sdk_half_contradicted_total`.
+//! [`HalfMessagesBuilder`] has the timeouts. A check may find that the local transaction has committed although its
+//! message was already discarded. It then logs an error and increments `ratified_sdk_half_contradicted_total`.
 //!
 //! If the sink permanently rejects a committed message, the instance stops and [`HalfMessages::failed`] returns the
 //! error. The message is kept, so fix the sink and open the instance again.
@@ -51,8 +53,8 @@
 //! * Overlapping commits, and those of different instances, have no order.
 //! * If an instance stalls, another one takes over its decided messages and keeps their order. Newer messages of other
 //!   instances, including the sender's replacement, can be published before them.
-//! * After a restart under the same name, decided messages precede new ones. The group's oldest 1,000 keep their commit
-//!   order, and the rest follow in the order in which they were sent.
+//! * After a restart under the same name, decided messages precede new ones. Those among the group's oldest 1,000
+//!   unacknowledged decisions keep their commit order, and the rest follow in the order in which they were sent.
 //! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
 // The path of one message:

@@ -1,11 +1,12 @@
 //! Sends a half message: begins its transaction, stages its records in the sink, and prepares it at the coordinator.
 //!
-//! The prepare request stores the sink's handle, which identifies the staged records, so that any instance of the
-//! service can apply the decision. It also schedules the check-back: if the sender does not decide the message, the
-//! coordinator requests the outcome from the service (`check_back.rs`).
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. The sender may die in between, so the prepare request lets any *instance* (process) of the sending
+//! service finish the message:
 //!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service.
+//! * It stores the sink's *handle*, which identifies the staged records and is needed to apply the decision.
+//! * It schedules the *check-back*: if the sender does not decide the message, the coordinator requests the outcome
+//!   from the service (`check_back.rs`).
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -81,8 +82,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let handle = self.writers.stage(&self.sink, &txn, records, retry_delays, deadline).await?;
         self.observer.pass(Point::PreCommitted);
-        // The payload reuses the `Envelope` format of jobs. A half message needs only the handle in it, so the
-        // slot is always 0.
+        // The payload reuses the `Envelope` format of jobs, which has a worker's index (`Slot`), a handle and a source
+        // position. A half message needs only the handle, so the index is 0 and the position is `None`.
         let payload =
             encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
         payload.map_err(|error| HalfError::Handle { why: error.to_string() })

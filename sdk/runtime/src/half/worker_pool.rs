@@ -1,10 +1,10 @@
 //! A pool of background tasks with at most one task per key and a limit on concurrency.
 //!
-//! Half messages use one pool for check-backs, keyed by message, and one for takeovers, keyed by the stalled instance.
-//! The limit protects the database and the sink that these tasks call.
+//! A service that sends half messages (messages that are published only if a local database transaction commits) has
+//! two such pools. The limit protects the database and the sink that their tasks call.
 //!
-//! A *check-back* looks up in the application's database whether an undecided message's local transaction committed. A
-//! *takeover* applies the decided messages of another process of the service, which has stopped making progress.
+//! * One task per undecided message looks up in the database whether the message's local transaction committed.
+//! * One task per stalled process of the service applies that process's decided messages to the sink.
 
 use std::{
     collections::BTreeSet,
@@ -105,6 +105,7 @@ impl<K: Ord + Clone + Send + Sync + 'static> WorkerPool<K> {
             Admission::PoolFull => return false,
         }
         let guard = KeyGuard { shared: self.shared.clone(), key: key.clone() };
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         let work = reported(work);
         // The task captures all of `guard`, because it implements `Drop`, and so frees the key when it ends.
         tasks.spawn(async move {

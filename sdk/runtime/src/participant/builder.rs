@@ -1,11 +1,12 @@
-//! Configures and opens a participant: a sink that takes part in the transactions of other clients.
+//! Configures and opens a participant: a sink that takes part in transactions that other clients, their *owners*, begin
+//! and decide.
 //!
-//! `open` recovers the transactions in the local pending store (`reconcile.rs`), and then starts the task that polls
-//! the coordinator for decisions (`apply/poll.rs`).
+//! The participant's part of one transaction is a *branch*. Before the owner commits, the participant *flushes* the
+//! branch: it makes the staged records durable, and saves the sink's *handle*, which identifies them. The handle goes
+//! to the *pending store*, the participant's local record of its unfinished transactions.
 //!
-//! The *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. A
-//! *branch* is the participant's part of one transaction, and the *owner* is the client that began it. To *flush* a
-//! branch is to make its staged records durable, together with the sink's *handle*, which identifies them.
+//! `open` recovers the transactions in the pending store (`reconcile.rs`), and then starts the task that polls the
+//! coordinator for decisions (`apply/poll.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -130,6 +131,7 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     /// # Errors
     /// See [`ParticipantError`]. It is always safe to open again.
     pub async fn open(self) -> Result<Participant<S>, ParticipantError> {
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         crate::warnings::reported(self.open_participant()).await
     }
 

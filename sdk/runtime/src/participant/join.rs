@@ -1,12 +1,9 @@
-//! Joins a transaction that another client, its owner, has begun.
+//! Lets a sink join, as a *participant*, a transaction that another client (its *owner*) has begun. The result is a
+//! `Branch`, the participant's part of the transaction. Joining has three steps:
 //!
 //! 1. Record the transaction in the local pending store, so that recovery finds it after a crash.
 //! 2. Register at the coordinator, which from then on waits for this participant's acknowledgement.
-//! 3. Fence the client's older epochs in the sink, and begin the transaction there.
-//!
-//! A *participant* is the joining sink, and the `Branch` that it gets is its part of the transaction. An *epoch*
-//! numbers the owner's successive processes, and to *fence* is to lock out the older ones. A call of `observer` marks a
-//! step at which a crash test can kill the process.
+//! 3. Fence the owner's earlier processes, which have lower epochs, in the sink. Then begin the transaction there.
 
 use std::sync::Arc;
 
@@ -38,6 +35,7 @@ impl<S: TwoPhaseSink> Participant<S> {
         let joined = Arc::new(JoinedTxn::joining(txn));
         shared.insert_joined(&joined)?;
         let mut abandon_on_drop = AbandonOnDrop(Some(joined.clone()));
+        // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         match reported(shared.join(&joined)).await {
             Ok(()) => abandon_on_drop.disarm(),
             Err(JoinFailure::NotRegistered(error)) => {
@@ -48,6 +46,7 @@ impl<S: TwoPhaseSink> Participant<S> {
             // The transaction stays tracked as abandoned, so that the background task acknowledges its outcome.
             Err(JoinFailure::MaybeRegistered(error)) => return Err(error),
         }
+        // A call of `observer` marks a step at which a crash test can kill the process.
         (shared.observer)(ParticipantPoint::Joined);
         Ok(Branch::new(joined, shared.clone()))
     }

@@ -1,11 +1,11 @@
 //! The in-memory state of a transaction, from the participant's join until it acknowledges the decision.
 //!
-//! The application stages records in it through a `Branch`, and the background task applies its decision.
-//! `pending_entry.rs` has the part that survives a crash.
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
+//! application stages records through a `Branch`, the participant's part of that transaction, and then *flushes* it to
+//! make them durable. A background task applies the decision.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. A
-//! `Branch` is the participant's part of that transaction, and *flushing* it makes the staged records durable. The
-//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery.
+//! The part of the state that survives a crash (`pending_entry.rs`) is kept in the *pending store*, the participant's
+//! local record of its unfinished transactions.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

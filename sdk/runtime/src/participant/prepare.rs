@@ -1,11 +1,9 @@
-//! Stages a participant's records for one transaction, and makes them durable before the transaction's owner commits.
+//! Stages a participant's records for one transaction, and makes them durable before the transaction commits.
 //!
-//! `flush` is the participant's prepare in the two-phase commit. It saves the sink's handle, which identifies the
-//! staged records, in the local pending store, so that a later process can commit them.
-//!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
-//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. A call of
-//! `observer` marks a step at which a crash test can kill the process.
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
+//! `flush` is the participant's prepare in this two-phase commit. It saves the sink's *handle*, which identifies the
+//! staged records, so that a later process can commit them. The handle goes to the *pending store*, the participant's
+//! local record of its unfinished transactions.
 
 use std::{fmt, sync::Arc};
 
@@ -71,6 +69,7 @@ impl<S: TwoPhaseSink> Branch<S> {
         };
         state.finish_call(saved, Phase::Flushed)?;
         drop(state);
+        // A call of `observer` marks a step at which a crash test can kill the process.
         (self.shared.observer)(ParticipantPoint::Flushed);
         Ok(())
     }

@@ -1,13 +1,16 @@
 //! Looks up each of a participant's joined transactions at the coordinator, and finishes those that it can.
 //!
-//! This runs at `open`, and whenever a poll returns no decision. It covers the transactions that no poll would report:
-//! those that the participant never registered for, those decided after an operator retired it, and those that the
-//! coordinator no longer knows.
-//!
 //! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. It
-//! *joins* by recording the transaction in its local *pending store* and then registering at the coordinator. It
-//! *flushes* by making its staged records durable. A background task *polls* the coordinator for decisions. An operator
-//! can *retire* a participant, after which transactions no longer wait for it.
+//! *joins* by recording the transaction in its local *pending store*, and then registering at the coordinator. It then
+//! stages records, *flushes* them to make them durable, and polls the coordinator for the decision.
+//!
+//! No poll would report a transaction in these cases:
+//!
+//! * The join ended before the participant had registered.
+//! * An operator has *retired* the participant, so that the transaction was decided without it.
+//! * The coordinator no longer knows the transaction.
+//!
+//! The lookup covers these. It runs at `open`, and whenever a poll returns no decision.
 
 use std::{sync::Arc, time::Duration};
 
@@ -163,8 +166,8 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Handles a transaction whose outcome the coordinator does not have.
     ///
-    /// If the sink has no flushed data for it, the outcome was applied earlier or there is nothing to commit. Otherwise
-    /// the `on_forgotten` policy chooses between failing and leaving the data staged.
+    /// If the sink has no flushed data for it, the outcome was applied earlier or there is nothing to commit, so the
+    /// transaction is dropped. Otherwise the `on_forgotten` policy chooses between failing and leaving the data staged.
     async fn reconcile_forgotten(
         &self,
         joined: &JoinedTxn<S>,

@@ -1,21 +1,25 @@
-//! The format of the pending file, a client's append-only log of unfinished transaction ids. Numbers are little-endian.
+//! The format of the pending file, a client's append-only log of unfinished transaction ids. The file is a header and a
+//! sequence of records. Numbers are little-endian.
 //!
 //! ```text
-//! header   "RATIFPND"  version u8 = 2  syncedLength u64  nameLength u8  client name  crc32 of all before
-//! record   length u32  !length u32  crc32 of length and body  body
-//! body     syncedLength u64  kind u8  content
-//! content  2 BEGIN: id 16 bytes    3 HANDLE: id 16 bytes, the sink's handle    4 REMOVE: id 16 bytes
-//!          5 STORE: the coordinator's `StoreIdentity` as text    6 BEGIN_AT_LEAST_ONCE: id 16 bytes
+//! header   "RATIFPND", version u8 = 2, syncedLength u64, nameLength u8, client name, crc32 of all before
+//! record   length u32, length with all bits inverted u32, crc32 of length and body, body
+//! body     syncedLength u64, kind u8, content
+//!
+//! kind                   content
+//! 2 BEGIN                transaction id (16 bytes)
+//! 3 HANDLE               transaction id, then the bytes with which a sink finds the transaction's staged data
+//! 4 REMOVE               transaction id
+//! 5 STORE                the identity of the coordinator's database as text, so that a later run notices a rollback
+//! 6 BEGIN_AT_LEAST_ONCE  the id of an at-least-once transaction, which the coordinator never sees
 //! ```
-//! Version 1 has `1 STORE: cluster id 16 bytes, load count u64` instead. Loading such a file converts it to version 2.
 //!
 //! `syncedLength` is how much of the file was known to be on disk when the header or record was written. A crash can
 //! only tear data that was not synced. An invalid record is therefore corruption if any `syncedLength` reaches past its
 //! start. Otherwise it begins a torn tail, which is discarded.
 //!
-//! A *handle* is the bytes with which a sink finds a transaction's staged data. A STORE record identifies the
-//! coordinator's database, by its UUID (the *cluster id*) and the number of times it was started (the *load count*), so
-//! that a later run notices a rollback. An at-least-once transaction is one that the coordinator never sees.
+//! Version 1 has kind 1 instead of kind 5. Its content is the database's UUID (16 bytes) and the number of times it was
+//! started (u64). Loading such a file converts it to version 2.
 
 use ratified_protocol::{ClientName, StoreId, TxnId};
 use uuid::Uuid;
@@ -245,6 +249,7 @@ mod tests {
     }
 
     fn store() -> StoreIdentity {
+        // The database's UUID, the number of its starts, and the random nonce of the latest start.
         "09090909-0909-0909-0909-090909090909.3.6ba7b8109dad41d180b400c04fd430c8".parse().unwrap()
     }
 
@@ -267,7 +272,9 @@ mod tests {
     fn encoding_matches_the_golden_bytes() {
         let file = encode_file(&client(), [Change::Store(store()), Change::Begin(id(1))].into_iter());
         assert_eq!(hex(&file[..27]), GOLDEN_HEAD);
+        // The header has 27 bytes. The STORE record has 92: a head of 12, `syncedLength` and kind, and 71 of text.
         let store_end = 27 + 92;
+        // Length 80 (50000000), inverted (afffffff), crc32 (eb99e373), `syncedLength` 27 (1b00..), kind 5.
         assert_eq!(hex(&file[27..48]), "50000000afffffffeb99e3731b0000000000000005");
         assert_eq!(file[48..store_end], *store().to_string().as_bytes());
         assert_eq!(hex(&file[store_end..]), GOLDEN_BEGIN);
@@ -275,12 +282,17 @@ mod tests {
         assert_eq!(hex(&encode_record(7, &Change::Remove(id(1)))), GOLDEN_REMOVE);
     }
 
+    /// "RATIFPND", version 2, `syncedLength` 156 (9c00..), name length 5, "job.0" (6a6f622e30), crc32.
     const GOLDEN_HEAD: &str = "5241544946504e44029c00000000000000056a6f622e303819b265";
+    /// Length 25 (19000000), inverted, crc32 (ec1022a2), `syncedLength` 119 (7700..), kind 2, `id(1)` (0102..01).
     const GOLDEN_BEGIN: &str = "19000000e6ffffffec1022a27700000000000000020102030405067008900a0b0c0d0e0f01";
     /// A complete file of version 1, with a store record and a begin record.
     const VERSION_1_FILE: &str = concat!(
+        // The header: version 1, `syncedLength` 109 (6d00..).
         "5241544946504e44016d00000000000000056a6f622e3090cedc80",
+        // Length 33, inverted, crc32, `syncedLength` 27, kind 1, the UUID (0909..09), 3 starts.
         "21000000deffffff54d417f21b0000000000000001090909090909090909090909090909090300000000000000",
+        // Length 25, inverted, crc32, `syncedLength` 72, kind 2, `id(1)`.
         "19000000e6ffffff411640a84800000000000000020102030405067008900a0b0c0d0e0f01"
     );
 
@@ -298,7 +310,9 @@ mod tests {
         );
     }
 
+    /// Length 29 (1d000000), inverted, crc32 (473177cc), `syncedLength` 7, kind 3, `id(1)`, "here" (68657265).
     const GOLDEN_HANDLE: &str = "1d000000e2ffffff473177cc0700000000000000030102030405067008900a0b0c0d0e0f0168657265";
+    /// Length 25 (19000000), inverted, crc32 (af550256), `syncedLength` 7, kind 4, `id(1)`.
     const GOLDEN_REMOVE: &str = "19000000e6ffffffaf5502560700000000000000040102030405067008900a0b0c0d0e0f01";
 
     #[test]
@@ -313,6 +327,7 @@ mod tests {
     #[test]
     fn any_flipped_bit_in_synced_data_is_detected() {
         let file = encode_file(&client(), changes().into_iter());
+        // `at` counts bits. Byte 8 is the version.
         for at in 0..file.len() * 8 {
             let mut damaged = file.clone();
             damaged[at / 8] ^= 1 << (at % 8);
@@ -347,6 +362,7 @@ mod tests {
     #[test]
     fn later_records_distinguish_damage_from_a_torn_tail() {
         let mut file = encode_file(&client(), changes().into_iter());
+        // Append two records without a sync, at the offsets `unsynced` and `begun`.
         let durable = file.len() as u64;
         let unsynced = file.len();
         file.extend(encode_record(durable, &Change::Remove(id(2))));
@@ -354,6 +370,7 @@ mod tests {
         file.extend(encode_record(durable, &Change::Begin(id(3))));
         let synced = file.len() as u64;
 
+        // Corrupt the kind (byte 20) of the first. Nothing proves that it was synced, so it begins a torn tail.
         let mut torn = file.clone();
         torn[unsynced + 20] ^= 1;
         assert_eq!(
@@ -361,6 +378,7 @@ mod tests {
             Ok(DecodedFile { changes: changes(), valid_length: unsynced, is_old_version: false })
         );
 
+        // A third record proves that both were synced, so a flipped bit in either is now damage.
         file.extend(encode_record(synced, &Change::Begin(id(4))));
         for at in [unsynced + 20, begun + 20] {
             let mut damaged = file.clone();

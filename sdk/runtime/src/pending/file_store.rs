@@ -1,11 +1,12 @@
-//! [`FileStore`] opens and locks one pending file for each client. The file is a log of the client's unfinished
-//! transaction ids, which `synced_file.rs` writes.
+//! [`FileStore`] opens and locks one pending file for each client (a named writer, like Kafka's `transactional.id`).
 //!
-//! The log is `<client>.pending`. The lock is on a separate file, `<client>.lock`, because compaction replaces the log.
+//! The file, `<client>.pending`, is a log that `synced_file.rs` writes. It records:
 //!
-//! A *client* is a named writer, like Kafka's `transactional.id`. With an id, the log can keep a *handle*: the bytes
-//! with which a sink finds that transaction's staged data. `StoreIdentity` and `note_store` refer to another store than
-//! this one: the coordinator's database, whose identity the log keeps so that a later run notices a rollback.
+//! * the client's unfinished transaction ids;
+//! * optionally a *handle* for each id: the bytes with which a sink finds that transaction's staged data;
+//! * the identity of the coordinator's database (`StoreIdentity`), so that a later run notices a rollback.
+//!
+//! The lock is on a separate file, `<client>.lock`, because compaction replaces the log.
 
 use std::{
     collections::BTreeMap,
@@ -100,6 +101,7 @@ impl FileLog {
         let dir = dir.canonicalize().map_err(io_error_at(dir))?;
         let path = dir.join(format!("{client}.pending"));
         let mut open_logs = OPEN_LOGS.lock().unwrap_or_else(PoisonError::into_inner);
+        // An entry whose log cannot be upgraded is being closed. Wait until it is gone.
         while let Some(entry) = open_logs.get(&path) {
             if let Some(log) = entry.upgrade() {
                 // `log` may become the last reference, and dropping that locks the registry. Unlock it first.
@@ -215,6 +217,7 @@ mod tests {
     #[tokio::test]
     async fn contents_survive_reopening() {
         let dir = tempfile::tempdir().unwrap();
+        // `draw` generates a new transaction id. The empty list means that there are no earlier ids to exceed.
         let mut ids = IdSource::above([]);
         let a = ids.draw().unwrap();
         let b = ids.draw().unwrap();
@@ -290,6 +293,7 @@ mod tests {
         }
         drop(log);
         let length = fs::metadata(dir.path().join("job.0.pending")).unwrap().len();
+        // A small file is compacted at 8 KiB, and one more record may have been appended.
         assert!(length < 8192 + 200, "{length}");
         assert_eq!(open(dir.path()).await.unwrap().contents().entries, BTreeMap::from([(kept, None)]));
     }

@@ -169,8 +169,8 @@ impl Batch {
         };
         match response.status {
             200 => self.distribute_results(&response),
-            // These apply to every call alike: the retryable statuses, and 409, which for a whole batch means that the
-            // coordinator's database was replaced or rolled back.
+            // These statuses apply to every call alike. 409 for a whole batch means that the coordinator's database was
+            // replaced or rolled back. The others are retryable.
             409 | 408 | 425 | 429 | 500.. => self.notify_all(|| CallResult::Response(Ok(response.clone()))),
             // Any other rejection, such as 413, may not apply to a single call. Each call must get its own response.
             _ => self.send_individually(),

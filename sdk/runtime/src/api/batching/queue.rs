@@ -1,12 +1,13 @@
 //! Decides when the calls that wait for one coordinator are sent, and how many go into a batch.
 //!
-//! Each request in flight occupies one of four slots. It is *active* until it exceeds [`STALL_TIMEOUT`], and *stalled*
-//! after that. A new request may start in a free slot if no request is active, or if one is active and at least 16
-//! calls are waiting. A call never starts while an active request awaits a response for the same client name, because
-//! the two calls could be reordered.
-//!
 //! A *call* is one operation, such as a commit, for one client name. A *request* is one HTTP exchange, which carries a
-//! single call or a batch of them.
+//! single call or a batch of them. Each request in flight occupies one of four slots. It is *active* until it exceeds
+//! [`STALL_TIMEOUT`], and *stalled* after that. The rules are:
+//!
+//! * If no request is active, a new one may start in a free slot.
+//! * If one request is active, a second one may start once 16 calls are waiting.
+//! * A call stays queued while an active request awaits a response for the same client name, because the two calls
+//!   could otherwise be reordered.
 
 use std::{
     collections::VecDeque,

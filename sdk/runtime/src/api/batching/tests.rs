@@ -29,7 +29,7 @@ const STORE: &str = "0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f";
 /// A request in flight. Dropping it fails the request.
 struct HeldRequest {
     path: String,
-    /// The `Ratified-Known` header.
+    /// The `Ratified-Known` header: the identity of the store as the client last saw it.
     known: Option<String>,
     body: Vec<u8>,
     response_sender: oneshot::Sender<Result<reqwest::Response, Cause>>,
@@ -88,7 +88,7 @@ impl HttpTransport for HoldingTransport {
     }
 }
 
-/// A client, and the requests that it sends.
+/// The HTTP client under test, and the requests that it sends.
 struct Fixture {
     api: CoordinatorApi,
     sent: mpsc::UnboundedReceiver<HeldRequest>,
@@ -226,6 +226,7 @@ async fn cancelled_call_is_not_sent() {
     calls.remove(1).abort();
     drop(held);
     let held = fixture.one_sent().await;
+    // The call of `b` was cancelled. Dropping the held request has failed the call of `first`, which is retried last.
     assert_eq!(held.clients(), ["a", "c"]);
     // The batch releases its slot even though all its callers are cancelled.
     for call in calls {
@@ -279,6 +280,7 @@ async fn missing_batch_route_disables_batching() {
 
 #[tokio::test(start_paused = true)]
 async fn rejected_batch_is_resent_as_single_calls_and_batching_continues() {
+    // The last response has the status 200, but lacks the results of the two calls.
     for (status, body) in [(401, json!({})), (413, problem(Code::TooLarge)), (200, json!({"results": []}))] {
         let mut fixture = Fixture::new(options());
         let (held, calls) = fixture.queue_behind_first(&["a", "b"]).await;
@@ -306,6 +308,7 @@ async fn rejected_batch_is_resent_as_single_calls_and_batching_continues() {
 async fn queued_calls_bypass_a_stalled_request() {
     let mut fixture = Fixture::new(options());
     let (stalled, calls) = fixture.queue_behind_first(&["a", "b"]).await;
+    // A request counts as stalled after 250 ms without a response.
     tokio::time::sleep(Duration::from_millis(249)).await;
     assert!(fixture.all_sent().await.is_empty());
     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -322,6 +325,7 @@ async fn queued_calls_bypass_a_stalled_request() {
 async fn four_requests_are_in_flight_at_most() {
     let mut fixture = Fixture::new(options());
     let mut stalled = Vec::new();
+    // No request gets a response. Each stalls after 250 ms, which lets the next one start if a slot is free.
     for n in 0..8 {
         drop(fixture.commit(&format!("a{n}")));
         drop(fixture.commit(&format!("b{n}")));
@@ -339,9 +343,11 @@ async fn sixteen_queued_calls_start_a_second_request_but_not_a_third() {
     calls.push(fixture.commit("c15"));
     let second = fixture.one_sent().await;
     assert_eq!(second.clients().len(), 16);
+    // Two requests are now active, so these 64 calls wait.
     calls.extend((16..80).map(|n| fixture.commit(&format!("c{n}"))));
     assert!(fixture.all_sent().await.is_empty());
     first.respond(200, 1, &txn("first", "COMMITTED"));
+    // A batch takes half of all outstanding calls: here 16 in flight and 64 waiting. The next one takes the other 24.
     let third = fixture.one_sent().await;
     assert_eq!(third.clients().len(), 40, "half of the 80 outstanding calls");
     second.commit_all(1);
@@ -376,10 +382,13 @@ async fn fifteen_queued_calls_wait_until_no_request_is_active() {
 #[tokio::test(start_paused = true)]
 async fn calls_of_one_client_stay_in_order() {
     let mut fixture = Fixture::new(options());
+    // Queue 15 calls, one of them for `first`, which already has a call in flight. The 16th starts a second request,
+    // which must leave out the call of `first`.
     let (first, _calls) = fixture.queue_behind_first(&[vec!["first", "a"], names(0..13)].concat()).await;
     drop(fixture.commit("a"));
     let second = fixture.one_sent().await;
     assert_eq!(second.clients(), [vec!["a"], names(0..13), vec!["a"]].concat(), "`first` is in flight");
+    // Queue another call for `a`, which is now in flight, and 15 for new clients.
     for name in [vec!["a"], names(20..35)].concat() {
         drop(fixture.commit(name));
     }
@@ -390,6 +399,7 @@ async fn calls_of_one_client_stay_in_order() {
     second.commit_all(1);
     assert!(fixture.all_sent().await.is_empty());
     third.commit_all(1);
+    // The remaining call of `a` had to wait until no request was active.
     assert_eq!(fixture.one_sent().await.path, single_commit_path("a"));
 }
 
@@ -397,7 +407,8 @@ async fn calls_of_one_client_stay_in_order() {
 async fn batch_is_limited_to_a_thousand_calls_and_eight_mebibytes() {
     let mut fixture = Fixture::new(options());
     let (first, _calls) = fixture.queue_behind_first(&[]).await;
-    // The first 16 calls start a second request. The others wait for a slot.
+    // The limit on calls. Of these 2017, the first 16 start a second request. The others wait, and then form two full
+    // batches and one single call.
     for name in names(0..2017) {
         drop(fixture.commit(name));
     }
@@ -413,6 +424,7 @@ async fn batch_is_limited_to_a_thousand_calls_and_eight_mebibytes() {
     fourth.commit_all(1);
     assert_eq!(fixture.one_sent().await.path, single_commit_path("c2016"));
 
+    // The limit on bytes. After the second request has taken 16 calls, 200 prepares of 64 KiB each are waiting.
     let mut fixture = Fixture::new(options());
     let (first, _calls) = fixture.queue_behind_first(&[]).await;
     let request = PrepareRequest { payload: Some(Payload::new(vec![7; 65_536])), ..PrepareRequest::default() };
@@ -424,7 +436,7 @@ async fn batch_is_limited_to_a_thousand_calls_and_eight_mebibytes() {
     let _second = fixture.one_sent().await;
     first.respond(200, 1, &txn("first", "COMMITTED"));
     let held = fixture.one_sent().await;
-    // Each operation has 87,384 bytes of base64 and a few other fields.
+    // Each operation has 87,384 bytes of base64 and a few other fields, so 95 of them fit into 8 MiB.
     assert_eq!(held.operations().len(), 95);
     assert!(held.body.len() <= MAX_BATCH_BYTES && held.body.len() > MAX_BATCH_BYTES - 90_000, "{}", held.body.len());
 }
@@ -441,6 +453,7 @@ async fn result_with_an_omitted_payload_is_fetched_again_alone() {
     let held = fixture.one_sent().await;
     assert_eq!(held.path, single_commit_path("b"));
     let mut with_payload = txn("b", "COMMITTED");
+    // The single byte 7 in base64.
     with_payload["payload"] = "Bw==".into();
     held.respond(200, 1, &with_payload);
     assert_eq!(calls.remove(1).await.unwrap().unwrap().payload, Some(Payload::new(vec![7])));
@@ -451,6 +464,8 @@ async fn calls_with_different_known_stores_are_not_batched() {
     let mut fixture = Fixture::new(options());
     let nonce = "0190f2c47a614c3e9d0a000000000001";
     let (held, _calls) = fixture.queue_behind_first(&["a"]).await;
+    // `other` shares the fixture's queues, but sends a `Ratified-Known` header: the store's id, load count and random
+    // nonce. A request has only one set of headers, so its call does not wait for the held request.
     let other = CoordinatorApi { store_tracker: StoreTracker::default(), ..fixture.api.clone() };
     other.expect_store(&format!("{STORE}.1.{nonce}").parse().unwrap()).unwrap();
     let name: ClientName = "b".parse().unwrap();

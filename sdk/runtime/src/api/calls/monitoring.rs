@@ -1,8 +1,8 @@
 //! Read-only calls for operators: stuck transactions, participants (the parties that must acknowledge outcomes),
 //! events, the audit log and the coordinator's status.
 //!
-//! Each request has a predicate that checks whether a response belongs to it, and is retried if not. `&|_| true`
-//! accepts any response that decodes.
+//! Each request has a predicate that checks whether a response belongs to it. If the predicate fails, the request is
+//! retried. The calls here pass `&|_| true`, which accepts any response that decodes.
 
 use std::time::Duration;
 
@@ -132,8 +132,9 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn overview(&self) -> Result<OverviewAnswer, ApiError> {
-        // Other responses must identify the coordinator's database in the `Ratified-Store` header. A coordinator that
-        // is cut off from etcd cannot send it, but must still report its status. The next three calls waive it too.
+        // Most responses must identify the coordinator's database in the `Ratified-Store` header. A coordinator that is
+        // cut off from etcd cannot send it, but must still report its status. `config`, `version` and `cluster` waive
+        // the header too.
         let request = self.get_request("overview", "/v1/overview".to_owned(), &|_| true);
         self.send(Request { requires_store_header: false, ..request }).await
     }

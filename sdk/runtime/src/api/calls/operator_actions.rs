@@ -1,11 +1,10 @@
 //! The calls by which an operator changes the coordinator's state, and their dry runs.
 //!
-//! Each call checks that its response shows the action's effect, or that it is marked as a dry run. The retry loop
-//! (`../retry.rs`) treats any other response as lost.
+//! An action applies to a transaction, a client (a named writer, like Kafka's `transactional.id`), or a participant (a
+//! party, such as a sink, that must apply a transaction's outcome and acknowledge it).
 //!
-//! A *client* is a named writer, like Kafka's `transactional.id`. A *participant* is a party, such as a sink, that must
-//! apply a transaction's outcome and acknowledge it. After a restore from a backup, a client is frozen (`unaccepted`)
-//! until an operator calls `accept`.
+//! Each call has a closure, `is_matching`, which checks that the response shows the action's effect, or that it is
+//! marked as a dry run. The retry loop (`../retry.rs`) discards any other response, and sends the request again.
 
 use std::time::Duration;
 
@@ -61,6 +60,7 @@ impl CoordinatorApi {
     /// # Errors
     /// See [`ApiError`].
     pub async fn accept(&self, client: &ClientName, request: &AcceptRequest) -> Result<ClientItem, ApiError> {
+        // After a restore, a client is frozen (`unaccepted`) until this call succeeds.
         let is_matching = |item: &ClientItem| item.client_name == *client && !item.unaccepted && item.dry_run.is_none();
         self.send_action("accept", &client_path(client), Mode::Apply, request, &is_matching).await
     }

@@ -1,13 +1,12 @@
 //! The two long polls through which the coordinator hands out work.
 //!
-//! A *participant* has joined another client's transactions, and polls for the outcomes that it must apply.
+//! * `decisions` is for a *participant*: a party, such as a sink, that has joined another client's transactions and
+//!   must apply their outcomes.
+//! * `checks` is for a service that sends *half messages*. As in RocketMQ, such a message stays invisible until its
+//!   sender's local database transaction has committed. If the sender dies before it reports that, the coordinator
+//!   issues a *check*: a request to the service's processes (the *group*) to look up the outcome.
 //!
-//! A *half message*, as in RocketMQ, stays invisible until its sender's local database transaction has committed. If
-//! the sender dies before it reports that, the coordinator issues a *check*. The sender's *check-back group* polls for
-//! checks, and reports whether each local transaction has committed.
-//!
-//! Each request has a predicate that checks whether a response belongs to it, and is retried if not. `&|_| true`
-//! accepts any response that decodes.
+//! Both pass `&|_| true` as the predicate that validates the response, and so accept any response that decodes.
 
 use std::time::Duration;
 

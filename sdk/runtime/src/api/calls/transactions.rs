@@ -1,12 +1,14 @@
 //! The calls in the life of a transaction, such as begin, prepare, commit, abort and ack.
 //!
-//! Each call lists the states that a valid response can have. The retry loop (`../retry.rs`) treats a response with
-//! another state, or for another transaction, as lost. A *participant* is a party that must apply the outcome and
-//! acknowledge it. Until all have done so, a decided transaction stays COMMITTING or ABORTING.
+//! A transaction belongs to a *client*: a named writer, like Kafka's `transactional.id`, whose *epoch* fences earlier
+//! processes. After a commit or abort, it stays COMMITTING or ABORTING until each *participant*, such as a sink, has
+//! applied the outcome and acknowledged it.
 //!
-//! A *client* is a named writer, like Kafka's `transactional.id`, and its *epoch* fences earlier processes. A call that
-//! passes `self.call_limit()` is retried until the call deadline. One that passes `self.retry_limit` (commit, abort and
-//! ack) is retried indefinitely, unless the caller has set a limit.
+//! Each call lists the states that a valid response can have. The retry loop (`../retry.rs`) discards a response with
+//! another state, or for another transaction, and sends the request again.
+//!
+//! A call that passes `self.call_limit()` is retried until the call deadline. One that passes `self.retry_limit`
+//! (commit, abort and ack) is retried indefinitely, unless the caller has set a limit.
 
 use std::time::Duration;
 

@@ -226,6 +226,7 @@ mod tests {
         assert!(!trusted.supported_verify_schemes().is_empty());
         assert!(trusted.verifier.get().is_none(), "nothing is loaded before a handshake");
         let name = ServerName::try_from("localhost").unwrap();
+        // An empty DER sequence. It is no valid certificate, but verifying it loads the authorities.
         let certificate = CertificateDer::from(vec![0x30, 0]);
         assert!(trusted.verify_server_cert(&certificate, &[], &name, &[], UnixTime::now()).is_err());
         assert!(trusted.verifier.get().is_some());

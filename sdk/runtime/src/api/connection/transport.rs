@@ -53,7 +53,7 @@ pub(crate) fn default_transport(tls: &Tls) -> Result<Arc<dyn HttpTransport>, Api
 }
 
 /// Builds an HTTP client that follows no redirects and ignores the environment's proxy settings, so that only the
-/// configured server receives the token and responds.
+/// configured host receives the token and responds.
 pub(crate) fn build_http_client(files: &PemFiles) -> Result<reqwest::Client, Cause> {
     reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())

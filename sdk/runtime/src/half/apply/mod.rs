@@ -1,16 +1,17 @@
 //! Applies the decisions of half messages (commit or abort) to the sink, and acknowledges them to the coordinator.
 //!
-//! 1. A decision about one of this instance's messages enters the queue (`queue.rs`). It comes from `commit` or
-//!    `rollback`, from recovery, or from polling the coordinator.
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. Each process of the sending service is an *instance*, and together they form a *group*. An instance
+//! applies the decisions of its own messages:
+//!
+//! 1. A decision enters the queue (`queue.rs`). It comes from `commit` or `rollback`, from recovery, or from polling
+//!    the coordinator.
 //! 2. When the queue's order allows it, a task commits or aborts the message in the sink, and retries temporary errors.
+//!    A commit needs the sink's *handle*, which identifies the staged records. The coordinator stores the handle as the
+//!    transaction's payload.
 //! 3. The task acknowledges the decision, so that the coordinator can finish the transaction.
 //!
-//! An instance is one process of a service, and the group is all of its instances. `takeover.rs` runs steps 2 and 3 for
-//! the messages of a stalled instance.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. The
-//! sink's *handle* identifies the staged records, and the coordinator stores it as the transaction's payload. A *check*
-//! is the coordinator's request for the outcome of a message that its sender has not decided.
+//! `takeover.rs` runs steps 2 and 3 for the messages of a stalled instance.
 
 mod queue;
 mod takeover;
@@ -55,6 +56,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         let mut queue_changes = self.apply_queue.subscribe();
         let mut running = JoinSet::new();
         let error = loop {
+            // Start every decision that may run now, and then wait for the queue to change or a task to end. `reported`
+            // only makes sure that warnings are printed, even if the program has set up no logging.
             self.apply_queue.send_if_modified(|queue| {
                 while running.len() < MAX_CONCURRENT_TASKS
                     && let Some(message) = queue.start_next()
@@ -121,7 +124,8 @@ impl<S: TwoPhaseSink> Instance<S> {
             Ok(committed) => committed,
             Err(error) => match self.fetch_unapplied_decision(&message.id).await? {
                 Some(_) => return Err(error),
-                // A sink has to recognise a repeated commit only until that commit is acknowledged.
+                // Another instance has applied and acknowledged the decision. The sink's error is then harmless: a sink
+                // must recognise a repeated commit only until that commit is acknowledged.
                 None => Some(Committed::Already),
             },
         };
@@ -176,7 +180,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(())
     }
 
-    /// Queues this instance's messages that were decided elsewhere: by a check, a timeout or an operator.
+    /// Queues this instance's messages that were decided elsewhere: by a timeout, an operator, or a check, in which the
+    /// coordinator requests the outcome from any instance of the group.
     pub(super) async fn poll_decisions(self: Arc<Self>) {
         let mut cursor = None::<String>;
         loop {

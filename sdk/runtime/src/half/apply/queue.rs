@@ -1,18 +1,19 @@
-//! The order in which an instance applies the decisions of its own half messages to the sink. No I/O.
+//! The order in which a process applies the decisions (commit or abort) of its own half messages to the sink. No I/O.
 //!
-//! A committed message waits for every commit that had returned when its own `commit` was called. Commits that
-//! overlapped have no order, so they are applied concurrently and the sink can batch them. Aborts do not wait.
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. Its decision passes four stages here: queued, started, published (applied to the sink), and
+//! acknowledged to the coordinator, which removes it from the queue.
 //!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service. A decision passes four stages: queued, started, published (applied
-//! to the sink), and acknowledged to the coordinator, which removes it from the queue.
+//! If the application's `commit` of message A returns before its `commit` of message B is called, B waits until A is
+//! published. If the two calls overlap, the messages have no order, so they are applied concurrently and the sink can
+//! batch them. Aborts do not wait for commits.
 
 use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-/// How far applying may run ahead of the oldest unacknowledged decision. That decision can be applied again after a
-/// crash, so this bounds the number of recent commits that a sink must recognise as repeated.
+/// Only the first `WINDOW` positions, counted from the oldest unacknowledged decision, may start. That decision can be
+/// applied again after a crash, so this bounds the number of recent commits that a sink must recognise as repeated.
 const WINDOW: u64 = 32;
 
 /// The sequence number of a decision in the queue.
@@ -137,8 +138,10 @@ mod tests {
     fn overlapping_commits_start_together_and_only_once_even_if_a_poll_reports_them_first() {
         let mut queue = ApplyQueue::new();
         let called_at = queue.end();
+        // A poll reports three commits (`None`), so each waits for the one before it.
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
         assert_eq!(start_all(&mut queue), [0]);
+        // The three `commit` calls return. They all began when the queue was empty, so they overlapped.
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, Some(called_at), n));
         assert_eq!(start_all(&mut queue), [1, 2]);
     }
@@ -148,6 +151,7 @@ mod tests {
         let mut queue = ApplyQueue::new();
         (0..100).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
         assert_eq!(start_all(&mut queue), [0]);
+        // Decision 0 is published but not acknowledged, so the window stays in place while the next ones finish.
         queue.mark_published(id(0));
         for n in 1..WINDOW {
             assert_eq!(start_all(&mut queue), [n]);

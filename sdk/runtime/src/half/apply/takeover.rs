@@ -1,12 +1,14 @@
-//! Applies the decided half messages of other instances of the service, if they have stopped making progress.
+//! Applies the decided half messages of other instances (processes) of the service, if they have stopped making
+//! progress.
+//!
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. Normally the instance that sent it applies the decision (commit or abort) to the sink, and then
+//! acknowledges it to the coordinator. If that sender stalls, another instance takes over:
 //!
 //! 1. Every instance periodically lists the unacknowledged decisions of the whole service, and groups them by sender.
+//!    Each sender has its own client name at the coordinator.
 //! 2. A sender is stalled if its oldest decision has stayed the same for the takeover timeout.
 //! 3. The instance then applies and acknowledges that sender's decisions, oldest first.
-//!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the service, and has its own client name at the coordinator. Normally the sender
-//! applies each decision (commit or abort) to the sink, and then acknowledges it to the coordinator.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -125,7 +127,8 @@ mod tests {
             let backlogs = [("g~a".parse().unwrap(), ids.collect())].into();
             !detector.stalled(backlogs, start + Duration::from_secs(seconds), Duration::from_secs(5)).is_empty()
         };
-        // Each pair is the time of a poll in seconds, and the oldest unacknowledged decision at that time.
+        // Each pair is the time of a poll in seconds, and the oldest unacknowledged decision at that time. Only
+        // decision 3 stays the oldest for the timeout of 5 s, from second 12 to second 17.
         let stalled = [(0, 1), (6, 2), (12, 3), (16, 3), (17, 3), (18, 4)].map(|(at, oldest)| is_stalled(at, oldest));
         assert_eq!(stalled, [false, false, false, false, true, false]);
     }

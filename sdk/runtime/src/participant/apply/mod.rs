@@ -1,11 +1,12 @@
 //! Applies a transaction's decision (commit or abort) to a participant's sink, and acknowledges it to the coordinator.
 //!
-//! `poll.rs` fetches the decisions. Those of one client are applied in order, and clients do not wait for each other.
-//! The sink commits from a handle: its description of the staged records, which `Branch::flush` has saved.
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
+//! Before the decision, the participant *flushes* its staged records: it makes them durable, and saves the sink's
+//! *handle*, which identifies them. The handle goes to the *pending store*, the participant's local record of its
+//! unfinished transactions.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. The
-//! *pending store* is the participant's local record of its unfinished transactions, kept for crash recovery. `Shared`
-//! is the participant's state. A call of `observer` marks a step at which a crash test can kill the process.
+//! `poll.rs` fetches the decisions, and the methods here apply them to the participant's state, `Shared`. The decisions
+//! of one client are applied in order, and clients do not wait for each other.
 
 mod poll;
 
@@ -46,6 +47,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     ) -> Result<(), ParticipantError> {
         let Some(txn) = self.apply(client, txn_id, outcome, limit).await? else { return Ok(()) };
         self.acknowledge(&txn, outcome).await?;
+        // A call of `observer` marks a step at which a crash test can kill the process.
         (self.observer)(ParticipantPoint::Acknowledged);
         self.forget_finished(txn_id).await
     }
@@ -92,6 +94,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         let committer = &self.committer;
         match (outcome, &handle) {
             (Outcome::Committed, Some(handle)) => {
+                // `until_sink_settles` retries temporary errors. `call` names the sink method in logs and errors.
                 let call = "sink.commit";
                 let applied = until_sink_settles(call, delays, limit, || committer.commit(txn, handle)).await;
                 let committed = applied.map_err(|error| ParticipantError::Sink { call, error })?;
@@ -120,7 +123,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     }
 
     /// Fetches the context of a transaction that this participant has no record of. Returns `None` if the coordinator
-    /// expects no acknowledgement, which happens when a poll's response crossed with the acknowledgement.
+    /// expects no acknowledgement. That happens if a poll reports a decision while its acknowledgement is in flight.
     async fn fetch_unacknowledged(
         &self,
         client: &ClientName,

@@ -1,12 +1,14 @@
 //! A participant's background task: long-polls the coordinator for decisions, and applies them to the sink.
 //!
-//! Each client (the owner of some transactions) has at most one batch of work in progress. Its decisions are therefore
-//! applied in order, and a client whose commit is slow delays no other. The batches are futures that this task drives
-//! while it waits for the next response.
-//!
 //! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
-//! `Shared` is its state. To *reconcile* is to look up each joined transaction at the coordinator, which finds those
-//! that no poll would report.
+//! `Shared` is the participant's state.
+//!
+//! The work for one client is a *batch*: a future that this task drives while it waits for the next response. Each
+//! client has at most one batch in progress. Its decisions are therefore applied in order, and a client whose commit is
+//! slow delays no other.
+//!
+//! If a poll returns no decisions, the batches *reconcile* instead: they look up each joined transaction at the
+//! coordinator, which finds those that no poll would report.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -108,8 +110,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             }
         };
         *cursor = Some(response.cursor);
-        // Save which coordinator store sent these decisions, so that a restart notices if it was replaced or rolled
-        // back.
+        // Save the identity of the coordinator's database, so that a restart notices if it was replaced or rolled back.
         self.record_store_identity().await?;
         if response.decisions.is_empty() {
             // Use the idle time to check that the coordinator still waits for this participant in each transaction.
