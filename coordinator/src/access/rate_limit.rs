@@ -46,6 +46,7 @@ mod tests {
         // Tries nine requests at one instant, more than the bucket holds, and counts those that are allowed.
         let admitted_at =
             |millis: u64| (0..9).filter(|_| limit.try_acquire(start + Duration::from_millis(millis))).count();
+        // The bucket holds 4 requests, and regains one every 250 ms.
         assert_eq!(
             [admitted_at(0), admitted_at(249), admitted_at(250), admitted_at(1000), admitted_at(9000)],
             [4, 0, 1, 3, 4]

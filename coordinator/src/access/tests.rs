@@ -101,6 +101,7 @@ fn parse_errors_never_contain_a_token() {
         secret.clone(),
     ] {
         let error = parse(&text).unwrap_err();
+        // Skip the token's fixed prefix, which a message may show.
         assert!(!error.contains(&secret[5..]), "{error}");
     }
 }

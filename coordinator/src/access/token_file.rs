@@ -94,14 +94,19 @@ struct Entry {
     #[serde(default, deserialize_with = "deserialize_utc")]
     expires: Option<WallTime>,
     requests_per_second: Option<NonZeroU32>,
+    /// The clients whose transactions the caller may read.
     #[serde(default)]
     read: Vec<NamePattern>,
+    /// The clients as which the caller may run transactions.
     #[serde(default)]
     write: Vec<NamePattern>,
+    /// The participants that the caller may add to a transaction.
     #[serde(default)]
     enlist: Vec<NamePattern>,
+    /// The participants whose decisions the caller may fetch and acknowledge.
     #[serde(default)]
     apply: Vec<NamePattern>,
+    /// The clients and participants on which the caller may perform operator actions.
     #[serde(default)]
     operate: Vec<NamePattern>,
     #[serde(default)]

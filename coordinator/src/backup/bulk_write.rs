@@ -11,7 +11,7 @@ use crate::store::{
 /// A batch is written and synced once its keys and values reach this size.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Writes `contents` to an empty store, which the caller has already loaded.
+/// Writes `contents` to an empty store. The caller must have opened the store for writing, with `Store::load`.
 ///
 /// After each batch, `on_progress` receives the number of records that are durable so far.
 pub(crate) fn write_contents(
@@ -19,8 +19,8 @@ pub(crate) fn write_contents(
     contents: StoreContents,
     on_progress: &mut dyn FnMut(u64),
 ) -> Result<(), StoreError> {
-    // A claim is the fencing token of a write. The directory lock already excludes other writers, so a placeholder is
-    // enough.
+    // Every write carries a fencing token, called a claim. The lock on the data directory already excludes other
+    // writers, so a placeholder is enough.
     let claim = Claim { loads: 0, nonce: LoadNonce::new(Uuid::nil()) };
     let last_batch = 0;
     write_contents_after(store, claim, last_batch, contents, on_progress)

@@ -49,7 +49,8 @@ pub struct CheckReport {
 
 /// Validates the checksums, records and invariants of a backup or a data directory, without modifying it.
 ///
-/// A directory's log must also reach the synced batch that its `MARK` file records.
+/// A data directory has a `MARK` file, which records a batch that is known to be synced. The directory's log must
+/// contain that batch, or it has lost writes.
 ///
 /// # Errors
 /// Fails if the path cannot be read, is in use, needs migration, or is not a store. Damage is reported as a finding.

@@ -7,15 +7,17 @@
 //! `ratifyd restore` validates the whole backup and builds a store in `unfinished-restore/`. It checks that store and
 //! moves it into place. The `STORE` file, which identifies a store, is moved last.
 //!
-//! The original store may have decided transactions after the backup was taken. The restored store therefore:
+//! The original store may have issued epochs and decided transactions after the backup was taken. The restored store
+//! must neither repeat nor contradict those. It therefore:
 //!
-//! - has a new UUID (its *cluster id*) and a new secret key for its log, and records the stores that it came from (its
-//!   *lineage*);
-//! - advances the clients' epochs, which are fencing tokens, and its load count (the number of starts) by 2^32;
-//! - advances each client's *watermark*, the transaction id up to which an id without a record is treated as expired
-//!   rather than new. Ids contain a timestamp, and the watermark moves to seven days after the clock and the newest id;
-//! - drops `OPEN` transactions and removes the timeouts of `PREPARED` ones;
-//! - blocks each client (a named writer of transactions) until an operator accepts it.
+//! - has a new UUID and a new secret key for its log, and records the stores that it came from;
+//! - adds 2^32 to each client's epoch, which fences all earlier owners of that client (a named writer of transactions);
+//! - adds 2^32 to its own number of starts, so that it reuses none of the original's;
+//! - treats all transaction ids that the original may have accepted as used. An id contains a timestamp, so this covers
+//!   the ids up to seven days after the current time or after the client's newest id, whichever is later;
+//! - drops `OPEN` transactions and removes the timeouts of `PREPARED` ones, because the original may have committed
+//!   them;
+//! - blocks each client until an operator accepts the possible loss of its transactions.
 //!
 //! `ratified_core::Restoration` makes these changes to the records.
 

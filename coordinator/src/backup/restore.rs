@@ -5,9 +5,9 @@
 //! 3. Read the new store back and check it.
 //! 4. Move its files into the target directory.
 //!
-//! The original store may have continued after the backup. The new one therefore gets its own UUID (`cluster_id`),
-//! fences every client (a named writer of transactions), and keeps it read-only until an operator accepts it. Its
-//! *lineage* lists the stores that it was restored from.
+//! The original store may have continued after the backup. The new one therefore gets its own UUID (`cluster_id`). It
+//! also fences every client (a named writer of transactions), and keeps each one read-only until an operator accepts
+//! the possible loss.
 
 use std::{
     fs, io,
@@ -135,6 +135,7 @@ fn build_store(backup: StoreContents, restoration: &Restoration, dir: &Path) -> 
 
 /// Fails unless `dir` is empty or does not exist.
 fn require_empty_dir(dir: &Path) -> Result<(), RestoreError> {
+    // A directory that holds a store in the legacy format gets an error of its own.
     log::legacy::ensure_migrated(dir)?;
     let entries = match log::list_data_dir(dir) {
         Err(StoreError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => return Ok(()),

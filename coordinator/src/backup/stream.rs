@@ -96,6 +96,7 @@ mod tests {
     fn snapshot() -> Box<dyn Snapshot> {
         let mut store = MemoryStore::new();
         let change = |key: u8| Change { key: vec![key], value: Some(vec![key; 100_000]) };
+        // Every write carries a fencing token, called a claim. Its value does not matter here.
         let claim = Claim { loads: 1, nonce: ratified_protocol::LoadNonce::new(uuid::Uuid::nil()) };
         store.write(claim, Batch { number: 1, changes: (1..=9).map(change).collect(), ..Batch::default() }).unwrap();
         // `freeze` takes a snapshot.
@@ -114,6 +115,7 @@ mod tests {
 
     #[test]
     fn backup_stops_on_shutdown_or_when_the_client_disconnects() {
+        // Interrupts a backup, either by a shutdown or else by closing the receiver, and returns its error.
         let error_of_backup = |is_shutting_down: bool| {
             let (sender, mut receiver) = mpsc::channel(64);
             if !is_shutting_down {

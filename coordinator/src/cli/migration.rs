@@ -1,9 +1,8 @@
 //! `ratifyd move`, which migrates a store, and `ratifyd accept-restore`, which resumes a store after etcd or PostgreSQL
 //! has lost writes. The library's `migration` module does the work. This file prints the progress and the result.
 //!
-//! The command and the library's released names say *move* for a migration. `accept-restore` confirms the loss of
-//! writes for the whole store. `ratify accept` is a later step, which unblocks one client (a job's name for its
-//! transactions).
+//! Resuming after a loss takes two commands. First `ratifyd accept-restore` confirms the loss for the whole store,
+//! which blocks every client (the name under which a job commits). Then `ratify accept` unblocks one client at a time.
 
 use std::{
     process::ExitCode,
@@ -109,6 +108,7 @@ fn run_with_progress(
             // `Step::Reach` is the step that connects to etcd. Name the endpoints, so that the operator can spot a
             // wrong address.
             let suffix = if progress.step == Step::Reach { format!(" ({endpoints})") } else { String::new() };
+            // Despite its name, this only prints to stderr.
             print_exit_message(&format!("ratifyd: {progress}{suffix}"));
         }
     };

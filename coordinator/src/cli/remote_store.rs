@@ -1,9 +1,10 @@
-//! Directs `ratifyd move` and `ratifyd accept-restore` to the *remote store*, which is etcd or PostgreSQL.
+//! Chooses between etcd and PostgreSQL, the two *remote stores*, for two commands:
 //!
-//! The library's etcd functions are async and run on the given runtime. Its PostgreSQL functions block.
+//! - `ratifyd move` migrates the coordinator's data between a local directory and the remote store.
+//! - `ratifyd accept-restore` resumes after the remote store has lost writes.
 //!
-//! `move` migrates the coordinator's data between a local directory and that store. `accept-restore` resumes after that
-//! store has lost writes. `MoveError` is the error of both.
+//! Both commands fail with `MoveError`. The library's etcd functions are async and run on the given runtime. Its
+//! PostgreSQL functions block.
 
 #[cfg(feature = "postgres")]
 use ratified_coordinator::migration::postgres;
@@ -19,6 +20,7 @@ use tokio::runtime::Runtime;
 /// The `store` key decides. If it is `"embedded"`, the remote store is the one whose address is configured, and etcd if
 /// both or neither are.
 pub(super) fn is_postgres(config: &Config) -> bool {
+    // `postgres.enabled` is true if `store` is `"postgres"`.
     let is_etcd = config.store == StoreKind::Etcd || !config.etcd.endpoints.is_empty();
     config.postgres.enabled || (!is_etcd && !config.postgres.url.is_empty())
 }

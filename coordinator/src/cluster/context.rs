@@ -1,4 +1,7 @@
-//! The identity, configuration and etcd client that a node's polling loop, maintenance tasks and partitions share.
+//! The identity, configuration and etcd client that all tasks of one coordinator node share.
+//!
+//! A cluster divides its clients into partitions, and each node serves some of them. A polling loop (`node.rs`) reads
+//! etcd periodically to decide which ones.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,6 +28,7 @@ pub(super) struct NodeContext {
     pub(super) node: NodeId,
     /// The URL at which other nodes reach this one.
     pub(super) url: String,
+    /// Where to route the requests for each partition.
     pub(super) partition_table: Arc<PartitionTable>,
     pub(super) metrics: Arc<Metrics>,
 }

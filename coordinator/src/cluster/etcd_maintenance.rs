@@ -1,8 +1,10 @@
 //! Two background tasks that keep etcd within its storage quota, at which it would stop all writes.
 //!
-//! One compacts etcd's revision history. The other is the *quota guard*: it reads each member's database size, so
-//! that new transactions are rejected shortly before the quota. Both report problems as conditions of the node's etcd
-//! health. They run apart from the polling loop, so that a slow etcd member cannot delay a lease renewal.
+//! One compacts etcd's revision history. The other is the *quota guard*: it reads each etcd member's database size, so
+//! that new transactions are rejected shortly before the quota. Both report a problem by setting a `Condition`, which
+//! is a named warning in this node's health status.
+//!
+//! The tasks run apart from the loop that renews this node's lease, so that a slow etcd member cannot delay a renewal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -139,6 +141,7 @@ impl MemberStatuses {
 mod tests {
     use super::*;
 
+    /// Returns the statuses of three members, on ports 1 to 3, whose database files have these sizes.
     fn with_file_sizes(bytes: [u64; 3]) -> MemberStatuses {
         let member = |(port, bytes)| {
             let status = serde_json::from_str(&format!(r#"{{"dbSize":"{bytes}","dbSizeInUse":"1"}}"#)).unwrap();

@@ -45,6 +45,7 @@ impl Membership {
             tracing::warn!("no lease renewal was confirmed within lease_ttl_seconds; abandoning the lease");
             self.forget_lease();
         }
+        // Renew the lease once a quarter of its TTL has passed.
         if let Some((lease, renewed_at)) = self.lease
             && renewed_at.elapsed() >= context.lease_ttl() / 4
         {
@@ -56,6 +57,7 @@ impl Membership {
                 self.forget_lease();
             }
         }
+        // Get a new lease if there is none.
         let lease = match self.lease {
             Some((lease, _)) => lease,
             None => {
@@ -65,6 +67,7 @@ impl Membership {
                 lease
             }
         };
+        // Write the member key if it is missing or out of date. `drive` runs that exchange with etcd, with retries.
         if self.registered.as_ref() != Some(&member) {
             let register = RegisterMember::new(&context.keys, context.node, &member, lease);
             if let Err(error) = context.gateway.drive(register, context.poll_timeout()).await {

@@ -1,7 +1,8 @@
 //! Membership in a cluster of coordinators that share a store in etcd. A single coordinator does not use this module.
 //!
-//! Clients are hashed to partitions. A partition's *claim* is a value in etcd that names its owner, and that every
-//! write compares. The protocol's rules are in the crate `ratified-cluster`. This module runs them against etcd:
+//! Clients (named writers of transactions) are hashed to partitions. Each partition has a *claim*: a value in etcd that
+//! names the node that owns it. Every write is conditional on the claim being unchanged, so the claim is a fencing
+//! token. The protocol's rules are in the crate `ratified-cluster`. This module runs them against etcd:
 //!
 //! 1. Join. The node finds or bootstraps the store in etcd (`node.rs`).
 //! 2. Announce. It publishes a member key under a lease, and renews the lease (`membership.rs`).

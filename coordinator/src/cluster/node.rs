@@ -122,7 +122,7 @@ impl Node {
         })
     }
 
-    /// Returns the etcd client, for reloading its certificates.
+    /// Returns the etcd client (the gateway), for reloading its certificates.
     pub(crate) fn gateway(&self) -> Arc<Gateway> {
         self.context.gateway.clone()
     }
@@ -166,13 +166,16 @@ impl Node {
     async fn join(&self) -> Result<Uuid, ClusterError> {
         let NodeContext { gateway, keys, config, .. } = self.context.as_ref();
         loop {
+            // Wait until enough etcd endpoints respond and agree on which etcd cluster they belong to.
             match gateway.discover(keys, self.context.poll_timeout()).await {
                 Err(ClusterError::Etcd(error)) => self.report_waiting(&error),
                 discovered => break discovered?,
             }
         }
-        // Fencing depends on etcd's compares, which a proxy may ignore.
+        // Fencing depends on conditional writes, and a proxy in front of etcd may ignore their conditions. Test that
+        // with a condition that must fail.
         self.retry_on_timeout(|| ProbeCompares(keys.clone())).await?;
+        // Create the store's metadata record if it is missing. If another node created it, its settings must match.
         let configured = config.etcd.partitions;
         let meta_if_new = Meta { cluster_id: Uuid::new_v4(), partitions: configured, state: ClusterState::Ready };
         let Meta { partitions: found, state, cluster_id } =
@@ -206,7 +209,8 @@ impl Node {
         }
     }
 
-    /// Runs an exchange with etcd, and starts it over whenever it times out.
+    /// Runs an exchange with etcd, and starts it over whenever it times out. A `Machine` describes the requests of one
+    /// exchange, and `drive` sends them.
     async fn retry_on_timeout<M: Machine>(&self, new_exchange: impl Fn() -> M) -> Result<M::Done, MachineError> {
         loop {
             match self.context.gateway.drive(new_exchange(), self.context.poll_timeout()).await {
@@ -228,7 +232,8 @@ impl Node {
                 if is_first_failure {
                     tracing::warn!(%error, "etcd is unavailable; keeping the current partitions and retrying");
                 }
-                // The cause may be that etcd was restored under a new etcd cluster ID.
+                // The cause may be that etcd was restored under a new etcd cluster ID, which the etcd client rejects.
+                // Switch to that ID, so that the next poll can detect the lost writes.
                 self.context.gateway.follow_replacement_cluster();
                 return Ok(false);
             }
@@ -240,8 +245,10 @@ impl Node {
             // The lease has expired and removed the member key. The next poll registers again.
             self.membership.forget_lease();
         }
+        // Publish the view for request routing, and then claim and release partitions.
         self.context.partition_table.record_observation(self.context.node, view.clone(), self.context.lease_ttl());
         self.update_ownership(&view).await;
+        // While etcd is near its storage quota, the partitions reject new transactions.
         let is_low_on_space = self.context.health.has_condition(Condition::Quota);
         for owned in self.owned.values() {
             owned.status.set_low_on_space(is_low_on_space);
@@ -329,8 +336,8 @@ impl Node {
         let _ = self.context.gateway.drive(release, self.context.poll_timeout()).await;
     }
 
-    /// Handles the end of a partition's thread. After a failure of its own, this node declines the partition for a
-    /// while.
+    /// Handles the end of a partition's thread. If the partition failed while this node owned it, this node declines to
+    /// claim it again for a while.
     async fn on_partition_exit(&mut self, exit: PartitionExit) -> Result<(), ClusterError> {
         let PartitionExit { partition, was_claimed, result } = exit;
         self.owned.remove(&partition);

@@ -1,12 +1,13 @@
 //! One partition on this node, from its claim to its release.
 //!
-//! A *claim* is a value in etcd that names the partition's owner. Its load number rises with each new owner, and every
-//! write compares it, which fences earlier owners. Each partition runs on its own thread:
+//! A *claim* is a value in etcd that names the partition's owner. It contains a *load number* (`loads`), which rises
+//! with each new owner like a Raft term. Every write is conditional on the claim being unchanged, which fences earlier
+//! owners. Each partition runs on its own thread:
 //!
-//! 1. Register in the partition table.
+//! 1. Register in the partition table, which routes requests.
 //! 2. Claim, load and serve the partition until it is stopped or fails (`partitions/run.rs`).
 //! 3. Release the claim, unless another node has taken over.
-//! 4. Report the result to the polling loop (`node.rs`).
+//! 4. Report the result to the polling loop (`node.rs`), which decides which partitions this node owns.
 
 use std::{
     io,
@@ -35,7 +36,7 @@ use crate::{
     },
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The log target. It differs from this module's path, and must stay as it is because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::cluster::tenant";
 
 /// A partition that this node is claiming, loading, serving or releasing. It lasts for one claim. The next claim gets a
@@ -114,8 +115,8 @@ impl OwnedPartition {
     }
 }
 
-/// Makes the partition's writer finish its batch and exit. This does nothing while the partition is loading, so a later
-/// poll calls it again.
+/// Closes the partition's request queue, so that its thread finishes the current batch of writes and exits. This does
+/// nothing while the partition is loading, so the polling loop calls it again later.
 pub(super) fn stop_serving(context: &NodeContext, partition: Partition) {
     if let Some(serving) = context.partition_table.route(partition).partition() {
         serving.inbox.close(Code::ShuttingDown);

@@ -1,9 +1,8 @@
 //! Fills the state from stored records at startup. `recovery/load.rs` validates the records and calls these methods.
 //!
-//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* keeps the
-//! outcomes of recently decided transactions, for retried requests. A *forgotten* client is a tombstone: its history is
-//! deleted, and it remains only so that no epoch or transaction id is used twice. A client's *last commit* is its
-//! committed transaction with the greatest id.
+//! A transaction is stored in full while it is *unfinished*: until it is decided and every participant has
+//! acknowledged. After that only its outcome is stored. In memory, the outcomes are in a table called the *preserver*,
+//! where retried requests find them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +28,8 @@ impl State {
         Ok(())
     }
 
-    /// Adds a stored client with the payload of its last commit.
+    /// Adds a stored client with the payload of its last commit, which is its committed transaction with the greatest
+    /// id.
     ///
     /// `is_payload_shared` is true if that commit is unfinished. The payload's size is then counted with its
     /// transaction.
@@ -40,6 +40,7 @@ impl State {
         last_payload: Option<Bytes>,
         is_payload_shared: bool,
     ) {
+        // A forgotten client is a tombstone, which remains only so that no epoch or transaction id is used twice.
         if record.forgotten {
             self.tombstone_count += 1;
         }
@@ -60,7 +61,8 @@ impl State {
         let Some(client) = self.clients.get_mut(&name) else { return };
         client.record.newest_txn_id = client.record.newest_txn_id.max(outcomes.last().map(|(id, _)| *id));
         let is_awaiting_accept = client.is_awaiting_accept();
-        // The preserver takes commits and aborts separately, each in the order in which they finished.
+        // The preserver takes commits and aborts separately, each in the order in which they finished. `termination` is
+        // the sequence number of that order.
         let is_commit = |record: &OutcomeRecord| record.outcome == Outcome::Committed;
         // `false` sorts before `true`, so the commits come first.
         outcomes.sort_unstable_by_key(|(_, record)| (!is_commit(record), record.termination));

@@ -3,8 +3,8 @@
 //! A transaction is *unfinished* from `begin` until it is decided and every participant has acknowledged. After that,
 //! only its outcome is kept, so that a retried commit or abort still gets the right response.
 //!
-//! The state machine handles one input at a time, such as a request. That is a *step*. The server then stores the
-//! changes of several steps in one atomic write, a *batch*.
+//! The state machine handles one input at a time, such as a request. That is a *step*. It does no I/O: its caller
+//! stores the changes of several steps in one atomic write, a *batch*.
 //!
 //! Other modules change the state only through the methods of [`State`]. Each update does four things:
 //!
@@ -79,7 +79,7 @@ pub(crate) struct State {
     limits: Limits,
     /// How many times a coordinator has started on this store, including this start. Poll cursors contain it.
     load_number: u64,
-    /// The earlier stores that this one was restored from.
+    /// The earlier stores from whose backups this store was restored.
     lineage: Lineage,
     clients: ClientMap<Client>,
     /// The clients that have unfinished transactions, so that listings can skip the others.
@@ -153,7 +153,7 @@ impl State {
 
     /// Caches the position of a client, if it exists, to speed up the lookups that follow.
     ///
-    /// Returns the map's own copy of the name. Lookups with that copy are the fastest.
+    /// Returns the copy of the name that `clients` holds as its key. Lookups with that copy are the fastest.
     pub(crate) fn cache_client(&mut self, name: &ClientName) -> ClientName {
         let interned = self.clients.intern(name).unwrap_or(name).clone();
         self.preserver.cache_client(&interned);

@@ -1,11 +1,13 @@
-//! Applies changes of the preserver, which retains the outcomes of finished transactions, to the rest of the state.
+//! Retains and removes the outcomes of finished transactions.
 //!
-//! The preserver chooses which outcome to remove (`preserver/expiry.rs`). This file deletes the stored record and
-//! raises the client's `evicted_through` watermark, so that a later lookup reports "expired" instead of "not found".
+//! The outcomes are in a table called the *preserver*, where retried requests find them. The preserver chooses which
+//! outcome to remove (`preserver/expiry.rs`), for one of three reasons:
 //!
-//! The *watermark* is the greatest transaction id whose records were removed. *Expiry* removes outcomes by age,
-//! *eviction* by count, and *trimming* at a hard limit. `mark_dirty` schedules the delete, which is needed only if the
-//! outcome was *flushed* (written).
+//! - *Expiry*: the outcome is too old.
+//! - *Eviction*: its client has enough newer outcomes, and a grace period has passed.
+//! - *Trimming*: its client has more outcomes than the hard limit allows.
+//!
+//! This file then updates the rest of the state, and schedules the delete of the stored record.
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 
@@ -59,9 +61,11 @@ impl State {
         true
     }
 
-    /// Deletes the stored record of an outcome that the preserver has removed, and raises the watermark.
+    /// Updates the store and the client after the preserver has removed an outcome.
     fn delete_outcome(&mut self, removed: &RemovedOutcome) {
+        // Schedule the delete. It is needed only if the outcome was flushed (written to the store).
         self.mark_dirty(Key::Outcome(removed.client.clone(), removed.txn_id), removed.flushed);
+        // Remember the greatest removed id, so that a later lookup reports "expired" instead of "not found".
         self.advance_evicted_through(&removed.client, removed.txn_id);
         self.mark_client_changed(&removed.client);
     }

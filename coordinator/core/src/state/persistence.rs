@@ -1,8 +1,8 @@
 //! Converts the state in memory into records for the store.
 //!
-//! The server groups the changes of several requests into one atomic write, a *batch*. An update only marks its keys as
-//! dirty. When the batch ends, `seal` reads the current value of each dirty key. A record is therefore written once per
-//! batch, however many requests changed it.
+//! The coordinator groups the changes of several requests into one atomic write, a *batch*. An update only marks its
+//! keys as dirty. When the batch ends, `seal` reads the current value of each dirty key. A record is therefore written
+//! once per batch, however many requests changed it.
 //!
 //! The outcomes of finished transactions take another route. The *preserver*, which keeps them for retried requests,
 //! has its own list of those that are not written yet. Taking a client's outcomes from that list is a *flush*.
@@ -13,7 +13,7 @@ use super::State;
 use crate::types::{Effect, Key, Record, Write};
 
 impl State {
-    /// Ends a batch, and appends its writes to `effects`. The server must apply them atomically.
+    /// Ends a batch, and appends its writes to `effects`. The caller must apply them atomically.
     pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
         // A finished transaction's outcome is written before its other records are deleted.
         self.write_new_outcomes(effects);

@@ -1,11 +1,10 @@
 //! Read-only access to the state, for request handlers and metrics.
 //!
-//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds its
-//! outcome from the decision on. A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
+//! A transaction is *unfinished* until it is decided and every participant has acknowledged. From the decision on, its
+//! outcome is in a table called the *preserver*, where it outlives the transaction.
 //!
-//! A *step* of the state machine handles one request, or one bounded piece of background work. *Uptime* is the
-//! coordinator's own clock, which does not advance while it is down. A *forgotten* client is a tombstone: its history
-//! is deleted, and it remains only so that no epoch or transaction id is used twice.
+//! The state machine runs in *steps*, each of which handles one request or one bounded piece of background work. It
+//! measures time as `Uptime`, a clock that does not advance while the coordinator is down.
 
 use std::ops::Bound;
 
@@ -31,7 +30,7 @@ impl State {
         self.load_number
     }
 
-    /// Returns the earlier stores that this one was restored from.
+    /// Returns the earlier stores from whose backups this store was restored.
     pub(crate) const fn lineage(&self) -> &Lineage {
         &self.lineage
     }
@@ -92,7 +91,8 @@ impl State {
         self.preserver.preserved_outcome(id, entry, self.now.uptime)
     }
 
-    /// Returns the number of clients, excluding the tombstones of forgotten ones.
+    /// Returns the number of clients, excluding tombstones. A tombstone is what remains of a removed client, so that no
+    /// epoch or transaction id is used twice.
     pub(crate) fn client_count(&self) -> usize {
         self.clients.len() - self.tombstone_count
     }
@@ -154,7 +154,8 @@ impl State {
         self.timers.next_oldest_unfinished(from).cloned()
     }
 
-    /// Returns when a group's next check-back is due.
+    /// Returns when a producer group's next check-back is due. A check-back asks the group for the outcome of a
+    /// PREPARED transaction.
     pub(crate) fn next_check_time(&self, group: &ParticipantName) -> Option<Uptime> {
         self.checks.first(group).map(|(due, ..)| *due)
     }

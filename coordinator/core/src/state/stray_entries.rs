@@ -1,8 +1,6 @@
 //! Removes index entries that match no transaction.
 //!
-//! Only a defect leaves such an entry. It is counted and dropped, so that it cannot block the entries after it.
-//!
-//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
+//! Only a bug leaves such an entry. It is counted and dropped, so that it cannot block the entries after it.
 
 use ratified_protocol::{ClientName, ParticipantName, TxnId};
 
@@ -18,7 +16,8 @@ impl State {
         self.timers.remove_deadline(deadline);
     }
 
-    /// Removes a scheduled check-back whose transaction is missing.
+    /// Removes a scheduled check-back whose transaction is missing. A check-back asks a group of producers for the
+    /// outcome of a PREPARED transaction.
     pub(crate) fn drop_stray_check(&mut self, group: &ParticipantName, (due, client, id): &TimedTxn) {
         self.stats.stray_index_entries += 1;
         self.checks.remove(&(group.clone(), *due), client, *id);

@@ -1,8 +1,7 @@
 //! Tests that a stray index entry, which only a bug can leave, is counted and does not block the entries after it.
 //!
-//! Each test adds an entry that matches no transaction or idle client, and then runs the code that reads that index. A
-//! *sweep* is a periodic cleanup. A *membership* is a participant's entry for one transaction, which an operator's
-//! `retire` removes.
+//! Each test adds an entry that matches no transaction or idle client, and then runs the code that reads that index: a
+//! periodic cleanup (a *sweep*) or an operator action.
 
 use ratified_protocol::{BeginRequest, Epoch, EpochRequest, Incarnation, OpenRequest, ParticipantName};
 use uuid::Uuid;
@@ -43,6 +42,7 @@ fn machine() -> (StateMachine, ClientName, TxnId) {
 #[test]
 fn timeout_sweep_counts_and_removes_stray_deadlines_and_continues() {
     let (mut machine, client, txn_id) = machine();
+    // Two stray deadlines precede the real one: one of an unknown client, and one with the wrong time.
     let unknown_client = "stranger".parse().unwrap();
     machine.state_mut().timers.insert_deadline((Uptime::from_millis(1), unknown_client, txn_id));
     machine.state_mut().timers.insert_deadline((Uptime::from_millis(2), client.clone(), txn_id));
@@ -56,10 +56,12 @@ fn timeout_sweep_counts_and_removes_stray_deadlines_and_continues() {
 fn retirement_counts_a_stray_membership_and_continues() {
     let (mut machine, client, txn_id) = machine();
     let participant: ParticipantName = "p".parse().unwrap();
+    // Record `p` as a member of a transaction that does not exist. This entry sorts before the real one of client `c`.
     machine.state_mut().participants.join(&participant, &"a-stranger".parse().unwrap(), txn_id);
     let call = TxnCall::Register(participant.clone(), EpochRequest { epoch: Some(Epoch::FIRST) });
     let register = Request::Txn { client: client.clone(), txn_id, call, wait_ms: 0 };
     step(&mut machine, 0, Input::Request { ticket: Ticket(3), request: register });
+    // Retiring `p` must remove it from all its transactions.
     let retire = Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Retire(participant), None)));
     step(&mut machine, 0, Input::Request { ticket: Ticket(4), request: retire });
     assert_eq!(machine.stats().stray_index_entries, 1);
@@ -70,6 +72,7 @@ fn retirement_counts_a_stray_membership_and_continues() {
 #[test]
 fn idle_sweep_counts_and_removes_stray_entries_and_continues() {
     let (mut machine, client, _) = machine();
+    // List two clients as idle: one that has a transaction, and one that does not exist.
     machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &client);
     machine.state_mut().timers.set_idle(None, Some(Uptime::from_millis(0)), &"stranger".parse().unwrap());
     step(&mut machine, 1000, Input::Sweep(Sweep::IdleClients));

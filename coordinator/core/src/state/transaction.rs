@@ -1,8 +1,10 @@
 //! One unfinished transaction in memory, from `begin` until every participant has acknowledged its decision.
 //!
-//! It moves from OPEN, optionally through PREPARED, to COMMITTING or ABORTING. The methods here change only the
-//! transaction. `transaction_updates.rs` calls them, and then updates the indexes and schedules the writes.
-//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
+//! It moves from OPEN, optionally through PREPARED, to COMMITTING or ABORTING. A `prepare` may request a *check-back*:
+//! the coordinator then asks a group of producers for the outcome, at intervals, until the transaction is decided.
+//!
+//! The methods here change only the transaction. `transaction_updates.rs` calls them, and then updates the indexes and
+//! schedules the writes.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +31,7 @@ pub(crate) struct Transaction {
     pub(super) next_check: Option<Uptime>,
     /// When the decision began to wait for acknowledgements, or `None` if it does not wait. Not stored.
     pub(super) awaiting_acks_since: Option<Uptime>,
-    /// The newest step that changed the transaction's stored records.
+    /// The sequence number of the newest change to the stored records. A response waits until that change is durable.
     pub(super) revision: Revision,
     /// The records that the update in progress has changed.
     pending_writes: PendingWrites,
@@ -104,7 +106,7 @@ impl Transaction {
         std::mem::take(&mut self.pending_writes)
     }
 
-    /// Moves the transaction from OPEN to PREPARED. Unless the request sets a timeout, it stays so until it is decided.
+    /// Moves the transaction from OPEN to PREPARED. From then on it can time out only if the request sets a timeout.
     pub(crate) fn prepare(&mut self, request: &PrepareRequest, now: Now) {
         assert!(
             self.record.state.may_become(TxnState::Prepared),
@@ -218,7 +220,7 @@ impl Transaction {
         self.payload.as_ref()
     }
 
-    /// Returns the newest step that changed the transaction's stored records.
+    /// Returns the sequence number of the newest change to the transaction's stored records.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }

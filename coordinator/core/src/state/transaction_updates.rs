@@ -2,18 +2,13 @@
 //!
 //! 1. `begin` inserts an OPEN transaction.
 //! 2. `update_txn` applies a change, such as a prepare or an acknowledgement.
-//! 3. `decide` records the commit or abort, and adds the outcome to the preserver, where retried requests find it.
+//! 3. `decide` records the commit or abort. It adds the outcome to a table, the *preserver*, where retried requests
+//!    find it.
 //! 4. `finish` removes the transaction once every participant has acknowledged. Only its outcome remains.
 //!
-//! `state/mod.rs` explains steps, batches and dirty keys.
-//!
-//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. A client's *last commit* is its
-//! committed transaction with the greatest id. An OPEN transaction is *superseded* once its client has a newer epoch. A
-//! *revision* numbers a step of the state machine that changed stored data. A response is held until the revision that
-//! it depends on is durable.
-//!
-//! `mark_dirty(key, may_be_stored)` schedules a record for the current write batch: a put if it is still in memory
-//! then, and otherwise a delete. The flag is false for a new record, which the store cannot hold yet.
+//! These methods change only memory. The changes of several requests are stored later in one atomic write, a *batch*.
+//! `mark_dirty(key, may_be_stored)` adds a record to the current batch: as a put if the record is still in memory when
+//! the batch ends, and otherwise as a delete. `may_be_stored` is false for a new record.
 
 use ratified_protocol::{BeginRequest, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState};
 
@@ -146,12 +141,15 @@ impl State {
         let client = self.clients.get_mut(name)?;
         let epoch = client.record.epoch;
         let txn = client.unfinished.get_mut(&id)?;
+        // Note the values that the indexes and counts depend on. An OPEN transaction is superseded once its client has
+        // a newer epoch, and the client counts those transactions.
         let was_superseded = txn.is_superseded_by(epoch);
         let times_before = TxnTimes::of(txn);
         let before = IndexedValues::of(txn);
 
         let result = change(txn);
 
+        // Bring the timers, counts, scheduled writes and other indexes in line with the new values.
         self.timers.replace(name, id, times_before, TxnTimes::of(txn));
         let after = IndexedValues::of(txn);
         let writes = txn.take_pending_writes();
@@ -180,8 +178,11 @@ impl State {
         }
     }
 
-    /// Moves a transaction's entry in the index of check-backs. If it becomes the earliest of its group, this wakes the
-    /// group's long polls, which are sleeping until a later time.
+    /// Moves a transaction's entry in the schedule of check-backs. A check-back asks a group of producers for the
+    /// outcome of a PREPARED transaction.
+    ///
+    /// If the entry becomes the earliest of its group, this wakes the group's long polls, which are sleeping until a
+    /// later time.
     fn reschedule_check(
         &mut self,
         name: &ClientName,
@@ -221,7 +222,8 @@ impl State {
         self.mark_txn_changed(name, id);
     }
 
-    /// Sets the transaction's revision, so that responses about it wait until the current step is durable.
+    /// Stamps the transaction with the sequence number of the current change, its `revision`. Responses about the
+    /// transaction wait until that change is durable.
     fn mark_txn_changed(&mut self, name: &ClientName, id: TxnId) {
         let revision = self.revision;
         if let Some(txn) = self.clients.get_mut(name).and_then(|client| client.unfinished.get_mut(&id)) {
@@ -248,6 +250,7 @@ impl State {
     /// Replaces a fully acknowledged transaction with its outcome. One batch writes the outcome and deletes the
     /// transaction's records, so a crash cannot lose both.
     fn finish(&mut self, name: &ClientName, id: TxnId) {
+        // A client's last commit is its committed transaction with the greatest id.
         let is_last_commit = self.client(name).is_some_and(|client| client.is_last_committed(id));
         let Some(txn) = self.remove_txn(name, id) else { return };
         assert!(txn.missing_acks().next().is_none(), "cannot finish a transaction with missing acknowledgements");
@@ -268,7 +271,8 @@ impl State {
             self.mark_dirty(Key::Payload(name.clone(), id), true);
         }
 
-        // A commit that waited for no acknowledgement ends at the time of its decision, which is already recorded.
+        // The last commit's recorded end time is that of its decision. If it then waited for acknowledgements, move
+        // that time to now.
         if is_last_commit && txn.awaiting_acks_since.is_some() {
             self.set_last_committed_end_time(name);
         }

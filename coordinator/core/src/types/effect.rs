@@ -1,6 +1,7 @@
-//! The outputs of the state machine: writes, responses and log events, which the server carries out.
+//! The outputs of the coordinator's state machine: writes, responses and log events.
 //!
-//! A *step* handles one input. The server writes the changes of several steps as one atomic *batch*.
+//! The state machine does no I/O. It handles one input per *step*, and returns effects for its caller to carry out. The
+//! caller writes the changes of several steps as one atomic *batch*.
 
 use ratified_protocol::{
     ClientName, EndReason, Epoch, Generation, ParticipantName, ShortText, TxnId, TxnState, Verdict,
@@ -14,14 +15,14 @@ use super::{
 
 /// The sequence number of a step that changed durable state.
 ///
-/// Memory is ahead of the store. Each response therefore names the revision that it depends on, and the server holds
+/// Memory is ahead of the store. Each response therefore names the revision that it depends on, and the caller holds
 /// the response until the batch with that revision is synced.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revision(pub u64);
 
-/// An instruction to the server.
+/// An instruction to the state machine's caller.
 ///
-/// The server carries out the effects of a step in order, after the step's batch is synced. Only an effect whose
+/// The caller carries out the effects of a step in order, after the step's batch is synced. Only an effect whose
 /// `after` revision is already synced may be carried out earlier.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
@@ -29,16 +30,16 @@ pub enum Effect {
     Persist(Write),
     /// Sends a response, once every revision up to `after` is synced.
     Reply {
-        /// The ticket of the request.
+        /// The correlation id of the request.
         ticket: Ticket,
         /// The newest revision that the response may depend on.
         after: Revision,
         /// The response.
         answer: Answer,
     },
-    /// Logs a change of a transaction's state (PIP-31).
+    /// Logs a change of a transaction's state.
     Transition(Transition),
-    /// Logs a response to a check-back (PIP-31).
+    /// Logs a producer group's response to a request for the outcome of a PREPARED transaction.
     Checked(Box<CheckBackEvent>),
     /// Logs that a client has a new owner or that an old owner was fenced, once every revision up to `after` is synced.
     Ownership {
@@ -49,7 +50,7 @@ pub enum Effect {
     },
     /// Logs an operator action that took effect. The number is that of its record in the audit log.
     Audit(u64, Box<AuditRecord>),
-    /// Reports that a sweep (a background cleanup) reached its limit for one step. The server must run it again.
+    /// Reports that a sweep (a background cleanup) reached its limit for one step. The caller must run it again.
     SweepAgain(Sweep),
 }
 
@@ -106,7 +107,7 @@ pub struct Ownership {
 pub enum OwnershipEvent {
     /// An `open` raised the epoch.
     Opened {
-        /// The generation in the request. It is the caller's own fencing token, such as an attempt number.
+        /// The generation in the request. It is the owner's own fencing token, such as an attempt number.
         generation: Option<Generation>,
     },
     /// A request with a superseded epoch was rejected.

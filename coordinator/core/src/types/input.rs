@@ -2,7 +2,7 @@
 
 use super::request::Request;
 
-/// The server's correlation id for a request. Each request gets exactly one response, which carries the same ticket.
+/// The correlation id of a request. Each request gets exactly one response, which carries the same ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 

@@ -1,4 +1,4 @@
-//! The size limits and retention periods of the state machine. The server fills them from its configuration.
+//! The size limits and retention periods of the state machine, which come from the coordinator's configuration.
 //!
 //! A *client* is a named writer, like Kafka's transactional id. An *outcome* is the record of how a finished
 //! transaction ended, which is kept for retried requests. A *tombstone* is what remains of a removed client, so that

@@ -1,11 +1,13 @@
 //! A store's lineage: the earlier stores from whose backups it was restored.
 //!
-//! Those stores may have issued epochs and accepted transaction ids after the backup. The lineage bounds both, so that
-//! this store uses none of them again. `recovery/restore.rs` extends it.
+//! An earlier store may have issued epochs and accepted transaction ids after its backup was taken. The restored store
+//! has no record of them, but must not use them again. The lineage therefore gives an upper bound for both. Each
+//! restore adds one store to it (`recovery/restore.rs`).
 
 use ratified_protocol::{Epoch, StoreId, TxnId};
 
-/// How much a restore adds to every epoch. No client is opened this often between a backup and the loss of its store.
+/// How much a restore adds to every epoch. Each `open` raises a client's epoch by 1, and no client is opened 2^32 times
+/// between a backup and the loss of its store.
 pub(crate) const EPOCHS_PER_RESTORE: u64 = 1 << 32;
 
 /// The stores that this store was restored from, oldest first. It is empty if the store was never restored.
@@ -30,7 +32,8 @@ impl Lineage {
         &self.stores
     }
 
-    /// Returns the greatest transaction id that a client unknown to this store may have used in an earlier one.
+    /// Returns the greatest transaction id that an earlier store may have accepted. It matters for a client that was
+    /// created after the backup, and of which this store therefore has no record.
     pub const fn used_through(&self) -> Option<TxnId> {
         self.used_through
     }

@@ -46,7 +46,7 @@ pub enum OperatorAction {
     Forget(ClientName),
     /// `POST /v1/clients/{c}/accept`: makes a client writable again after a restore from a backup.
     Accept(ClientName),
-    /// `POST /v1/backup`: records that a backup of this store has begun. The server writes the backup itself.
+    /// `POST /v1/backup`: records that a backup of this store has begun. The state machine does not write the backup.
     Backup(StoreId),
 }
 

@@ -1,4 +1,4 @@
-//! The records that make the state durable. The server encodes them, with a leading version byte, and stores them.
+//! The records that make the state durable. The coordinator encodes each with a leading version byte, and stores it.
 //!
 //! A *client* is a named writer, like Kafka's transactional id. Each of its transactions has a [`TransactionRecord`]
 //! while it is *unfinished*: from `begin` until it is decided and every *participant* has acknowledged that it applied
@@ -88,8 +88,8 @@ pub struct ClientRecord {
     pub owner: Option<ShortText>,
     /// The name of the previous epoch's owner.
     pub previous_owner: Option<ShortText>,
-    /// The watermark: the greatest transaction id of which all records have been removed. The coordinator cannot know
-    /// whether an absent id at or below it ever began.
+    /// The greatest id among the transactions whose records have been removed. If an id at or below it has no record,
+    /// the coordinator cannot know whether that transaction ever began.
     pub evicted_through: Option<TxnId>,
     /// The greatest transaction id begun when this record was written. `begin` does not write this record, so a stored
     /// transaction or outcome may have a greater id.
@@ -104,7 +104,7 @@ pub struct ClientRecord {
     /// number.
     ///
     /// The first version of the stored format lacks this field and the next two. Serde therefore skips them, and the
-    /// server's codec writes them separately.
+    /// store's codec writes them separately.
     #[serde(skip)]
     pub generation: Option<Generation>,
     /// The credential name and address of the current owner's `open`.
@@ -171,7 +171,7 @@ pub struct TransactionRecord {
     /// The decision. It is set exactly when the state is COMMITTING or ABORTING.
     pub decision: Option<DecisionRecord>,
     /// The check-back that `prepare` requested. The first version of the stored format lacks this field, so serde skips
-    /// it and the server's codec writes it separately.
+    /// it and the store's codec writes it separately.
     #[serde(skip)]
     pub check_back: Option<Box<CheckBackRecord>>,
 }

@@ -1,7 +1,8 @@
-//! The requests of the protocol, after the server has parsed them, and the filters of the listings.
+//! The parsed requests of the protocol, and the filters of the listings.
 //!
-//! A *client* is a named writer, like Kafka's transactional id. A *participant* applies a transaction's decision and
-//! acknowledges it. The *preserver* retains the outcomes of finished transactions.
+//! In the paths, `{c}` is a *client*: a named writer, like Kafka's transactional id. `{p}` is a *participant*, which
+//! applies a transaction's decision and acknowledges it. `/v1/preserver` reads the table that retains the outcomes of
+//! finished transactions.
 
 use ratified_protocol::{
     AbortRequest, AckRequest, BatchItem, BeginRequest, CheckRequest, ClientName, CommitRequest, EpochRequest, ManyItem,
@@ -22,8 +23,9 @@ pub enum Request {
         /// The caller's credential name and address.
         by: Option<ShortText>,
     },
-    /// An `open` from a caller that last used a store which this one was restored from. It succeeds only after an
-    /// operator has accepted the client. `LoadHistory::admit` converts an `Open` into this variant.
+    /// An `open` after a restore from a backup, from a caller that last used the original store. It succeeds only after
+    /// an operator has accepted that the client may have lost transactions. `LoadHistory::admit` converts an `Open`
+    /// into this variant.
     OpenRestored {
         /// The client to open.
         client: ClientName,

@@ -1,8 +1,4 @@
-//! The responses of the state machine, before the server encodes them.
-//!
-//! `Answer` is the response type. `Batch` and `Many` are both batch responses, for one client and for several. The
-//! *preserver* retains the outcomes of finished transactions: `Preserver` lists a client's, and `Preserved` is one of
-//! them.
+//! The responses of the coordinator's state machine, before they are encoded for HTTP.
 
 use ratified_protocol::{
     AuditItem, BatchAnswer, BatchResult, ChecksAnswer, ClientItem, Code, DecisionsAnswer, Feed, List, ManyAnswer,

@@ -1,10 +1,6 @@
 //! The counters and gauges that the state machine provides for the metrics endpoint.
 //!
 //! Counters never decrease. No metric has a label with an unbounded set of values, such as a client name.
-//!
-//! A *client* is a named writer, like Kafka's transactional id. A *tombstone* is what remains of a forgotten client:
-//! its epoch, and the greatest transaction id that it used (its *watermark*). A *flush* writes a client's new outcomes
-//! to the store.
 
 use ratified_protocol::{EndReason, Outcome};
 
@@ -25,13 +21,14 @@ pub struct Stats {
     pub lookup_expired: u64,
     /// Requests rejected because a newer owner has opened the client.
     pub fenced_calls: u64,
-    /// Check-backs delivered. A check-back asks a producer group for the outcome of a PREPARED transaction (PIP-31).
+    /// Check-backs delivered. A check-back asks a producer group for the outcome of a PREPARED transaction.
     pub checks_told: u64,
     /// Check-backs to which the group responded UNKNOWN.
     pub checks_unknown: u64,
-    /// Outcomes added to the preserver, which retains recent outcomes for retried requests (PIP-255).
+    /// Outcomes added to the preserver, the table that retains recent outcomes for retried requests.
     pub preserver_appends: u64,
-    /// Non-empty flushes of one client's outcomes. Appends divided by flushes shows how well writes coalesce (PIP-255).
+    /// Flushes, each of which writes all of one client's new outcomes to the store. Appends divided by flushes shows
+    /// how well writes coalesce.
     pub preserver_flush_writes: u64,
     /// Outcomes removed because their client had `transaction_meta_persist_count` newer ones.
     pub evicted_by_count: u64,
@@ -82,9 +79,9 @@ impl Stats {
 /// Measurements of the current state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Gauges {
-    /// Clients, without tombstones.
+    /// Clients (named writers, like Kafka's transactional ids), excluding `tombstones`.
     pub clients: u64,
-    /// Forgotten clients, of which only the epoch and the id watermark remain.
+    /// Removed clients, of which a tombstone remains so that no epoch or transaction id is used twice.
     pub tombstones: u64,
     /// Unfinished transactions by state: OPEN, PREPARED, COMMITTING, ABORTING.
     pub live: [u64; 4],
@@ -151,6 +148,7 @@ mod tests {
 
     #[test]
     fn plus_adds_counts_and_keeps_the_greater_age() {
+        // In `decided`, the first row counts commits and the second aborts. Each column is one end reason.
         let one =
             Stats { begun: 2, decided: [[1, 0, 0, 0, 0, 0, 0], [0, 0, 0, 0, 5, 0, 0]], expired: 3, ..Stats::default() };
         let other = Stats { begun: 40, decided: [[2, 0, 0, 0, 0, 0, 0], [0, 0, 0, 0, 1, 0, 0]], ..Stats::default() };

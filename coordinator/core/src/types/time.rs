@@ -1,4 +1,4 @@
-//! The time types. The state machine never reads a clock: the server passes the time into each step.
+//! The time types. The state machine never reads a clock: its caller passes the time along with each input.
 
 use ratified_protocol::WallTime;
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,8 @@ impl Uptime {
     }
 }
 
-/// The time at which a step is evaluated. For a request this is its arrival time, so that a wait in the server's queue
-/// cannot make it miss a deadline.
+/// The time at which an input is evaluated. For a request this is its arrival time, so that a wait in the coordinator's
+/// queue cannot make it miss a deadline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
     /// The time that all deadlines and retention periods use.

@@ -51,8 +51,9 @@ impl PagedRequest {
 
     /// Converts the request into a background request. Returns `None` for a listing, which is useless without a caller.
     ///
-    /// An `open` restarts its scan. [`PagedQueue::push`] may let it replace a background `open` that has made less
-    /// progress, and it must then also cover the ids that the replaced request had yet to scan.
+    /// An `open` restarts its scan from the first id. The reason is that [`PagedQueue::push`] may replace another
+    /// background `open` with this one. If that other one had made less progress, its remaining ids must still be
+    /// scanned.
     pub(crate) fn detach(self) -> Option<Self> {
         match self {
             Self::Open { client, epoch, .. } => {

@@ -2,7 +2,7 @@
 //!
 //! A request's wake-up time is normally the end of its `waitMs`. Only a [`CheckPoll`] may wake earlier.
 //!
-//! Each parked request is identified by its [`Ticket`], which the server uses to route the response. This file only
+//! Each parked request is identified by its [`Ticket`], the correlation id that routes its response. This file only
 //! indexes the requests. `requests/long_polling.rs` responds to them.
 
 use std::collections::{BTreeMap, BTreeSet};

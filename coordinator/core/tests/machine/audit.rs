@@ -1,18 +1,13 @@
-//! Tests the audit log of operator actions, such as resolving a transaction or retiring a participant. Each action gets
-//! one record with the next number, and every record is kept for at least a day.
+//! Tests the audit log of operator actions. Each action gets one record with the next number, and every record is kept
+//! for at least a day.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! Most tests fill the log with `retire("p")`, the action that stops transactions from waiting for participant `p`. The
+//! request builders supply the operator's name (`op`) and a fixed reason.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`.
-//! - `try_crash(0)` restarts from `synced`, the records on disk, and returns any recovery error.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant;
-//!   `reinstate` allows that participant again; `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 
 use ratified_core::{AuditFrom, Key, Limits, OperatorAction, Request, Sweep};
 use ratified_protocol::{NameSet, StoreId};
@@ -49,6 +44,7 @@ fn audit_record_names_the_operator_and_reason_and_survives_a_restart() {
     let mut driver = Driver::opened();
     driver.advance_time(7);
     driver.call(begin("c", 1, &epoch(1)));
+    // With `resolve`, an operator decides a transaction in place of its client.
     driver.call(resolve("c", 1, "ABORT"));
     for _ in 0..2 {
         assert_eq!(
@@ -80,6 +76,8 @@ fn retries_rejections_and_dry_runs_are_not_audited() {
     let mut driver = Driver::opened();
     driver.call(retire("p"));
     for request in [
+        // In order: a retry, two previews, the reinstatement of a participant that is not retired, and actions on a
+        // client and a transaction that do not exist.
         retire("p"),
         dry_run(retire("q")),
         dry_run(reinstate("p")),
@@ -103,6 +101,7 @@ fn pages_continue_from_their_cursor_and_report_gaps() {
         driver.call(retire(&format!("p{n}")));
     }
     for (from, expected) in [
+        // Each row is where a page of two records starts, and the expected (record numbers, cursor, gap flag).
         (AuditFrom::Oldest, (vec![1, 2], "2", false)),
         (after("2"), (vec![3, 4], "4", false)),
         (after("4"), (vec![5], "5", false)),
@@ -122,6 +121,7 @@ fn pages_continue_from_their_cursor_and_report_gaps() {
     // Records 3 to 5 expire before the caller reads them.
     driver.advance_time(2 * DAY_MS);
     driver.call(retire("late"));
+    // Run the periodic cleanup that removes audit records by age.
     driver.sweep(Sweep::Expiry);
     assert_eq!(page_summary(&driver.call_read_only(list_audit(after("2"), 10))), (vec![6], "6".to_owned(), true));
 }
@@ -132,6 +132,7 @@ fn page_tokens_lead_from_the_newest_record_back_to_the_oldest() {
     for n in 0..5 {
         driver.call(retire(&format!("p{n}")));
     }
+    // Returns a page's record numbers, and the token for the page of older records.
     let mut page = |from, size| {
         let response = driver.call_read_only(list_audit(from, size));
         (page_summary(&response).0, response.body.get("nextPageToken").map(|token| token.as_str().unwrap().to_owned()))
@@ -152,6 +153,7 @@ fn page_tokens_lead_from_the_newest_record_back_to_the_oldest() {
 fn caller_sees_only_the_records_whose_subject_it_may_read() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &epoch(1)));
+    // Records 1 to 5 are about these participants. Record 6 is about client `c`, and record 7 about the whole store.
     for name in ["a", "b", "a.1", "b.1", "a.2"] {
         driver.call(retire(name));
     }
@@ -245,6 +247,7 @@ fn recovery_fails_if_an_audit_record_is_missing() {
     for n in 1..=3 {
         driver.call(retire(&format!("p{n}")));
     }
+    // Remove record 2 from the disk, and restart.
     driver.synced.remove(&Key::Audit(2));
     let error = driver.try_crash(0).unwrap_err().to_string();
     assert_eq!(error, "audit 2: the record is missing although later ones exist");

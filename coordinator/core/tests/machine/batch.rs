@@ -1,22 +1,16 @@
 //! Tests batch requests, which run many operations of one client, or of several clients, in one atomic write.
 //!
-//! The tests compare each operation's status, followed by its error code or by its transaction's state, end reason and
-//! flags. `support/mod.rs` describes the test driver.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! To read the tests:
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//!
-//! `batch` builds a request for one client, and `multi_client_batch` one whose operations each name their client. A
-//! *revision* numbers a request that changed stored data. The initial `open` has revision 1.
+//! The tests compare each operation's result in one line: its HTTP status, and then its error code or its transaction's
+//! state. In `200 COMMITTED CLIENT replayed preserved`, the client requested the decision, the request is a repeat, and
+//! the transaction has finished so that only its outcome is retained.
 
 use ratified_core::Write;
 use serde_json::{Value, json};
@@ -64,6 +58,7 @@ fn operations_see_earlier_ones_and_share_one_write() {
         ORDERED,
     ));
     assert_eq!(driver.take_response(ticket), None, "the response waits for the sync");
+    // The revision counts the requests that changed stored data. The initial `open` was the first.
     assert_eq!(driver.machine.revision().0, 2, "the whole batch takes one revision");
     let writes = driver.seal();
     assert!(
@@ -92,6 +87,7 @@ fn operations_see_earlier_ones_and_share_one_write() {
 fn partly_invalid_operations() -> Vec<Value> {
     vec![
         op("begin", 1, &epoch(1)),
+        // The faults are: an epoch that was never issued, an unknown operation, a wrong JSON type, and a zero timeout.
         op("begin", 2, &epoch(9)),
         op("fly", 3, &json!({})),
         json!("not an object"),
@@ -108,6 +104,7 @@ fn ordered_batch_stops_at_the_first_failure() {
     assert_eq!(response.field("stoppedAt"), 1);
     assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 OPEN", "earlier operations are not rolled back");
     assert_eq!(driver.call_read_only(get("c", 5)).summary(), "404 TXN_NOT_FOUND");
+    // This batch starts with the unknown operation.
     let response = driver.call_read_only(batch("c", partly_invalid_operations().split_off(2), ORDERED));
     assert_eq!(
         (results(&response.body), response.field("stoppedAt")),
@@ -176,6 +173,7 @@ fn batch_response_includes_at_most_one_mebibyte_of_payloads() {
         items.push(op("prepare", n, &json!({"epoch": 1, "payload": payload})));
     }
     let response = driver.call(batch("c", items, ORDERED));
+    // Each transaction has two results, for its `begin` and its `prepare`. Return the second.
     let prepare_result = |n: usize| response.body["results"][n * 2 - 1]["txn"].clone();
     assert_eq!(
         (prepare_result(16)["payload"].is_string(), prepare_result(17)["payloadOmitted"].clone()),
@@ -196,6 +194,8 @@ fn multi_client_batch_is_one_write_and_operations_fail_independently() {
     let ticket = driver.submit(multi_client_batch(vec![
         for_client("c", op("begin", 1, &epoch(1))),
         for_client("d", op("begin", 1, &epoch(1))),
+        // The next six fail: an epoch that was never issued, an unknown client, no client name, a wrong JSON type, an
+        // unknown operation, and a transaction that never began.
         for_client("c", op("begin", 2, &epoch(9))),
         for_client("x", op("commit", 1, &json!({}))),
         op("commit", 1, &json!({})),

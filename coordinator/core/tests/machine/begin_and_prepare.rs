@@ -1,17 +1,14 @@
 //! Tests the requests that come before a decision: `begin`, `prepare`, `keep_alive`, and `register`, which adds a
 //! participant (a party that must acknowledge the decision). All are idempotent, and all are fenced by the epoch.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `retire` stops transactions from waiting for a participant.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Limits, Sweep};
 use ratified_protocol::Outcome::Committed;
@@ -83,6 +80,7 @@ fn retried_begin_ignores_a_newer_epoch_and_later_registrations() {
     driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
     driver.call(register("c", 1, "q", &epoch(1)));
     driver.call(prepare("c", 1, &epoch(1)));
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     driver.call(open("c", 2));
     assert_eq!(
         driver.call_read_only(begin("c", 1, &json!({"epoch": 2, "participants": ["p"]}))).summary(),
@@ -99,6 +97,7 @@ fn retried_begin_succeeds_after_a_participant_is_retired() {
     let mut driver = Driver::opened();
     let body = json!({"epoch": 1, "participants": ["p", "q"]});
     driver.call(begin("c", 1, &body));
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     driver.call(retire("p"));
     assert_eq!(driver.call_read_only(begin("c", 1, &body)).summary(), "200 OPEN replayed");
 }
@@ -125,6 +124,7 @@ fn begin_at_or_below_the_watermark_is_rejected() {
     driver.call(begin("c", 5, &epoch(1)));
     driver.call(abort("c", 5, &epoch(1)));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     for n in [4, 5] {
         for body in [json!({}), epoch(1), epoch(9)] {
@@ -276,6 +276,7 @@ fn empty_payload_differs_from_an_absent_payload() {
 /// Asserts the responses that `prepare` and `keep_alive` share for a transaction that is neither OPEN nor PREPARED.
 fn assert_reports_decided_and_missing_txns(build_request: fn(&str, u64, &Value) -> ratified_core::Request) {
     let mut driver = Driver::opened();
+    // Transactions 1 and 3 keep waiting for `p`, so they stay COMMITTING and ABORTING. 2 and 4 finish at once.
     for (n, participants) in [(1, json!(["p"])), (2, json!([])), (3, json!(["p"])), (4, json!([]))] {
         driver.call(begin("c", n, &json!({"epoch": 1, "participants": participants})));
     }
@@ -364,7 +365,7 @@ fn delayed_keep_alive_does_not_shorten_the_deadline() {
     driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 100})));
     driver.advance_time(50);
     driver.call_read_only(keep_alive("c", 1, &epoch(1)));
-    // A request is evaluated at its arrival time. This one arrived earlier, and was delayed in the server's queue.
+    // A request is evaluated at its arrival time. This one arrived earlier, and was delayed in the coordinator's queue.
     driver.now_ms = 20;
     driver.call_read_only(keep_alive("c", 1, &epoch(1)));
     driver.now_ms = 149;

@@ -1,21 +1,17 @@
 //! Tests check-backs (Pulsar's PIP-31). A `prepare` can name a group of producers. If the transaction stays PREPARED,
 //! the group receives a *check* when it polls, and responds with COMMIT, ABORT or UNKNOWN.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
 //!
-//! In `respond_to_check("c", 1, "UNKNOWN", Some(2))`, group `g` responds to the second check of transaction 1. The last
-//! argument of `poll_checks` is the maximum number of checks to return.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{CheckBackEvent, Effect, Page, Request, StuckFilter, Sweep, Uptime};
 use ratified_protocol::{NameSet, Verdict};
@@ -48,7 +44,8 @@ fn with_prepared_txns(count: u64) -> Driver {
     driver
 }
 
-/// Polls as group `g`, and returns the transactions whose check was due. The poll delivers those checks.
+/// Polls as group `g`, and returns the transactions whose check was due. The poll delivers those checks. Its `None`
+/// leaves the maximum number of checks at the default.
 fn poll_due_ids(driver: &mut Driver) -> Vec<u64> {
     driver.call_read_only(poll_checks("g", None)).ids("checks")
 }
@@ -56,6 +53,7 @@ fn poll_due_ids(driver: &mut Driver) -> Vec<u64> {
 #[test]
 fn check_is_due_after_its_delay_and_again_one_period_after_each_delivery() {
     let mut driver = with_prepared_txns(3);
+    // The three checks are first due at 100, 110 and 120 ms.
     driver.now_ms = 99;
     assert_eq!(poll_due_ids(&mut driver), NO_IDS);
     driver.now_ms = 110;
@@ -69,6 +67,7 @@ fn check_is_due_after_its_delay_and_again_one_period_after_each_delivery() {
             "preparedForMs": 100,
         }]})
     );
+    // The checks were delivered at 110 and 120 ms, so they are due again at 1110 and 1120 ms.
     driver.now_ms = 1109;
     assert_eq!(poll_due_ids(&mut driver), NO_IDS);
     driver.now_ms = 1120;
@@ -128,6 +127,7 @@ fn due_check_sets_a_timer_only_while_a_long_poll_waits() {
         "the poll wakes when the next check is due"
     );
     driver.now_ms = 6000;
+    // Run the periodic task that aborts timed-out transactions and ends timed-out long polls.
     driver.sweep(Sweep::Timeouts);
     assert_eq!(driver.take_response(poll).unwrap().ids("checks"), [1]);
     let poll = driver.submit(with_wait(poll_checks("g", None), 300));
@@ -159,7 +159,10 @@ fn each_check_goes_to_one_waiting_poll_and_an_earlier_check_wakes_it_sooner() {
 #[test]
 fn check_response_decides_without_an_epoch_and_late_responses_get_the_outcome() {
     let mut driver = with_prepared_txns(2);
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     driver.call(open("c", 2));
+    // Group `g` responds. The last argument is the number of the check that it responds to, which a COMMIT or ABORT may
+    // omit.
     assert_eq!(driver.call(respond_to_check("c", 1, "COMMIT", None)).summary(), "200 COMMITTED CHECK_BACK preserved");
     assert_eq!(driver.call(respond_to_check("c", 2, "ABORT", Some(9))).summary(), "200 ABORTED CHECK_BACK preserved");
     for (n, answer, expected) in [
@@ -296,6 +299,7 @@ fn restart_delays_the_next_check_by_the_full_initial_delay() {
 #[test]
 fn restored_client_is_not_checked_until_an_operator_accepts_it() {
     let mut driver = with_prepared_txns(1);
+    // Replace the store with a restored backup. Each client is then read-only until an operator accepts it.
     driver.restore();
     driver.advance_time(100);
     assert_eq!(poll_due_ids(&mut driver), NO_IDS);
@@ -335,6 +339,7 @@ fn check_response_is_logged_once() {
 #[test]
 fn stuck_listing_shows_the_group_and_the_consequence_of_each_choice() {
     let mut driver = with_prepared_txns(1);
+    // The list of stuck transactions shows an operator what each one waits for, and how to finish it.
     let filter = StuckFilter::default();
     let response: WireResponse =
         driver.call_read_only(Request::Stuck { filter, visible: NameSet::all(), page: Page::default() });

@@ -1,18 +1,14 @@
 //! Tests the parameters of `commit`, the acknowledgements (acks) that participants send once they have applied a
 //! decision, and `resolve`, with which an operator decides a transaction.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant;
-//!   `reinstate` allows that participant again.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -121,11 +117,13 @@ fn ack_from_a_non_participant_is_rejected_unless_it_is_retired() {
         driver.call_read_only(ack("c", 1, "r", Committed)).summary(),
         "409 INVALID_TXN_STATE: COMMITTING CLIENT"
     );
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     driver.call(retire("p"));
     driver.call(retire("r"));
     assert_eq!(driver.call_read_only(ack("c", 1, "p", Committed)).summary(), "200 COMMITTING CLIENT replayed");
     assert_eq!(driver.call_read_only(ack("c", 1, "r", Committed)).summary(), "200 COMMITTING CLIENT replayed");
     assert_eq!(driver.call_read_only(ack("c", 1, "p", Aborted)).summary(), "409 INVALID_TXN_STATE: COMMITTING CLIENT");
+    // `reinstate` allows a retired participant again.
     driver.call(reinstate("p"));
     assert_eq!(driver.call_read_only(ack("c", 1, "p", Committed)).summary(), "200 COMMITTING CLIENT replayed");
     assert_eq!(driver.call(ack("c", 1, "q", Committed)).summary(), "200 COMMITTED CLIENT preserved");
@@ -140,6 +138,7 @@ fn ack_of_a_missing_id_gets_404_and_of_an_expired_id_410() {
     assert_eq!(driver.call_read_only(ack("x", 1, "p", Aborted)).summary(), "404 CLIENT_NOT_FOUND");
     assert_eq!(driver.call_read_only(ack("c", 1, "p", Aborted)).summary(), "200 ABORTED CLIENT replayed preserved");
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     assert_eq!(driver.call_read_only(ack("c", 1, "p", Aborted)).summary(), "410 OUTCOME_EXPIRED");
 }
@@ -149,6 +148,7 @@ fn ack_needs_no_epoch() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
     driver.call(commit("c", 1, &epoch(1)));
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     driver.call(open("c", 2));
     assert_eq!(driver.call(ack("c", 1, "p", Committed)).summary(), "200 COMMITTED CLIENT preserved");
 }
@@ -205,6 +205,7 @@ fn last_commit_is_the_greatest_committed_id_in_any_commit_order() {
         driver.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
         driver.call(prepare("c", n, &json!({"epoch": 1, "checkpointId": n, "payload": "eA=="})));
     }
+    // Repeating the current owner's `open` changes nothing, and returns the client's last commit.
     let last_checkpoint =
         |driver: &mut Driver| driver.call(open("c", 1)).field("lastCommitted")["checkpointId"].clone();
     driver.call(commit("c", 2, &json!({})));
@@ -223,6 +224,7 @@ fn last_commit_is_the_greatest_committed_id_in_any_commit_order() {
     driver.call(commit("c", 3, &json!({})));
     assert_eq!(last_checkpoint(&mut driver), 3);
     assert_eq!(driver.call_read_only(get("c", 2)).field("payload"), json!(null));
+    // Transaction 4 never began, so this abort is rejected.
     driver.call(abort("c", 4, &epoch(1)));
     driver.restart();
     assert_eq!(last_checkpoint(&mut driver), 3);

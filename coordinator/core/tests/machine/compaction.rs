@@ -1,19 +1,15 @@
 //! Tests compaction (`Sweep::Rewrite`), and the limits that apply while the store is low on space.
 //!
-//! A compaction *round* writes every record again, one page per step, so that a log store can delete its older files.
-//! The writes since the start of a round must therefore add up to the whole state, even if requests run in between.
-//! `support/mod.rs` describes the test driver.
+//! A compaction *round* writes every record again, one page of records per step, so that a log store can delete its
+//! older files. The writes since the start of a round must therefore add up to the whole state, even if requests run in
+//! between.
 //!
-//! To read the tests:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
-//!   and `sync` makes that durable.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - The last argument of `open_with` is `create`: whether the client may be created.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
-//!   tombstone.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +45,12 @@ fn all_records(driver: &Driver) -> Disk {
     driver.machine.records().into_iter().map(|record| (record.key(), record)).collect()
 }
 
-/// Builds a state with records of every kind, including a forgotten client, `b`.
+/// Builds a state with records of every kind:
+///
+/// - Client `c` has transaction 1 COMMITTING with one of two acks, 2 COMMITTED, 3 ABORTED and 4 OPEN. Transactions 1
+///   and 2 have payloads.
+/// - Client `a` is empty. An operator has forgotten client `b`, so only a tombstone remains.
+/// - An operator has retired participants `y` and `z`. Each of the three operator actions has an audit record.
 fn with_every_record_kind() -> Driver {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p", "q"]})));
@@ -110,6 +111,7 @@ fn round_writes_every_record_unchanged() {
 fn page_is_bounded_and_the_next_one_continues_the_round() {
     let mut driver = Driver::new(Limits::default());
     for n in 0..300 {
+        // Create a client, which adds one record. A page holds 256 records by default.
         driver.call(open_with(&format!("client-{n:03}"), 1, true));
     }
     let mut page_sizes = Vec::new();
@@ -128,7 +130,7 @@ fn page_is_bounded_and_the_next_one_continues_the_round() {
     assert_eq!(written, all_records(&driver));
 }
 
-/// The requests change clients on both sides of the boundary between the round's two pages.
+/// The round has two pages, and the second starts at about `client-256`. The requests change clients in both pages.
 #[test]
 fn requests_during_a_round_neither_lose_nor_revive_records() {
     let requests: Vec<fn() -> Request> = vec![
@@ -176,8 +178,9 @@ fn requests_during_a_round_neither_lose_nor_revive_records() {
     }
 }
 
-/// Only `prepare` writes the payload. If the transaction finishes before the round reaches it, the round must still
-/// write that payload, which then belongs to the client's last commit.
+/// A commit does not write its transaction's payload again, because `prepare` has stored it. Suppose that the
+/// transaction commits before the round reaches it. The payload then belongs to the client's last commit, and the round
+/// must still write it.
 #[test]
 fn payload_of_a_transaction_that_commits_during_a_round_is_written() {
     for commit_step in 0..12 {
@@ -187,6 +190,7 @@ fn payload_of_a_transaction_that_commits_during_a_round_is_written() {
                 driver.call(begin("c", n, &epoch(1)));
                 driver.call(prepare("c", n, &json!({"epoch": 1, "payload": "AAAA"})));
             }
+            // Give the client a last commit before the round starts. The other two transactions stay PREPARED.
             let earlier_commit = if committed_txn == 1 { 2 } else { 1 };
             driver.call(commit("c", earlier_commit, &epoch(1)));
             let mut written = Disk::new();

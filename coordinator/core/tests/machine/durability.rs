@@ -1,20 +1,12 @@
 //! Tests when a response may be sent. Memory is ahead of the disk, so a response that reveals an unsynced change must
 //! wait for the sync, even if it is a rejection. A response that depends only on synced state must not wait.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
-//!   and `sync` makes that durable. `take_response` returns `None` while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - The last argument of `open_with` is `create`: whether the client may be created.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
-//! - `crash(n)` restarts with only the oldest `n` of the unsynced write batches.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
-//!   tombstone.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
 
 use ratified_core::{Limits, Page, Request, Sweep, TxnFilter};
 use ratified_protocol::Outcome::Committed;
@@ -60,6 +52,8 @@ fn retries_rejections_and_listings_wait_for_an_unsynced_commit() {
         poll_decisions("q", None),
         list_clients(None, Page::default()),
         list_txns(TxnFilter::default(), Page::default()),
+        // Both of these are rejected: `stranger` is no participant, and an operator cannot forget (delete) a client
+        // that has an unfinished transaction.
         ack("c", 1, "stranger", Committed),
         forget("c"),
     ] {
@@ -72,6 +66,7 @@ fn fenced_rejection_waits_until_the_new_epoch_is_synced() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(prepare("c", 1, &epoch(1)));
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     assert_held(&mut driver, open("c", 2));
     assert_held(&mut driver, commit("c", 1, &epoch(1)));
     assert_held(&mut driver, begin("c", 2, &epoch(1)));
@@ -84,6 +79,7 @@ fn expired_rejection_waits_until_the_expiry_is_synced() {
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(abort("c", 1, &epoch(1)));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.step(ratified_core::Input::Sweep(Sweep::Expiry));
     assert_held(&mut driver, get("c", 1));
     assert_held(&mut driver, begin("c", 1, &epoch(1)));
@@ -122,6 +118,7 @@ fn response_without_its_payload_waits_for_the_commit_that_removed_the_payload() 
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(commit("c", 1, &json!({"epoch": 1, "payload": "eA=="})));
     driver.call(begin("c", 2, &epoch(1)));
+    // A client keeps only the payload of its last commit, so this commit removes that of transaction 1.
     assert_held(&mut driver, commit("c", 2, &epoch(1)));
     assert_held(&mut driver, get("c", 1));
 }
@@ -140,11 +137,13 @@ fn transaction_finished_by_retire_is_reported_only_after_the_sync() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
     driver.call(commit("c", 1, &epoch(1)));
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     assert_held(&mut driver, retire("p"));
     assert_held(&mut driver, get("c", 1));
 }
 
-/// A revision numbers a step that changed stored data. Here `open` has revision 1.
+/// Each request that changes stored data gets the next *revision*, and a response waits until the revision that it
+/// depends on is synced. The initial `open` has revision 1.
 #[test]
 fn each_step_of_a_batch_has_its_own_revision() {
     let mut driver = Driver::opened();
@@ -166,8 +165,10 @@ fn unsynced_commit_that_a_crash_loses_was_never_reported() {
     driver.call(begin("c", 1, &epoch(1)));
     let ticket = driver.submit(commit("c", 1, &epoch(1)));
     driver.seal();
+    // The crash loses the unsynced batch.
     driver.crash(0);
     assert_eq!(driver.take_response(ticket), None);
+    // The summary is the status, the state and what decided it. `preserved` means that only the outcome is retained.
     assert_eq!(driver.call(abort("c", 1, &epoch(1))).summary(), "200 ABORTED CLIENT preserved");
     assert!(driver.synced.contains_key(&ratified_core::Key::Client(client("c"))));
 }
@@ -178,6 +179,7 @@ fn unsynced_commit_that_survives_a_crash_wins_over_a_later_abort() {
     driver.call(begin("c", 1, &epoch(1)));
     let ticket = driver.submit(commit("c", 1, &epoch(1)));
     driver.seal();
+    // The unsynced batch reaches the disk despite the crash.
     driver.crash(1);
     assert_eq!(driver.take_response(ticket), None);
     assert_eq!(driver.call(abort("c", 1, &epoch(1))).summary(), "409 OUTCOME_COMMITTED: COMMITTED CLIENT preserved");

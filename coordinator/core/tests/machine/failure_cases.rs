@@ -1,20 +1,17 @@
 //! Regression tests for failures that other systems have had, as far as the state machine alone can reproduce them.
 //! Case numbers such as F1 and Z1 refer to `tests/failure-cases.md` at the repository's root.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
-//!   removes outcomes and audit records by age; `Gc` removes outcomes by count.
-//! - Operator actions: `retire` stops transactions from waiting for a participant.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
+//!
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Input, Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -36,6 +33,7 @@ fn retried_commit_returns_the_preserved_outcome_across_restarts() {
     driver.sync();
     for restart in 0..5 {
         driver.restart();
+        // A new process, identified by the number, takes the client over with the next epoch.
         driver.call(open("c", 10 + restart));
         assert_eq!(
             driver.call_read_only(commit("c", 1, &json!({}))).summary(),
@@ -65,6 +63,7 @@ fn unacknowledged_outcomes_are_not_evicted_beyond_persist_count() {
         driver.call(begin("c", n, &json!({"epoch": 1, "participants": ["p"]})));
         driver.call(abort("c", n, &epoch(1)));
     }
+    // Run the periodic cleanup that removes a client's outcomes beyond the newest `persist_count`.
     driver.sweep(Sweep::Gc);
     for n in 1..=6 {
         assert_eq!(driver.call_read_only(abort("c", n, &epoch(1))).summary(), "202 ABORTING CLIENT replayed");
@@ -86,6 +85,7 @@ fn aborts_of_a_crash_looping_job_do_not_evict_its_checkpointed_commit() {
         driver.call(begin("c", attempt + 1, &epoch(attempt)));
         driver.sweep(Sweep::Gc);
     }
+    // The newest 64 aborts remain (the default `persist_count`), and so do both commits.
     assert_eq!(driver.call_read_only(list_outcomes("c")).ids("outcomes").len(), 64 + 2);
     assert_eq!(driver.call_read_only(commit("c", 1, &json!({}))).summary(), "200 COMMITTED CLIENT replayed preserved");
 }
@@ -184,6 +184,7 @@ fn stuck_participant_delays_only_its_own_transactions() {
         driver.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 10, "participants": [participant]})));
     }
     driver.advance_time(10);
+    // Run the periodic task that aborts timed-out transactions and ends timed-out long polls.
     driver.sweep(Sweep::Timeouts);
     for n in driver.call_read_only(poll_decisions("well", None)).ids("decisions") {
         driver.call(ack("c", n, "well", Aborted));
@@ -191,6 +192,7 @@ fn stuck_participant_delays_only_its_own_transactions() {
     assert_eq!(driver.call_read_only(get("c", 1)).summary(), "200 ABORTED TIMEOUT preserved");
     assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 ABORTING TIMEOUT");
     assert_eq!(driver.call_read_only(get("c", 3)).summary(), "200 ABORTED TIMEOUT preserved");
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     driver.call(retire("stuck"));
     assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 ABORTED TIMEOUT preserved");
 }
@@ -272,6 +274,7 @@ fn fenced_owner_that_wakes_up_changes_nothing() {
 #[test]
 fn next_owner_receives_the_decided_transaction_with_its_payload() {
     let mut driver = Driver::opened();
+    // The job is its own participant: it acknowledges once it has applied the data.
     driver.call(begin("c", 1, &json!({"epoch": 1, "participants": ["c"]})));
     driver.call(prepare("c", 1, &json!({"epoch": 1, "checkpointId": 4, "payload": "eA=="})));
     driver.call(commit("c", 1, &json!({})));
@@ -290,6 +293,7 @@ fn late_duplicate_of_begin_does_not_revive_the_transaction() {
     driver.call(abort("c", 1, &epoch(1)));
     assert_eq!(driver.call_read_only(begin("c", 1, &epoch(1))).summary(), "200 ABORTED CLIENT replayed preserved");
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     assert_eq!(driver.call_read_only(begin("c", 1, &epoch(1))).summary(), "410 TXN_ID_TOO_OLD");
     driver.restart();

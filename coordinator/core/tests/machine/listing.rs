@@ -1,17 +1,9 @@
 //! Tests the listings of clients and transactions: their filters, their paging, and the caller's permissions.
 //!
-//! The tests use the driver in `support/mod.rs`:
-//!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
 //! `page(4, token)` requests 4 items, starting after the page that returned `token`.
 
@@ -98,6 +90,7 @@ fn client_and_prefix_filters_must_both_match() {
         ..TxnFilter::default()
     };
     let mut count = |filter: TxnFilter| keys(&driver.call_read_only(list_txns(filter, Page::default()))).len();
+    // The arguments are the exact client name, a name prefix and a state. Each client has 3 unfinished transactions.
     assert_eq!(count(filter_by(Some("a1"), None, None)), 3);
     assert_eq!(count(filter_by(None, Some("a"), None)), 6);
     assert_eq!(count(filter_by(None, Some("a"), Some(TxnState::Committed))), 2);
@@ -170,6 +163,7 @@ fn page_size_defaults_to_50_and_is_clamped() {
 #[test]
 fn invalid_page_token_is_rejected() {
     let mut driver = three_clients();
+    // A valid token is `<client name>,<transaction id>`.
     for token in ["", "x", "a1", "a1,", &format!("a/1,{}", id_text(1)), "a1,1"] {
         let response = driver.call_read_only(list_txns(TxnFilter::default(), page(4, Some(token))));
         assert_eq!(response.summary(), "400 INVALID_ARGUMENT", "{token:?}");
@@ -199,6 +193,7 @@ fn listing_aborts_timed_out_transactions_before_it_reports_them() {
     driver.call(begin("c", 1, &json!({"epoch": 1, "timeoutMs": 10, "participants": ["p"]})));
     driver.call(begin("c", 2, &json!({"epoch": 1, "timeoutMs": 10})));
     driver.advance_time(10);
+    // `submit` runs the request in memory only. `seal` and `sync` then make its writes durable.
     let ticket = driver.submit(list_txns(TxnFilter::default(), Page::default()));
     assert_eq!(driver.take_response(ticket), None, "the response waits until the aborts are synced");
     driver.seal();
@@ -208,6 +203,7 @@ fn listing_aborts_timed_out_transactions_before_it_reports_them() {
         (response.ids("items"), response.field_of_each("items", "state")),
         (vec![1], vec!["ABORTING".to_owned()])
     );
+    // The summary is the status, the state and what decided it. `preserved` means that only the outcome is retained.
     assert_eq!(driver.call_read_only(get("c", 2)).summary(), "200 ABORTED TIMEOUT preserved");
 }
 
@@ -267,6 +263,7 @@ fn token_before_the_prefix_resumes_at_the_first_matching_name() {
 #[test]
 fn sink_filter_selects_clients_named_sink_dot_number() {
     let mut driver = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
+    // A sink that runs in parallel has one client per subtask, named `<sink>.<digits>`.
     for name in ["s", "s.0", "s.12", "s.x", "s.1x", "s.0.3", "sx.1", "s-0", "t.0"] {
         driver.call(open(name, 1));
     }
@@ -287,6 +284,7 @@ fn sink_filter_selects_clients_named_sink_dot_number() {
 #[test]
 fn client_scan_stops_after_5000_names_and_returns_a_token() {
     let mut driver = Driver::opened_with(Limits { max_clients: 10_000, ..Limits::default() });
+    // These names sort before `s.1`, so the scan must visit them. The `x` keeps them from matching `s.<digits>`.
     for n in 0..5_000 {
         // Bypass the driver, which would check all invariants after each of these steps.
         let input = Input::Request { ticket: driver.next_ticket(), request: open(&format!("s.0x{n}"), 1) };
@@ -302,6 +300,7 @@ fn client_scan_stops_after_5000_names_and_returns_a_token() {
 #[test]
 fn tombstones_are_listed_as_forgotten() {
     let mut driver = Driver::opened();
+    // An operator's `forget` deletes a client's history, and leaves only a tombstone.
     driver.call(forget("c"));
     let response = driver.call_read_only(list_clients(None, Page::default()));
     assert_eq!(
@@ -316,6 +315,7 @@ fn last_commit_whose_outcome_has_expired_is_not_listed_as_an_outcome() {
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(commit("c", 1, &epoch(1)));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     assert_eq!(
         driver.call_read_only(list_txns(in_state(TxnState::Committed), Page::default())).ids("items"),
@@ -378,6 +378,8 @@ fn listing_is_filtered_by_permission_and_reports_when_items_may_be_hidden() {
             "{patterns:?} {selection:?}"
         );
     }
+    // The same holds for transactions. Each client has one unfinished transaction and one outcome, so it is listed once
+    // in either listing.
     for state in [None, Some(TxnState::Aborted)] {
         for (client_prefix, expected_visible) in
             [(None, json!(["bills.*", "orders"])), (Some("bills.".to_owned()), json!(null))]
@@ -410,6 +412,7 @@ fn neither_items_nor_tokens_reveal_a_hidden_client() {
         page: page(1, None),
     });
     assert_eq!(next_page_token(&first).as_deref(), Some("a.1"));
+    // The caller may not read `b.1`. Neither a filter nor a token that names that client may reveal it.
     let hidden_token = format!("b.1,{}", id_text(1));
     for client in [None, Some(client("b.1"))] {
         let filter = TxnFilter { client, ..TxnFilter::default() };
@@ -431,6 +434,7 @@ fn neither_items_nor_tokens_reveal_a_hidden_client() {
 #[test]
 fn id_filter_finds_the_id_in_every_client_across_pages() {
     let mut driver = three_clients();
+    // Requests a page of two items, restricted to the id of transaction `n`.
     let page_for_id = |n, token: Option<&str>| page(2, token).only_txn(id_text(n).parse().unwrap());
     let first = driver.call_read_only(list_txns(in_state(TxnState::Committed), page_for_id(3, None)));
     let second = driver

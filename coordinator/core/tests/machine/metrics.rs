@@ -1,18 +1,8 @@
 //! Tests the values behind the metrics endpoint: the counters that each request increments, and the gauges.
 //!
-//! `Stats::decided` is indexed by outcome (committed, aborted), and then by end reason, starting with CLIENT. The
-//! *preserver* retains the outcomes of finished transactions. `support/mod.rs` describes the test driver.
-//!
-//! To read the tests:
-//!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
-//!   and `sync` makes that durable.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
-//!   removes outcomes and audit records by age.
-//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
 
 use ratified_core::{Gauges, Limits, Request, Stats, Sweep};
 use ratified_protocol::Outcome;
@@ -31,6 +21,10 @@ fn assert_counts(driver: &mut Driver, request: Request, expected_change: impl Fn
     assert_eq!(*driver.machine.stats(), expected);
 }
 
+/// A decision appends the outcome to the preserver, the table of outcomes in memory. Once the transaction has finished,
+/// a flush writes that outcome to the store.
+///
+/// `decided[0][0]` counts the commits that a client requested, and `decided[1][0]` the aborts.
 #[test]
 fn transaction_is_counted_at_begin_at_its_decision_and_at_its_flush() {
     let mut driver = Driver::opened();
@@ -60,11 +54,15 @@ fn decisions_are_counted_by_reason() {
     driver.call(prepare("c", 4, &epoch(1)));
     driver.call(begin("c", 5, &epoch(1)));
     driver.advance_time(10);
+    // Run the periodic task that aborts timed-out transactions and ends timed-out long polls.
     driver.sweep(Sweep::Timeouts);
+    // With `resolve`, an operator decides a transaction in place of its client.
     driver.call(resolve("c", 3, "ABORT"));
     driver.call(resolve("c", 4, "COMMIT"));
+    // A new owner takes the client over, which aborts transaction 5 as FENCED.
     driver.call(open("c", 2));
-    // The columns are CLIENT, TIMEOUT, FENCED, OPERATOR, PREPARED_TIMEOUT, CHECK_BACK and CHECKS_EXHAUSTED.
+    // The rows are commits and aborts. The columns are CLIENT, TIMEOUT, FENCED, OPERATOR, PREPARED_TIMEOUT, CHECK_BACK
+    // and CHECKS_EXHAUSTED.
     assert_eq!(driver.machine.stats().decided, [[0, 0, 0, 1, 0, 0, 0], [0, 1, 1, 1, 1, 0, 0]]);
 }
 
@@ -87,6 +85,7 @@ fn request_for_a_decided_transaction_counts_as_a_hit_and_a_retry_as_a_replay() {
     assert_counts(&mut driver, begin("c", 1, &epoch(1)), replayed_hit);
     assert_counts(&mut driver, commit("c", 1, &epoch(1)), replayed_hit);
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the cleanup of old outcomes, which takes one step. A client's newest commits never expire.
     assert_eq!(driver.sweep(Sweep::Expiry), 1);
     assert_counts(&mut driver, lookup("c", 1), hit);
 }
@@ -119,10 +118,17 @@ fn requests_of_a_superseded_owner_are_counted_as_fenced() {
     assert_counts(&mut driver, keep_alive("c", 1, &epoch(1)), fenced);
     assert_counts(&mut driver, abort("c", 1, &epoch(1)), fenced);
     assert_counts(&mut driver, open("c", 1), fenced);
+    // Epoch 3 was never issued, so this rejection does not count as fenced.
     assert_counts(&mut driver, abort("c", 1, &epoch(3)), |_| {});
 }
 
-/// Builds client `c` with a transaction in every state and a commit that waits for acks. Client `gone` is a tombstone.
+/// Builds this state, and advances the clock to 45:
+///
+/// - Client `gone` is a tombstone, because an operator has forgotten it.
+/// - Client `c` has transaction 1 OPEN since time 5. At time 20, 2 became PREPARED, 3 COMMITTING, 4 ABORTING, 5
+///   COMMITTED, and 6 and 7 ABORTED.
+/// - Transaction 3 lacks two acks, and its commit request is waiting for them. Transaction 4 lacks one ack.
+/// - The payloads of transactions 2, 3 and 5 have 1, 3 and 2 bytes.
 fn with_every_state() -> Driver {
     let mut driver = Driver::opened();
     driver.call(open("gone", 1));
@@ -154,7 +160,9 @@ fn gauges_describe_the_current_state() {
     let expected = Gauges {
         clients: 1,
         tombstones: 1,
+        // OPEN, PREPARED, COMMITTING and ABORTING transactions.
         live: [1, 1, 1, 1],
+        // The outcomes of finished commits and aborts.
         preserved: [1, 2],
         pending_acks: 3,
         checks: 0,
@@ -212,6 +220,7 @@ fn memory_gauges_follow_the_clients_transactions_and_outcomes() {
     assert!((200..=1000).contains(&two_clients.transaction_bytes), "{}", two_clients.transaction_bytes);
     driver.call(commit("d", 1, &epoch(1)));
     let after_commit = driver.machine.gauges(driver.now().uptime);
+    // The first commit allocates capacity for two outcomes of 68 bytes.
     assert_eq!((after_commit.transaction_bytes, after_commit.outcome_bytes), (0, 2 * 68));
 }
 

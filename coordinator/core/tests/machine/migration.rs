@@ -1,14 +1,14 @@
-//! Tests the migration between a single store and the partitions of a cluster: `StorePart::split` and `join`.
+//! Tests the migration between a single store and the partitions of a cluster. A `StorePart` holds the records of
+//! either one: `split` divides it by client, and `join` merges several.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory. A
+//! client is a named writer, like Kafka's transactional id. `open("a", 1)` creates client `a` at epoch 1, and
+//! `begin("a", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable. `call_read_only`
+//! asserts that the request changes no stored data.
 //!
-//! - `begin("a", 1, ..)` begins transaction 1 of client `a` (a named writer).
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
-//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `preserved` means that the
+//! transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Limits, Record, StorePart};
 use ratified_protocol::Outcome;
@@ -47,6 +47,7 @@ fn join_keeps_each_parts_transactions_outcome_ages_and_retired_participants() {
     let mut old = with_clients(&["b"]);
     // Each part has its own uptime. Let the two differ by an hour.
     old.advance_time(3_600_000);
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     old.call(retire("gone"));
     young.call(open("c", 2));
     let before = (remaining_retention(&mut young, "a"), remaining_retention(&mut old, "b"));
@@ -74,6 +75,8 @@ fn split_followed_by_join_returns_the_original_store() {
     driver.call(retire("gone"));
     // A join renumbers the records. Join once beforehand, so that both sides of the comparison have the same numbers.
     let whole = StorePart::join(vec![driver.export_store(), StorePart::default()]);
+    // Partition by the first byte of the name: `c` (99) goes to part 0, `a` (97) and `d` (100) to part 1, and `b` (98)
+    // to part 2.
     let parts = whole.clone().split(3, |client| usize::from(client.as_str().as_bytes()[0]) % 3);
     for part in &parts {
         // Each part must be a valid store by itself. Recovery would reject inconsistent records.

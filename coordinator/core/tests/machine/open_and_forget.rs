@@ -1,19 +1,17 @@
-//! Tests `open`, which takes over a client with a new epoch, and `forget`, which reduces a client to a tombstone. The 2
-//! in `open("c", 2)` is the *incarnation*: an idempotency key that identifies one instance of a job.
+//! Tests `open`, which takes over a client with a new epoch. Also tests `forget`, with which an operator deletes a
+//! client's history and leaves only a tombstone.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! The 2 in `open("c", 2)` is the *incarnation*: an idempotency key that identifies one instance of a job. A new
+//! incarnation gets the next epoch, and repeating the current one is a retry. In these tests, its owner name is
+//! `owner-2`.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
-//! - The last argument of `open_with` is `create`: whether the client may be created.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! A new incarnation gets the next epoch, and the current one again is a retry. The owner's name is
-//! `owner-<incarnation>`.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested.
 
 use ratified_core::{Limits, Page, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -42,6 +40,7 @@ fn first_open_returns_epoch_1_and_no_history() {
 #[test]
 fn open_without_create_never_creates_a_client() {
     let mut driver = Driver::new(Limits::default());
+    // The last argument of `open_with` is whether the client may be created.
     assert_eq!(driver.call_read_only(open_with("c", 1, false)).summary(), "404 CLIENT_NOT_FOUND");
     driver.call(open("c", 1));
     assert_eq!(driver.call(open_with("c", 2, false)).field("epoch"), 2);
@@ -215,6 +214,7 @@ fn open_returns_the_first_1000_unfinished_transactions_in_id_order() {
 
 #[test]
 fn open_returns_at_most_one_mebibyte_of_payloads_starting_with_the_last_commit() {
+    // This is 64 KiB in base64, so 16 payloads reach the limit.
     let payload = format!("{}AA==", "A".repeat(4 * (65535 / 3)));
     let mut driver = Driver::opened();
     for n in 1..=18 {
@@ -341,6 +341,7 @@ fn newest_id_never_decreases() {
     driver.restart();
     assert_eq!(newest(&mut driver), id_text(9));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     assert_eq!(newest(&mut driver), id_text(9));
     driver.restart();

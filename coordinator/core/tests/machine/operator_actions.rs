@@ -1,17 +1,14 @@
 //! Tests two safeguards of operator actions. A dry run previews an action without changing anything. `ifState` makes a
 //! `resolve` (a manual commit or abort) apply only in the state that the operator last saw.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant;
-//!   `reinstate` allows that participant again; `forget` reduces a client to a tombstone.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::Request;
 use ratified_protocol::TxnState;
@@ -51,9 +48,12 @@ fn dry_run_previews_the_action_and_changes_nothing() {
         (resolve("c", 1, "COMMIT"), "RESOLVE PREPARED COMMITTED 1"),
         (resolve("c", 1, "ABORT"), "RESOLVE PREPARED ABORTED 1"),
         (resolve("c", 2, "ABORT"), "RESOLVE OPEN ABORTED 1"),
+        // This transaction is already decided, so nothing would change.
         (resolve("c", 3, "COMMIT"), "RESOLVE COMMITTING COMMITTING 0"),
+        // `retire` stops transactions from waiting for a participant, and `reinstate` allows that participant again.
         (retire("p"), "RETIRE ACTIVE RETIRED 1"),
         (reinstate("p"), "REINSTATE ACTIVE ACTIVE 0"),
+        // `forget` deletes a client's history, and leaves only a tombstone.
         (forget("idle"), "FORGET KNOWN FORGOTTEN 0"),
     ] {
         assert_eq!(preview(&mut driver, request).0, expected);

@@ -1,17 +1,14 @@
 //! Tests the response to `commit`, `abort` and `get` in every state of a transaction. Each state is one *row* of three
 //! expected responses, in that order. Every row must also hold after a restart.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::Limits;
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -24,7 +21,7 @@ fn every_epoch() -> Vec<Value> {
     vec![json!({}), epoch(1), epoch(2), epoch(9)]
 }
 
-/// Opens client `c` twice, so that epoch 1 is fenced.
+/// Opens client `c` from a second process, which gets epoch 2 and fences epoch 1.
 fn at_epoch_2(limits: Limits) -> Driver {
     let mut driver = Driver::opened_with(limits);
     assert_eq!(driver.call(open("c", 2)).field("epoch"), 2);
@@ -210,6 +207,7 @@ fn abort_by_a_new_owner_reports_reason_fenced() {
 #[test]
 fn abort_by_an_operator_reports_reason_operator() {
     let mut driver = with_prepared_txn();
+    // With `resolve`, an operator decides a transaction in place of its client.
     driver.call(resolve("c", 1, "ABORT"));
     assert_aborted_row(&driver, "OPERATOR");
 }
@@ -228,6 +226,7 @@ fn last_commit_is_reported_even_after_its_outcome_has_expired() {
     let mut driver = with_open_txn(1, &json!({}));
     driver.call(commit("c", 1, &epoch(2)));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(ratified_core::Sweep::Expiry);
     assert_read_only_row(
         &driver,
@@ -282,6 +281,7 @@ fn client_that_was_never_opened_is_not_found() {
 fn forgotten_client_keeps_its_watermark() {
     let mut driver = with_open_txn(1, &json!({}));
     driver.call(commit("c", 1, &epoch(2)));
+    // An operator's `forget` deletes a client's history, and leaves only a tombstone.
     driver.call(forget("c"));
     assert_read_only_row(&driver, ["410 OUTCOME_EXPIRED", "410 OUTCOME_EXPIRED", "410 OUTCOME_EXPIRED"]);
     assert_eq!(driver.call_read_only(commit("c", 2, &epoch(2))).summary(), "404 TXN_NOT_FOUND");
@@ -291,9 +291,11 @@ fn forgotten_client_keeps_its_watermark() {
 
 #[test]
 fn rejection_is_final_for_a_decided_or_expired_transaction() {
+    // `retryable` means that the same request may succeed later. `final` means that no retry can change the response.
     let retryable_and_final =
         |response: crate::support::WireResponse| (response.field("retryable"), response.field("final"));
     let mut driver = with_open_txn(1, &json!({}));
+    // A fenced epoch and an id that never began are neither.
     assert_eq!(retryable_and_final(driver.call(commit("c", 1, &epoch(1)))), (json!(false), json!(false)));
     assert_eq!(retryable_and_final(driver.call(commit("c", 2, &epoch(2)))), (json!(false), json!(false)));
     driver.call(commit("c", 1, &epoch(2)));

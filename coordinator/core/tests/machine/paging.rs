@@ -1,20 +1,22 @@
-//! Tests the requests that can have too much work for one step: `open`, `retire`, `forget`, and listing a client's
-//! outcomes. Each step handles one *page* of that work, so other requests can run in between.
+//! Tests the requests that can have too much work to run at once. The state machine does one *page* of that work per
+//! *step*, so that other requests can run in between. Here a page is two transactions. The requests are:
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! - `open`, with which a new process takes a client over, and which aborts the previous owner's OPEN transactions;
+//! - `retire`, with which an operator removes a participant from all its transactions;
+//! - `forget`, with which an operator deletes a client's history;
+//! - the listing of a client's outcomes.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age; `Calls` runs the next page of
-//!   an unfinished request.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `reinstate` allows that participant
-//!   again; `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
+//!
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
+//!
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `preserved` means that the
+//! transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Effect, Input, Limits, Request, Sweep, Ticket};
 use ratified_protocol::{Outcome, TxnState};
@@ -55,7 +57,8 @@ fn ids(numbers: std::ops::RangeInclusive<u64>) -> Vec<String> {
     numbers.map(id_text).collect()
 }
 
-/// Runs and syncs only the first step of a request. Returns the request's ticket and that step's effects.
+/// Runs and syncs only the first step of a request. Returns the request's ticket, for `take_response`, and that step's
+/// effects.
 fn run_first_step(driver: &mut Driver, request: Request) -> (Ticket, Vec<Effect>) {
     let ticket = driver.next_ticket();
     let effects = driver.step(Input::Request { ticket, request });
@@ -64,7 +67,8 @@ fn run_first_step(driver: &mut Driver, request: Request) -> (Ticket, Vec<Effect>
     (ticket, effects)
 }
 
-/// Runs and syncs one more page of the request at the front of the queue. Returns that step's effects.
+/// Runs and syncs one more page of the queued request whose turn is next. `Sweep::Calls` is the background task that
+/// does this. Returns that step's effects.
 fn run_next_page(driver: &mut Driver) -> Vec<Effect> {
     let effects = driver.step(Input::Sweep(Sweep::Calls));
     driver.seal();
@@ -81,6 +85,7 @@ fn more_pages() -> Effect {
 fn open_aborts_one_page_per_step_and_responds_after_the_last() {
     for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
         let mut driver = with_open_txns(count, &[]);
+        // Process 2 takes over from process 1. The first step aborts transactions 1 and 2, the next 3 and 4, and so on.
         let (ticket, effects) = run_first_step(&mut driver, open("c", 2));
         assert_eq!(aborted_ids(&effects), ids(1..=count.min(2)));
         let mut extra_steps = 0;
@@ -206,6 +211,7 @@ fn retire_handles_one_page_per_step_and_responds_after_the_last() {
 fn participant_being_retired_cannot_join_but_can_still_ack() {
     let mut driver = with_open_txns(5, &["p"]);
     driver.call(commit("c", 5, &epoch(1)));
+    // The first page removes `p` from transactions 1 and 2 only.
     let (ticket, _) = run_first_step(&mut driver, retire("p"));
     let (joining, _) = run_first_step(&mut driver, register("c", 4, "p", &epoch(1)));
     assert_eq!(driver.take_response(joining).unwrap().status, 200, "p is still a participant of transaction 4");
@@ -232,6 +238,7 @@ fn restart_resumes_an_interrupted_retire_and_reinstate_stops_it() {
     assert_eq!(driver.call_read_only(get("c", 4)).field("participants"), json!([]));
 
     let mut driver = with_open_txns(5, &["p"]);
+    // Start again, and this time allow `p` again (`reinstate`) after the first page. It stays in transactions 3 to 5.
     let (ticket, _) = run_first_step(&mut driver, retire("p"));
     let (_, effects) = run_first_step(&mut driver, reinstate("p"));
     assert!(!effects.contains(&more_pages()));
@@ -244,6 +251,7 @@ fn restart_resumes_an_interrupted_retire_and_reinstate_stops_it() {
 
 #[test]
 fn forget_first_aborts_timed_out_transactions_one_page_per_step() {
+    // Here a step that aborts a full page is always followed by another step.
     for (count, expected_extra_steps) in [(0, 0), (1, 0), (2, 1), (3, 1), (4, 2), (5, 2)] {
         let mut driver = with_small_pages();
         let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
@@ -273,6 +281,7 @@ fn outcome_that_expires_between_pages_is_not_listed() {
     }
     let (ticket, _) = run_first_step(&mut driver, list_outcomes("c"));
     driver.advance_time(100);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.step(Input::Sweep(Sweep::Expiry));
     let (getting, _) = run_first_step(&mut driver, get("c", 1));
     assert_eq!(driver.take_response(getting).unwrap().summary(), "410 OUTCOME_EXPIRED");
@@ -290,6 +299,7 @@ fn outcome_that_expires_between_pages_is_not_listed() {
 fn outcome_listing_is_the_same_for_every_page_size() {
     let list_with_page_size = |page: usize| {
         let mut driver = Driver::opened_with(Limits { page, ..Limits::default() });
+        // The transactions commit out of id order. 2 keeps waiting for an ack, and 3 is left to time out.
         for n in [4, 2, 5, 1, 3] {
             let participants = if n == 2 { vec!["p"] } else { vec![] };
             driver.call(begin("c", n, &json!({"epoch": 1, "timeoutMs": 50, "participants": participants})));

@@ -1,22 +1,17 @@
 //! Tests participants, which poll for decisions, apply them and acknowledge them. Also tests `retire`, with which an
 //! operator stops transactions from waiting for a participant, and long polls (`waitMs`).
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - `crash(n)` restarts with only the oldest `n` of the unsynced write batches.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Gc`
-//!   removes outcomes by count.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `reinstate` allows that participant
-//!   again.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
+//!
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Effect, Input, Limits, Sweep};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -155,6 +150,7 @@ fn long_poll_waits_for_the_next_decision_of_its_own_participant() {
     assert_eq!((response.ids("decisions"), cursor(&response)), (vec![2], "1.3".to_owned()));
     assert_eq!(driver.take_response(other_poll), None);
     driver.advance_time(1000);
+    // Run the periodic task that aborts timed-out transactions and ends timed-out long polls.
     driver.sweep(Sweep::Timeouts);
     assert_eq!(driver.take_response(other_poll).unwrap().body, json!({"decisions": [], "cursor": "1.0"}));
 }
@@ -208,6 +204,7 @@ fn retire_is_idempotent_and_lasts_until_reinstate() {
         driver.call_read_only(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]}))).summary(),
         "409 PARTICIPANT_RETIRED"
     );
+    // `reinstate` allows a retired participant again.
     assert_eq!(driver.call(reinstate("p")).body, json!({"name": "p", "retired": false, "reason": "back"}));
     assert_eq!(driver.effects(reinstate("p")).len(), 1, "a retry has no effect besides its reply");
     driver.restart();
@@ -343,9 +340,11 @@ fn abort_by_a_new_owner_wakes_waiting_requests() {
     let mut driver = with_open_txns(1);
     let getting = driver.submit(with_wait(get("c", 1), 500));
     let polling = driver.submit(with_wait(poll_decisions("p", None), 500));
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     driver.call(open("c", 2));
     assert_eq!(driver.take_response(polling).unwrap().ids("decisions"), [1]);
     assert_eq!(driver.take_response(getting), None, "the transaction still awaits an ack");
+    // This is the periodic cleanup of surplus outcomes. It has nothing to remove here.
     driver.step(Input::Sweep(Sweep::Gc));
     driver.call(retire("p"));
     assert_eq!(driver.take_response(getting).unwrap().summary(), "200 ABORTED FENCED preserved");

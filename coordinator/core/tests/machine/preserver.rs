@@ -1,17 +1,17 @@
-//! Tests the preserver, which retains the outcomes of finished transactions for retried requests. It removes them by
-//! count (`Sweep::Gc`) and by age (`Sweep::Expiry`). The *watermark* is a client's greatest removed id. An absent id at
-//! or below it gets 410, because it may have been used, and one above it gets 404.
+//! Tests the *preserver*, the table that retains the outcomes of finished transactions for retried requests.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! Two periodic cleanups remove outcomes: `Sweep::Gc` *evicts* them by count, and `Sweep::Expiry` *expires* them by
+//! age. Each client remembers its greatest removed id, the *watermark* (`evictedThrough`). An absent id at or below it
+//! gets 410, because it may have been used. An absent id above it gets 404.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
-//!   tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
+//!
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Key, Limits, Sweep, Write};
 use ratified_protocol::Outcome::{Aborted, Committed};
@@ -64,6 +64,8 @@ fn listing_returns_outcomes_newest_first_with_the_watermark_and_last_commit() {
     driver.call(commit("c", 3, &json!({})));
     driver.call(begin("c", 4, &epoch(1)));
     assert_eq!(
+        // `keptForMs` is how much longer the outcome is guaranteed to stay: `GC_RETENTION_MS` minus its age.
+        // Transaction 3 awaits an ack, so it has no end time, and has not begun to age.
         driver.call_read_only(list_outcomes("c")).body,
         json!({
             "clientName": "c", "persistCount": 2,
@@ -91,6 +93,7 @@ fn lookup_follows_a_transaction_from_begin_until_its_client_is_forgotten() {
     driver.call(prepare("c", 1, &json!({"epoch": 1, "checkpointId": 8})));
     assert_eq!(driver.call_read_only(lookup("c", 1)).summary(), "409 INVALID_TXN_STATE: PREPARED");
     driver.call(commit("c", 1, &json!({})));
+    // Builds the expected response. `keptForMs` is the remaining guaranteed retention, or null if it has no time limit.
     let expected_body = |outcome: &str, end_time: Value, kept_for_ms: Value| {
         let mut body = json!({"txnId": id_text(1), "outcome": outcome, "endReason": "CLIENT", "checkpointId": 8,
                               "endTime": end_time, "keptForMs": kept_for_ms});
@@ -118,6 +121,7 @@ fn lookup_follows_a_transaction_from_begin_until_its_client_is_forgotten() {
     );
     assert_eq!(driver.call_read_only(lookup("c", 2)).summary(), "404 TXN_NOT_FOUND");
     assert_eq!(driver.call_read_only(lookup("x", 1)).summary(), "404 CLIENT_NOT_FOUND");
+    // An operator's `forget` deletes a client's history, and leaves only a tombstone.
     driver.call(forget("c"));
     assert_eq!(driver.call_read_only(lookup("c", 1)).summary(), "410 OUTCOME_EXPIRED");
 }
@@ -198,6 +202,8 @@ fn max_outcomes_per_client_evicts_in_the_batch_that_exceeds_it() {
     }
     assert_eq!(retained_ids(&mut driver), [4, 3, 2, 1], "persist_count does not apply within gc_retention_ms");
     driver.call(begin("c", 5, &epoch(1)));
+    // `submit` runs the request in memory. `seal` ends the batch of writes and returns them, and `sync` makes them
+    // durable.
     driver.submit(abort("c", 5, &epoch(1)));
     let writes = driver.seal();
     driver.sync();
@@ -248,6 +254,7 @@ fn downtime_does_not_age_outcomes() {
     let mut driver = Driver::opened_with(small_limits());
     finish(&mut driver, 1, abort);
     driver.advance_time(EXPIRY_MS - 1);
+    // This write stores the coordinator's clock, which resumes from there after the restart.
     driver.call(begin("c", 2, &epoch(1)));
     driver.restart();
     driver.sweep(Sweep::Expiry);
@@ -377,6 +384,8 @@ fn outcome_is_kept_while_acks_are_missing_and_ages_from_the_last_ack() {
     assert_eq!(watermark(&mut driver), id_text(9), "the watermark never decreases");
 }
 
+/// A decision *appends* its outcome to the preserver in memory. A *flush* writes all of a client's new outcomes to the
+/// store.
 #[test]
 fn two_outcomes_in_one_batch_share_one_flush() {
     let mut driver = Driver::opened_with(small_limits());
@@ -411,6 +420,7 @@ fn outcome_is_written_only_after_every_ack() {
         !is_stored(&driver, Key::Transaction(client("c"), id(2))),
         "the batch that writes the outcome deletes the transaction record"
     );
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     driver.call(retire("p"));
     assert!(is_stored(&driver, Key::Outcome(client("c"), id(1))));
 }

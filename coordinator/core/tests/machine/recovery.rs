@@ -1,21 +1,14 @@
 //! Tests recovery, which rebuilds the state machine from stored records after a restart. Decided transactions resume,
 //! timeouts start over, and inconsistent records make recovery fail.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `preserved` means that the transaction has finished, and the response comes from its retained outcome.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls.
-//! - Operator actions: `retire` stops transactions from waiting for a participant.
-//!
-//! `recover(limits, 2, 50, records)` rebuilds a state machine from records, as the store's second start and at uptime
-//! 50 ms. It also returns the writes that recovery needs. The *watermark* (`evictedThrough`) is a client's greatest
-//! removed transaction id.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `preserved` means that the
+//! transaction has finished, and only its outcome is retained.
 
 use ratified_core::{
     ClientRecord, DecisionRecord, Key, LastCommittedRecord, Limits, Origin, OutcomeRecord, ParticipantEntry, Record,
@@ -32,7 +25,8 @@ use crate::support::{
 /// Makes a `batch` request stop at its first failed operation.
 const ORDERED: bool = true;
 
-/// Builds client `c` with these transactions, and retires a participant named `gone`:
+/// Builds client `c` with these transactions. An operator also retires a participant named `gone`, so that a
+/// participant record and an audit record exist.
 ///
 /// - 1 is COMMITTED, and 2 is ABORTED.
 /// - 3 is PREPARED with a timeout of 500 ms, and 7 is OPEN with a timeout of 1000 ms.
@@ -59,6 +53,8 @@ fn with_every_state() -> Driver {
 fn recovery_is_idempotent() {
     let mut driver = with_every_state();
     driver.seal();
+    // Rebuild a state machine from the records, as the store's second start and at an uptime of 50 ms. `recover` also
+    // returns the writes that recovery needs.
     let (once, first_writes) = recover(driver.limits, 2, 50, driver.machine.records()).unwrap();
     let (twice, second_writes) = recover(driver.limits, 2, 50, once.records()).unwrap();
     assert_eq!((first_writes, second_writes), (Vec::new(), Vec::new()), "recovery needs no writes");
@@ -115,6 +111,7 @@ fn restart_renews_the_timeouts_of_open_and_prepared_transactions() {
     assert_eq!(driver.call_read_only(get("c", 7)).field("deadlineInMs"), 1000);
     assert_eq!(driver.call_read_only(get("c", 3)).field("deadlineInMs"), 500);
     driver.now_ms = 899;
+    // Run the periodic task that aborts timed-out transactions and ends timed-out long polls.
     driver.sweep(Sweep::Timeouts);
     assert_eq!(driver.call_read_only(get("c", 3)).summary(), "200 PREPARED");
     driver.now_ms = 900;
@@ -155,9 +152,11 @@ fn sequence_numbers_and_epochs_continue_after_a_restart() {
         [8, 6, 5, 4, 2, 1],
         "decisions that await acks come first, then the transaction that finished last"
     );
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     assert_eq!(driver.call(open("c", 2)).field("epoch"), 2);
 }
 
+/// The watermark (`evictedThrough`) is a client's greatest removed transaction id.
 #[test]
 fn recovery_trims_outcomes_to_a_lowered_limit_and_raises_the_watermark() {
     let mut driver = Driver::opened();
@@ -190,6 +189,8 @@ fn recovery_finishes_a_decided_transaction_that_awaits_no_ack() {
 
 #[test]
 fn retries_reach_the_same_outcome_after_a_crash_at_any_stage() {
+    // `submit` runs a request in memory, and `seal` gives it a write batch of its own, which is not yet durable. The
+    // crash keeps only the first `surviving_batches` of the four.
     for surviving_batches in 0..=4 {
         let mut driver = Driver::opened();
         driver.submit(begin("c", 1, &json!({"epoch": 1, "participants": ["p"]})));
@@ -322,6 +323,8 @@ fn recovery_rejects_inconsistent_records_and_names_the_location() {
     let with_last_commit = |n: u64| move |record: &mut ClientRecord| record.last_committed = Some(last_commit(n));
     let txn = format!("transaction c/{}", id(1));
     let outcome = format!("outcome c/{}", id(1));
+    // Each case is the stored records and the expected error. In the errors, a live transaction is an unfinished one,
+    // and a forgotten client is a tombstone whose history was deleted.
     let cases: Vec<(Vec<Record>, String)> = vec![
         (vec![txn_with(1, Open, unchanged_txn)], format!("{txn}: its client is missing")),
         (vec![outcome_of(1, Aborted, 1)], format!("{outcome}: its client is missing")),
@@ -364,6 +367,7 @@ fn recovery_rejects_inconsistent_records_and_names_the_location() {
         (
             vec![
                 client_with(unchanged_client),
+                // `valid_txn` gives every decision the number 1.
                 txn_with(0, Aborting, unchanged_txn),
                 txn_with(1, Aborting, unchanged_txn),
             ],

@@ -1,19 +1,14 @@
 //! Tests which error wins when a request breaks several rules at once. The coordinator checks in this order: the
 //! client, an existing decision, a missing or expired id, the epoch, the transaction's state, and the limits.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - The last argument of `open_with` is `create`: whether the client may be created.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Expiry` removes outcomes and audit records by age.
-//! - Operator actions: `retire` stops transactions from waiting for a participant; `forget` reduces a client to a
-//!   tombstone.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Limits, Sweep};
 use ratified_protocol::Outcome::Committed;
@@ -38,13 +33,16 @@ fn at_every_limit() -> Driver {
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(abort("c", 1, &epoch(1)));
     driver.advance_time(Limits::default().persist_time_ms);
+    // Run the periodic cleanup that removes outcomes by age.
     driver.sweep(Sweep::Expiry);
     driver.call(begin("c", 2, &epoch(1)));
     driver.call(commit("c", 2, &epoch(1)));
     driver.call(begin("c", 3, &epoch(1)));
     driver.call(prepare("c", 3, &epoch(1)));
+    // A second process (number 2, named `owner-2`) takes the client over. It gets epoch 2, which fences epoch 1.
     driver.call(open("c", 2));
     driver.call(begin("c", 4, &epoch(2)));
+    // An operator's `retire` declares a participant gone, so that no transaction waits for it or can add it.
     driver.call(retire("retired"));
     driver
 }
@@ -58,6 +56,7 @@ fn unknown_client_is_checked_first() {
         assert_eq!(driver.call_read_only(build_request("x", 1, &epoch(9))).summary(), "404 CLIENT_NOT_FOUND");
     }
     assert_eq!(driver.call_read_only(ack("x", 1, "stranger", Committed)).summary(), "404 CLIENT_NOT_FOUND");
+    // The last argument of `open_with` is whether the client may be created.
     assert_eq!(
         driver.call_read_only(open_with("x", 1, false)).summary(),
         "404 CLIENT_NOT_FOUND",
@@ -106,6 +105,7 @@ fn epoch_is_checked_before_the_state() {
             body.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
             body
         };
+        // Each request below also breaks a second rule, whose error the assertion message names.
         let prepared = format!("{rejection}: PREPARED");
         assert_eq!(
             driver.call_read_only(begin("c", 3, &body_with(&json!({"timeoutMs": 1})))).summary(),
@@ -157,8 +157,10 @@ fn retired_participant_is_checked_before_the_limits() {
 fn fenced_open_is_checked_before_max_clients() {
     let mut driver = Driver::opened_with(Limits { max_clients: 1, ..Limits::default() });
     driver.call(open("c", 2));
+    // An operator's `forget` deletes a client's history, and leaves only a tombstone.
     driver.call(forget("c"));
     driver.call(open("d", 1));
+    // Client `d` now fills `max_clients`. Process 1 is a former owner of `c`, and process 3 is a new one.
     assert_eq!(driver.call_read_only(open("c", 1)).summary(), "409 FENCED");
     assert_eq!(driver.call_read_only(open("c", 3)).summary(), "429 TOO_MANY_CLIENTS");
 }

@@ -1,23 +1,19 @@
-//! Tests a store that was restored from a backup. The lost store may have issued epochs and decided transactions after
-//! the backup. A restore therefore skips ahead in epochs and ids, and keeps each client read-only until an operator
-//! accepts it. `open_restored` is an `open` from a caller that last used the lost store.
+//! Tests a store that was restored from a backup.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! The lost store may have issued epochs and decided transactions after the backup. A restore therefore skips ahead in
+//! epochs and transaction ids, and keeps each client read-only until an operator *accepts* it.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - The last argument of `open_with` is `create`: whether the client may be created.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - `try_crash(0)` restarts from `synced`, the records on disk, and returns any recovery error.
-//! - Operator actions: `resolve` forces an outcome; `forget` reduces a client to a tombstone.
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! A *store id* is `<cluster id>.<number of starts>`, and a restored store gets a new cluster id. Its *lineage* lists
-//! the stores that it replaces. Each start (a *load*) also draws a random *nonce*. Callers send the id and nonce that
-//! they last saw, so that a replaced store is detected.
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
+//!
+//! In `open("c", 2)`, the 2 identifies a new process that takes the client over. `open_restored` is the same request
+//! from a process that last used the lost store.
 
 use ratified_core::{
     Key, Lineage, LineageFull, Page, Record, Request, Restoration, StuckFilter, Sweep, TransactionRecord,
@@ -106,9 +102,12 @@ fn stuck_listing_shows_that_restored_transactions_wait_for_accept() {
     };
     assert_eq!(item_summaries(&mut driver), [r#""ACCEPT" "ACCEPT""#; 2]);
     driver.call(accept("c"));
+    // Now transaction 3 waits for its job's commit, and 5 for an ack. For both, the first choice is to start the job.
     assert_eq!(item_summaries(&mut driver), [r#""JOB_COMMIT" "START_JOB""#, r#""ACKS" "START_JOB""#]);
 }
 
+/// Sweeps are the periodic cleanups. They abort timed-out transactions, remove old outcomes, and reduce idle clients to
+/// tombstones (`forgotten`).
 #[test]
 fn sweeps_skip_a_restored_client_until_it_is_accepted() {
     let mut driver = Driver::opened_with(ratified_core::Limits { client_retention_ms: Some(1), ..Default::default() });
@@ -158,6 +157,8 @@ fn accepted_client_resumes_above_all_epochs_and_ids_of_the_lost_store() {
 
     let response = driver.call(open_restored("c", 2));
     assert_eq!(response.field("epoch"), (1_u64 << 32) + 2);
+    // `acceptedFrom` lists the lost stores. A store's id is `<UUID>.<number of starts>`, and the driver gives the first
+    // lost store UUID 1.
     assert_eq!(response.field("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1"]));
     assert_eq!(
         response.field("newestTxnId"),
@@ -182,6 +183,8 @@ fn restore_treats_ids_up_to_seven_days_ahead_as_used() {
     driver.restore();
     driver.call(accept("c"));
     let response = driver.call(open_restored("c", 2));
+    // Ids up to `evictedThrough` count as used. This is the greatest UUIDv7 with the timestamp 0x018bf3f1ec00, which is
+    // 1_700_000_000_000 ms plus seven days.
     assert_eq!(response.field("evictedThrough"), "018bf3f1-ec00-7fff-bfff-ffffffffffff");
     assert_eq!(response.field("newestTxnId"), Value::Null);
 }
@@ -219,6 +222,7 @@ fn second_restore_needs_another_accept_and_lists_both_earlier_stores() {
     driver.call(accept("c"));
     let response = driver.call(open_restored("c", 2));
     assert_eq!(response.field("epoch"), (2_u64 << 32) + 2);
+    // A restore also adds 2^32 to the number of starts. The second store began at 2^32 + 1, and then started once.
     let second_store = format!("00000000-0000-0000-0000-000000000002.{}", (1_u64 << 32) + 2);
     assert_eq!(response.field("acceptedFrom"), json!(["00000000-0000-0000-0000-000000000001.1", second_store]));
 }
@@ -227,6 +231,7 @@ fn second_restore_needs_another_accept_and_lists_both_earlier_stores() {
 fn store_can_be_restored_at_most_1024_times() {
     let store_id = || StoreId::new(Uuid::nil(), 1);
     let restore = |earlier_restores| {
+        // A store's lineage lists the earlier stores, one for each restore.
         let lineage = Lineage::new(vec![store_id(); earlier_restores], None);
         Restoration::new(store_id(), lineage, WallTime::default(), incarnation(1), text("restore")).map(drop)
     };
@@ -243,6 +248,7 @@ fn recovery_rejects_an_open_transaction_of_an_unaccepted_client() {
     };
     let open = TransactionRecord { state: TxnState::Open, ..record };
     driver.synced.insert(key, Record::Transaction(name, id, open));
+    // Restart from the altered disk.
     let error = driver.try_crash(0).unwrap_err();
     assert_eq!(error.problem, "the transaction could expire although its restored client has not been accepted");
 }
@@ -251,6 +257,8 @@ fn recovery_rejects_an_open_transaction_of_an_unaccepted_client() {
 fn caller_of_the_lost_store_is_admitted_only_for_open() {
     use ratified_core::LoadHistory;
     use ratified_protocol::{Code, KnownStore, LoadNonce};
+    // Each start of a store (a *load*) has a number and a random nonce. A caller sends the store's UUID with the number
+    // and nonce that it last saw. `admit` compares them with the store's history.
     let lost_cluster = Uuid::from_u128(1);
     let restored_cluster = Uuid::from_u128(2);
     let nonce = |n| LoadNonce::new(Uuid::from_u128(n));

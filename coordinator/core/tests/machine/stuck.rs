@@ -1,20 +1,12 @@
 //! Tests two listings for operators. `GET /v1/stuck` lists unfinished transactions, longest waiting first, with their
 //! owner and the operator's choices. `GET /v1/participants` lists the parties that must acknowledge decisions.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`.
-//! - Operator actions: `resolve` forces an outcome; `retire` stops transactions from waiting for a participant;
-//!   `reinstate` allows that participant again.
-//!
-//! `list_stuck(600, "a", ..)` lists the transactions that have waited at least 600 ms, of clients whose names start
-//! with `a`. `page(1, token)` requests one item, starting after the page that returned `token`.
+//! `page(1, token)` requests one item, starting after the page that returned `token`.
 
 use ratified_core::{Page, Request, StuckFilter};
 use ratified_protocol::{
@@ -28,6 +20,8 @@ use crate::support::{
     resolve, retire,
 };
 
+/// Builds a request for the transactions that have waited at least `older_than_ms`, of the clients whose names start
+/// with `prefix`.
 fn list_stuck(older_than_ms: u64, prefix: &str, page: Page) -> Request {
     let client_prefix = prefix.to_owned();
     Request::Stuck { filter: StuckFilter { older_than_ms, client_prefix }, visible: NameSet::all(), page }
@@ -52,6 +46,8 @@ fn items(response: &WireResponse) -> Vec<Value> {
 }
 
 /// Returns each stuck transaction as `<client> <transaction number> <ms waited> <what it waits for>`.
+///
+/// An OPEN transaction waits for its `JOB`, a PREPARED one for `JOB_COMMIT`, and a decided one for `ACKS`.
 fn item_summaries(response: &WireResponse) -> Vec<String> {
     let line = |item: &Value| {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -110,6 +106,8 @@ fn longest_waiting_transactions_come_first() {
 fn item_shows_the_owner_the_awaited_event_and_the_operators_choices() {
     let mut driver = with_unfinished_txns();
     let all = items(&driver.call_read_only(list_stuck(0, "", Page::default())));
+    // The request builder `open` supplies the owner name and address. The owner last sent a request at time 400, which
+    // is 600 ms ago.
     let prepared = &all[0];
     assert_eq!(
         (&prepared["owner"], &prepared["openedBy"], &prepared["clientSeenMs"]),
@@ -163,6 +161,7 @@ fn participants_are_listed_with_their_pending_acks() {
     let mut driver = with_unfinished_txns();
     driver.call_read_only(poll_decisions("r", None));
     driver.call_read_only(poll_decisions("idle", None));
+    // An operator retires two participants, so that no transaction waits for them, and then allows one of them again.
     driver.call(retire("gone"));
     driver.call(retire("back"));
     driver.call(reinstate("back"));
@@ -249,6 +248,7 @@ fn page_tokens_never_reveal_a_hidden_client() {
     assert_eq!(listed, ["a.1 1 2 JOB", "c.1 1 2 JOB", "a.1 2 0 JOB"]);
     // A scan that reaches its limit among hidden clients returns a token like these: `<since>,<first name to
     // consider>`.
+    // The second token starts at time 1 with the name `0`, which sorts before every name here.
     for (token, next) in [("0,c.", "c.1 1 2 JOB"), ("1,0", "a.1 2 0 JOB")] {
         assert_eq!(
             item_summaries(
@@ -270,6 +270,7 @@ fn poll_times_are_kept_for_the_last_10000_participants() {
     assert_eq!(response.field_of_each("items", "name"), ["p00001"]);
 }
 
+/// An abort, or an operator's decision (`resolve`), does not reset the time that the transaction has waited.
 #[test]
 fn decided_transaction_stays_stuck_until_it_is_acknowledged() {
     for (decision, outcome) in [

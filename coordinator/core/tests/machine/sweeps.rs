@@ -1,19 +1,17 @@
 //! Tests the sweeps, which are periodic cleanups: they abort timed-out transactions, remove old outcomes, and reduce
 //! idle clients to tombstones. Also tests the races between a deadline and a request.
 //!
-//! The tests use the driver in `support/mod.rs`:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
+//! `call_read_only` asserts that the request changes no stored data.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `call_read_only` also asserts that nothing changes. `submit`
-//!   only runs it in memory, `seal` ends the write batch, and `sync` makes that durable. `take_response` returns `None`
-//!   while a response is held back.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A `summary()` is the status, any error code, the transaction's state, and what decided it, such as `CLIENT` or
-//!   `TIMEOUT`. `replayed` marks a repeated request. `preserved` means that the transaction has finished, and the
-//!   response comes from its retained outcome.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
-//!   removes outcomes and audit records by age; `Gc` removes outcomes by count.
+//! Some tests take the stages of `call` one by one: `submit` runs the request in memory, `seal` ends the batch of
+//! writes, and `sync` makes that batch durable. `take_response` returns `None` until the response has been sent.
+//!
+//! A response's `summary()` has the HTTP status, any error code, the transaction's state, and what decided it. For
+//! example, `200 COMMITTED CLIENT` is a commit that the client requested. The flag `replayed` marks a repeated request.
+//! The flag `preserved` means that the transaction has finished, and only its outcome is retained.
 
 use ratified_core::{Effect, Input, Limits, Sweep, Uptime};
 use ratified_protocol::Outcome::Aborted;
@@ -90,7 +88,7 @@ fn request_is_evaluated_at_its_arrival_time() {
     driver.call(begin("c", 2, &epoch(1)));
     driver.now_ms = 1500;
     driver.call(keep_alive("c", 2, &epoch(1)));
-    // The commit arrived before the deadline, but was delayed in the server's queue.
+    // The commit arrived before the deadline, but was delayed in the coordinator's queue.
     driver.now_ms = 999;
     assert_eq!(driver.call(commit("c", 1, &epoch(1))).summary(), "200 COMMITTED CLIENT preserved");
     assert_eq!(driver.machine.uptime(), Uptime::from_millis(1500), "the stored uptime never decreases");
@@ -164,6 +162,8 @@ fn sweep_handles_one_page_per_step_and_requests_another_step() {
     let begins = (1..=300).map(|n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": n}));
     driver.call(batch("c", begins.collect(), ORDERED));
     driver.advance_time(300);
+    // `step` runs a single step, which handles a page of at most 256 entries. `sweep` runs all remaining steps, and
+    // returns their number.
     let effects = driver.step(Input::Sweep(Sweep::Timeouts));
     assert_eq!(effects.last(), Some(&Effect::SweepAgain(Sweep::Timeouts)));
     let aborted =
@@ -173,6 +173,7 @@ fn sweep_handles_one_page_per_step_and_requests_another_step() {
     assert_eq!(driver.sweep(Sweep::Timeouts), 1);
     assert_eq!(driver.call_read_only(list_outcomes("c")).ids("outcomes").len(), 300);
 
+    // `Gc` removes outcomes by count, and `Expiry` by age.
     driver.advance_time(Limits::default().gc_retention_ms);
     assert_eq!(driver.sweep(Sweep::Gc), 1, "the 236 outcomes beyond the newest 64 fit in one step");
     assert_eq!(driver.call_read_only(list_outcomes("c")).ids("outcomes"), (237..=300).rev().collect::<Vec<_>>());
@@ -216,7 +217,7 @@ fn with_client_retention() -> Driver {
     })
 }
 
-/// Returns whether client `c` is forgotten, so that only its epoch and its id watermark remain.
+/// Returns whether client `c` is a tombstone, which remains only so that no epoch or transaction id is used twice.
 fn is_tombstone(driver: &mut Driver) -> bool {
     driver.call_read_only(list_clients(Some("c"), page(1, None))).body["items"][0]["forgotten"] == Value::Bool(true)
 }

@@ -1,14 +1,12 @@
-//! The invariants that hold after every step of the state machine. Tests and simulations check them all.
+//! The invariants that hold after the coordinator's state machine has handled any input. Tests and simulations check
+//! them all.
 //!
 //! Each function checks one property by scanning the whole state, and returns the location of the first violation.
-//! A transaction is *unfinished* until it is decided and every participant has acknowledged. The *preserver* holds the
-//! outcomes of decided transactions. `state/mod.rs` describes the state itself.
 //!
-//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. A *forgotten* client is a
-//! tombstone: its history is deleted, and it remains only so that no epoch or transaction id is used twice. A client's
-//! *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id at or below
-//! it is reported as expired, because it may have been used. A client's *last commit* is its committed transaction with
-//! the greatest id.
+//! The state is a set of clients, which are named writers like Kafka's transactional ids. A client holds each of its
+//! transactions in full while it is *unfinished*: until it is decided and every participant has acknowledged. The
+//! outcome also goes into a table, the *preserver*, where it outlives the transaction. Indexes and counts are derived
+//! from this data, and many invariants compare them with it.
 
 use ratified_protocol::{ClientName, Outcome, TxnId, TxnState};
 
@@ -20,7 +18,7 @@ pub(crate) struct InvariantView<'a> {
     pub(crate) state: &'a State,
     /// The long polls that are waiting.
     pub(crate) parked: &'a ParkedRequests,
-    /// The requests that take several steps and are still in progress.
+    /// The requests in progress whose work is split into pages, such as an `open` that aborts many transactions.
     pub(crate) paged: &'a PagedQueue,
 }
 
@@ -136,7 +134,8 @@ fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
             decided += 1;
         }
     }
-    // Two of the indexes list the decided transactions.
+    // In the order of `Timers::sizes`. The last two indexes both list the decided transactions: one by the time of the
+    // decision, and one by the time from which they count as stuck.
     let expected = [with_deadline, open, prepared, decided, decided];
     let actual = view.state.timers.sizes();
     ensure(actual == expected, || format!("index sizes are {actual:?}, expected {expected:?}"))?;
@@ -147,9 +146,12 @@ fn timers_match_txns(view: &InvariantView<'_>) -> CheckResult {
     })
 }
 
-/// Checks that the participant index matches the transactions. A retired participant may be active in a transaction
-/// only while its `retire` is in progress.
+/// Checks that the participant index matches the transactions.
+///
+/// An operator's `retire` removes a participant from all transactions, a page at a time. A retired participant may
+/// therefore be active in a transaction only while that request is in progress.
 fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
+    // Derive the expected entries from the transactions: every active participant, and every missing acknowledgement.
     let mut members = Vec::new();
     let mut pending = Vec::new();
     for (name, _, id, txn) in unfinished_txns(view) {
@@ -164,6 +166,7 @@ fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
             .any(|participant| view.state.participants.is_retired(participant) && !view.paged.is_retiring(participant));
         ensure(!has_retired, || format!("{name}/{id} has a retired participant"))?;
     }
+    // Compare them with the index, which iterates in sorted order.
     members.sort();
     pending.sort();
     let indexed = view.state.participants.all_members().map(|(participant, key)| (participant.clone(), key.clone()));
@@ -178,7 +181,10 @@ fn participant_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     ensure(view.state.participants.pending_acks() == count, || "number of pending acks".to_owned())
 }
 
-/// Checks that exactly the PREPARED transactions with a check-back are scheduled, and that none has reached
+/// Checks the schedule of check-backs, in which the coordinator asks a group of producers for the outcome of a PREPARED
+/// transaction.
+///
+/// Exactly the PREPARED transactions that requested a check-back must be scheduled, and none may have reached
 /// `max_checks`.
 fn check_index_matches_txns(view: &InvariantView<'_>) -> CheckResult {
     let mut checks = Vec::new();
@@ -233,8 +239,8 @@ fn preserver_is_bounded(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that no retained commit is newer than its client's last commit, and that the client has that commit's
-/// payload.
+/// Checks that a client's `last_committed` has an id at least as great as every commit in the preserver, and that the
+/// client has that commit's payload.
 fn last_committed_is_newest(view: &InvariantView<'_>) -> CheckResult {
     for (name, client) in view.state.clients.iter() {
         let last = client.record.last_committed.map(|last| last.txn_id);
@@ -273,7 +279,10 @@ fn watermarks_cover_ids_and_times(view: &InvariantView<'_>) -> CheckResult {
     Ok(())
 }
 
-/// Checks that a forgotten client has no owner, transactions or outcomes, and that its watermark covers all its ids.
+/// Checks the tombstones of forgotten clients, which remain only so that no epoch or transaction id is used twice.
+///
+/// A tombstone has no owner, transactions or outcomes. Its `evicted_through`, the greatest id whose records were
+/// removed, covers all its ids.
 fn tombstones_are_empty(view: &InvariantView<'_>) -> CheckResult {
     let mut tombstones = 0;
     for (name, client) in view.state.clients.iter().filter(|(_, client)| client.record.forgotten) {
@@ -288,8 +297,10 @@ fn tombstones_are_empty(view: &InvariantView<'_>) -> CheckResult {
     ensure(tombstones == view.state.tombstone_count, || format!("found {tombstones} tombstones"))
 }
 
-/// Recomputes the counts and the payload total, and checks that no stray index entry has been found.
+/// Recomputes the counts and the payload total. Also checks that the state machine has never met a stray index entry,
+/// which is one that matches no transaction or client.
 fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
+    // The four counts are those of OPEN, PREPARED, COMMITTING and ABORTING transactions.
     let mut totals = [0; 4];
     let mut payload_bytes = 0;
     for (name, client) in view.state.clients.iter() {
@@ -305,6 +316,7 @@ fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
         }
         payload_bytes += client.last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
         ensure(client.unfinished_counts == counts, || format!("{name} has {counts:?} transactions by state"))?;
+        // An OPEN transaction is superseded once its client has a newer epoch.
         let superseded = client.unfinished.values().filter(|txn| client.has_superseded(txn)).count() as u64;
         ensure(client.superseded_open_count == superseded, || {
             format!("{name} has {superseded} superseded OPEN transactions")

@@ -1,9 +1,8 @@
-//! Tests that each invariant can fail. Each test corrupts one part of a valid state, and expects the invariant to
-//! report the location.
+//! Tests that each invariant of the coordinator's state can fail. Each test corrupts one part of a valid state, and
+//! expects the invariant to report the location, often as `client/transaction id`.
 //!
-//! The *preserver* keeps the outcomes of recently decided transactions, for retried requests. A *check-back* asks a
-//! group of producers for the outcome of a PREPARED transaction. A *tombstone* is what remains of a forgotten client.
-//! Counts such as `[1, 2, 1, 1]` are those of OPEN, PREPARED, COMMITTING and ABORTING transactions.
+//! `machine()` builds the valid state. Its times are all 0. Counts such as `[1, 2, 1, 1]` are those of OPEN, PREPARED,
+//! COMMITTING and ABORTING transactions.
 
 use bytes::Bytes;
 use ratified_protocol::{
@@ -50,7 +49,7 @@ fn body<T: RequestBody>(json: &Value) -> T {
     decode_body(&serde_json::to_vec(json).unwrap()).unwrap()
 }
 
-/// Sends requests to a state machine, each with a new ticket.
+/// Sends requests to a state machine, each with a new ticket (correlation id).
 struct Driver {
     machine: StateMachine,
     last_ticket: u64,
@@ -91,8 +90,10 @@ impl Driver {
 /// Builds a valid state machine with:
 ///
 /// - client `c`, which has a transaction in every state;
-/// - client `gone`, which is a tombstone, and client `idle`, which has no transactions;
-/// - three waiting requests: a commit, a poll for the decisions of `q`, and a poll for the check-backs of `g`.
+/// - client `gone`, which an operator has forgotten, so that only a tombstone remains;
+/// - client `idle`, which has no transactions;
+/// - three waiting requests: a commit that participant `p` has not acknowledged, a poll for the decisions of
+///   participant `q`, and a poll for the check-backs of producer group `g`.
 fn machine() -> StateMachine {
     let limits = Limits {
         persist_count: 1,
@@ -111,6 +112,8 @@ fn machine() -> StateMachine {
 
     driver.open("c", 1);
     driver.begin("c", PREPARED, 1, &[]);
+    // With this check-back, the coordinator asks group `g` for the outcome 1000 ms after the prepare. The two payloads
+    // below are "held" and "last" in base64.
     let check_back = json!({"group": "g", "afterMs": 1000});
     driver.call(
         "c",
@@ -149,7 +152,8 @@ fn txn(state: &mut State, n: u64) -> &mut Transaction {
     client(state, "c").unfinished.get_mut(&id(n)).unwrap()
 }
 
-/// Returns an outcome that still awaits acknowledgements. `flushed` claims that it was written to the store.
+/// Returns an entry for the preserver, the table of outcomes, whose transaction still awaits acknowledgements.
+/// `flushed` claims that the entry was written to the store.
 fn outcome_entry(outcome: Outcome, flushed: bool) -> OutcomeEntry {
     let end_reason = EndReason::Client;
     OutcomeEntry { outcome, end_reason, checkpoint_id: None, terminal: None, flushed, revision: Revision::default() }
@@ -229,17 +233,21 @@ fn detects_a_missing_or_extra_timer_entry() {
         (PREPARED_WITH_TIMEOUT, "c/00000000-0000-7000-8000-000000000002"),
     ] {
         assert_violation(timers_match_txns, location, |state| {
+            // Remove only the age entry: a copy without a deadline has no deadline entry to remove.
             let mut copy = txn(state, n).clone();
             copy.deadline = None;
             state.timers.remove(&name("c"), id(n), TxnTimes::of(&copy));
         });
         assert_violation(timers_match_txns, location, |state| {
+            // Remove only the deadline entry: remove both, and add the age entry back.
             let mut copy = txn(state, n).clone();
             state.timers.remove(&name("c"), id(n), TxnTimes::of(&copy));
             copy.deadline = None;
             state.timers.add(&name("c"), id(n), TxnTimes::of(&copy));
         });
     }
+    // Add an extra entry to the second index. The five indexes are: deadlines, OPEN, PREPARED, awaiting
+    // acknowledgements, and decided but stuck.
     assert_violation(timers_match_txns, "index sizes are [2, 2, 2, 2, 2], expected [2, 1, 2, 2, 2]", |state| {
         let mut copy = txn(state, OPEN).clone();
         copy.deadline = None;
@@ -370,6 +378,7 @@ fn detects_a_wrong_count() {
     assert_violation(counts_match_contents, "found [1, 2, 1, 1] transactions by state", |state| {
         state.unfinished_counts = [1, 2, 1, 2]
     });
+    // The two payloads have 4 bytes each. 12 would count the last commit's payload twice.
     assert_violation(counts_match_contents, "found 8 payload bytes", |state| state.payload_bytes = 12);
     assert_violation(counts_match_contents, "stray index entries", |state| state.stats.stray_index_entries = 1);
 }
@@ -380,9 +389,11 @@ fn detects_a_parked_request_that_missed_its_event() {
     assert_violation(parked_requests_are_pending, "c/00000000-0000-7000-8000-000000000005", |state| {
         client(state, "c").unfinished.remove(&id(COMMITTING));
     });
+    // A decision (number 3) exists for `q`, but its poll is still waiting.
     assert_violation(parked_requests_are_pending, "q", |state| {
         state.participants.expect_ack(&participant("q"), 3, &name("c"), id(COMMITTING));
     });
+    // A check-back is due at 999 ms, but the poll of `g` sleeps until 1000 ms.
     assert_violation(parked_requests_are_pending, "g", |state| {
         let sooner = (participant("g"), Uptime::from_millis(999));
         state.checks.add(&sooner, &name("c"), id(PREPARED));

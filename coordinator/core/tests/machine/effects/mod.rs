@@ -1,21 +1,15 @@
-//! Tests the exact effects of each change of state: its log events in order, and then the writes of its batch.
+//! Tests the exact effects (outputs) of each request: its log events in order, and then its writes to the store.
 //!
 //! A transaction has a transaction record until it finishes, and an outcome record afterwards. Most tests follow
-//! transaction 1 of client `c`, which begins at time 0 and changes at time 10. `support/mod.rs` describes the driver.
+//! transaction 1 of client `c`, which begins at time 0 and changes at time 10. The payloads `eA==` and `eQ==` are "x"
+//! and "y" in base64.
 //!
-//! To read the tests:
+//! A `Driver` (`support/mod.rs`) runs the coordinator's state machine with a manual clock and a disk in memory.
+//! `Driver::opened()` starts with one client, `c`, at epoch 1. A client is a named writer, like Kafka's transactional
+//! id, and `begin("c", 1, ..)` begins its transaction 1. `call` runs a request and makes its changes durable.
 //!
-//! - `Driver::opened()` starts with client `c` (a named writer) at epoch 1. `begin("c", 1, ..)` begins transaction 1.
-//! - `call` runs a request and makes its changes durable. `submit` only runs it in memory, `seal` ends the write batch,
-//!   and `sync` makes that durable.
-//! - In `open("c", 2)`, 2 identifies the calling process, named `owner-2`. A new number takes the client over with the
-//!   next epoch, and the current owner's number is a retry.
-//! - A *sweep* is a background task: `Timeouts` aborts timed-out transactions and ends timed-out long polls; `Expiry`
-//!   removes outcomes and audit records by age.
-//!
-//! A *revision* numbers a request that changed stored data, and a reply waits until its revision is durable. The
-//! initial `open` has revision 1. A *ticket* matches a reply to its request. The *watermark* (`evicted_through`) is a
-//! client's greatest removed transaction id.
+//! Each request that changes stored data gets the next *revision*, and a reply waits until its revision is durable. The
+//! initial `open` has revision 1, and the `begin` after it has revision 2.
 
 mod operator_actions;
 
@@ -35,8 +29,8 @@ use crate::support::{
     open, open_with_generation, participant, prepare, register, reinstate, replies, resolve, retire, text,
 };
 
-/// Separates the replies from the other effects. Returns each reply as its ticket, the revision that it waits for, and
-/// its status code.
+/// Separates the replies from the other effects. Returns each reply as its ticket (correlation id), the revision that
+/// it waits for, and its status code.
 fn split_replies(effects: Vec<Effect>) -> (Vec<Effect>, Vec<(u64, u64, String)>) {
     let summarize = |(ticket, after, response): (Ticket, Revision, _)| {
         (ticket.0, after.0, WireResponse::from_answer(response).status.to_string())
@@ -76,6 +70,9 @@ fn wall(ms: u64) -> WallTime {
 }
 
 /// Returns the record of client `c` at epoch 1 after transaction 1 has begun, as written at time 10.
+///
+/// `open("c", 1)` comes from process number 1. That number gives its idempotency key (the incarnation) and its owner
+/// name. `open("c", 2)` is a takeover by another process.
 fn client_record() -> ClientRecord {
     ClientRecord {
         epoch: Epoch::FIRST,
@@ -191,6 +188,7 @@ fn open_writes_the_client_record() {
     let mut driver = Driver::new(ratified_core::Limits::default());
     driver.advance_time(10);
     let record = ClientRecord { newest_txn_id: None, ..client_record() };
+    // The arguments of `opened_event` are the revision, the new epoch and the previous owner.
     assert_effects(&mut driver, open("c", 1), 200, &[opened_event(1, 1, None), put_client(record)]);
 }
 
@@ -226,6 +224,7 @@ fn fenced_request_logs_both_owners_once_the_takeover_is_synced() {
     let mut driver = Driver::opened();
     driver.call(begin("c", 1, &epoch(1)));
     driver.call(open("c", 2));
+    // The takeover has revision 3 and epoch 2. Each request from the old owner is logged with those values.
     let given = Epoch::FIRST;
     let fenced = [ownership_event(3, 2, Some("owner-1"), OwnershipEvent::CallFenced { given })];
     assert_eq!(effects_without_reply(&mut driver, begin("c", 2, &epoch(1))), fenced);
@@ -235,6 +234,8 @@ fn fenced_request_logs_both_owners_once_the_takeover_is_synced() {
         [ownership_event(3, 2, Some("owner-1"), rejected_open)],
         "a superseded incarnation"
     );
+    // A generation is the caller's own fencing token. Process 3 takes over with generation 7 (revision 4, epoch 3), so
+    // process 4 is rejected with generation 6.
     let rejected_open = OwnershipEvent::OpenFenced { by: Some(text("owner-4")), generation: Some(Generation::new(6)) };
     driver.call(open_with_generation("c", 3, 7));
     assert_eq!(
@@ -423,6 +424,7 @@ fn newer_commit_deletes_the_previous_commits_payload() {
 #[test]
 fn timeout_sweep_writes_the_abort() {
     let mut driver = with_open_txn(&["p"]);
+    // The default timeout is 60 s. A sweep is a periodic task, and this one aborts timed-out transactions.
     driver.now_ms = 60_000;
     let mut effects = driver.step(Input::Sweep(Sweep::Timeouts));
     effects.extend(driver.seal().into_iter().map(Effect::Persist));
@@ -440,6 +442,8 @@ fn timeout_sweep_writes_the_abort() {
 fn expiry_deletes_the_outcome_and_raises_the_watermark_in_the_same_batch() {
     let mut driver = with_open_txn(&[]);
     driver.call(abort("c", 1, &epoch(1)));
+    // An outcome expires after 72 hours by default. The watermark, `evicted_through`, is the client's greatest removed
+    // transaction id.
     driver.advance_time(72 * 3_600_000);
     let now = driver.now();
     assert_eq!(driver.step(Input::Sweep(Sweep::Expiry)), []);

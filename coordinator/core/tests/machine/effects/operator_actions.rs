@@ -3,10 +3,7 @@
 //!
 //! `assert_effects` runs a request, and compares its HTTP status and its effects: first the log events, then the
 //! writes. `with_open_txn(participants)` begins transaction 1 of client `c`, and advances the clock to 10. The request
-//! builders supply fixed reasons, such as "because" for `resolve`.
-//!
-//! `resolve` forces an outcome. `retire` stops transactions from waiting for a participant, and `reinstate` allows that
-//! participant again. `forget` reduces a client to a tombstone.
+//! builders supply the operator's name, `op`, and fixed reasons: "because", "gone", "back" and "over".
 
 use super::*;
 
@@ -27,6 +24,7 @@ fn audit_event(number: u64, record: AuditRecord) -> Effect {
     Effect::Audit(number, Box::new(record))
 }
 
+/// With `resolve`, an operator decides a transaction in place of its client.
 #[test]
 fn resolve_is_audited_once() {
     let mut driver = with_open_txn(&[]);
@@ -53,6 +51,8 @@ fn resolve_is_audited_once() {
     assert_eq!(split_replies(driver.effects(resolve("c", 1, "ABORT"))).0, [], "a retry is not logged again");
 }
 
+/// `retire` stops transactions from waiting for a participant, which here finishes the aborting transaction.
+/// `reinstate` allows that participant again.
 #[test]
 fn retire_and_reinstate_are_audited() {
     let mut driver = with_open_txn(&["p"]);
@@ -91,6 +91,7 @@ fn retire_and_reinstate_are_audited() {
     );
 }
 
+/// `forget` reduces a client to a tombstone, which remains only so that no epoch or transaction id is used twice.
 #[test]
 fn forget_deletes_the_outcomes_and_payload_and_is_audited() {
     let mut driver = with_open_txn(&[]);

@@ -3,10 +3,6 @@
 //!
 //! A command gives its transaction id and epoch relative to the client's current ones, so that most requests reach an
 //! existing transaction. `Run` in `mod.rs` turns them into absolute values.
-//!
-//! An *incarnation* identifies the process that sends an `open`. A *check-back* asks a group of producers for the
-//! outcome of a PREPARED transaction. An operator's `Forget` reduces a client to a tombstone. `Retire` stops
-//! transactions from waiting for a participant, and `Reinstate` allows it again.
 
 use proptest::prelude::*;
 use ratified_core::{Request, Sweep, TxnFilter};
@@ -38,6 +34,7 @@ pub(super) enum Op {
     Prepare {
         timeout_ms: Option<u64>,
         has_payload: bool,
+        /// Whether to request check-backs, in which the coordinator asks a group of producers for the outcome.
         has_check_back: bool,
     },
     Commit {
@@ -49,6 +46,7 @@ pub(super) enum Op {
     Register(&'static str),
     Ack {
         participant: &'static str,
+        /// Whether the acknowledgement names the decided outcome or the opposite one.
         matches_decision: bool,
     },
     /// An operator's decision: COMMIT or ABORT.
@@ -82,11 +80,13 @@ pub(super) enum Command {
         items: Vec<(i64, Op)>,
         ordered: bool,
     },
+    /// Takes over a client. `incarnation` identifies the calling process, and `create` allows a new client.
     Open {
         client: &'static str,
         incarnation: u128,
         create: bool,
     },
+    /// An operator deletes this client's history, and leaves only a tombstone.
     Forget(&'static str),
     ListOutcomes(&'static str),
     PollDecisions {
@@ -97,7 +97,9 @@ pub(super) enum Command {
     PollChecks {
         wait_ms: u64,
     },
+    /// An operator stops transactions from waiting for this participant.
     Retire(&'static str),
+    /// An operator allows this retired participant again.
     Reinstate(&'static str),
     ListTxns(Option<TxnState>),
     ListClients,
@@ -147,6 +149,7 @@ fn begin() -> impl Strategy<Value = Op> {
 /// Generates any operation except `begin`.
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
+        // The number before each `=>` is the relative weight of that choice.
         7 => (prop::option::weighted(0.3, Just(50)), prop::bool::weighted(0.7), prop::bool::weighted(0.5))
             .prop_map(|(timeout_ms, has_payload, has_check_back)| Op::Prepare {
                 timeout_ms, has_payload, has_check_back

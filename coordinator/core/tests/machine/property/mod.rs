@@ -6,17 +6,10 @@
 //! - the store recovers from a crash at every batch boundary, however many of the unsynced batches are lost;
 //! - in the end, every transaction finishes unless it is PREPARED without a timeout.
 //!
-//! The driver (`support/mod.rs`) stands in for the server. A step changes memory only. *Sealing* ends a write batch,
-//! and *syncing* makes it durable and *releases* the responses that waited for it. A crash may lose any number of the
-//! newest unsynced batches. `Command::Batch` is unrelated to those: it is one request with several operations. The
-//! *revision* counts the steps that changed stored data.
-//!
-//! A *paged request* has too much work for one step, such as an `open` that aborts many transactions. It waits in a
-//! queue, and each `Sweep::Calls` step runs one more page of it. The other *sweeps* are periodic cleanups, such as
-//! timeouts and expiry.
-//!
-//! An operator's `forget` reduces a client to a *tombstone*, and `retire` stops transactions from waiting for a
-//! participant. An *incarnation* identifies the process that sends an `open`.
+//! A `Driver` (`support/mod.rs`) runs the state machine with a manual clock and a disk in memory. A step changes memory
+//! only. *Sealing* groups the changes since the last seal into one atomic write batch. *Syncing* makes that batch
+//! durable, and *releases* (sends) the responses that waited for it. A crash may lose any number of the newest unsynced
+//! batches.
 
 mod commands;
 mod oracle;
@@ -73,7 +66,8 @@ struct Run {
     current: Snapshot,
     /// The time at which each transaction should time out. The test computes this independently of the state machine.
     deadlines: BTreeMap<TxnKey, u64>,
-    /// The clients for which a `forget`, which can take several steps, may still be in progress.
+    /// The clients for which a `forget` may still be in progress. That operator action reduces a client to a tombstone,
+    /// and can take several steps.
     pending_forgets: BTreeSet<ClientName>,
     coverage: Coverage,
 }
@@ -128,9 +122,9 @@ impl Run {
             Command::Reinstate(participant) => self.send_other(support::reinstate(participant)),
             Command::ListTxns(state) => self.send_other(commands::list_txns_in_state(*state)),
             Command::ListClients => self.send_other(support::list_clients(None, support::page(10, None))),
-            // Runs the next page of a paged request. That may complete an earlier `forget`, so the step's checks need
-            // to know which clients may become tombstones. Without `SweepAgain`, the queue is empty and no `forget`
-            // remains.
+            // A request with too much work for one step is queued, and each `Sweep::Calls` runs one more page of it.
+            // That may complete an earlier `forget`, so the step's checks need to know which clients may become
+            // tombstones. If the step does not return `SweepAgain`, the queue is empty and no `forget` remains.
             Command::Sweep(Sweep::Calls) => {
                 let effects =
                     self.step(Input::Sweep(Sweep::Calls), &StepInput::PagedRequests(self.pending_forgets.clone()));
@@ -197,6 +191,7 @@ impl Run {
         self.send(request, StepInput::Txn { key, op: op.clone(), epoch }, info);
     }
 
+    /// Sends one request with several operations. This kind of batch is unrelated to the write batches.
     fn send_batch(&mut self, name: &str, epoch_choice: EpochChoice, items: &[(i64, Op)], ordered: bool) {
         let epoch = self.epoch(&self.txn_key(name, 0), epoch_choice);
         let keyed: Vec<_> = items.iter().map(|(id_offset, op)| (self.txn_key(name, *id_offset), op.clone())).collect();
@@ -213,6 +208,7 @@ impl Run {
     fn send(&mut self, request: Request, step_input: StepInput, info: RequestInfo) {
         let ticket = self.driver.next_ticket();
         self.oracle.record_request(ticket, info);
+        // The revision counts the steps that changed stored data.
         let revision = self.driver.machine.revision();
         let effects = self.step(Input::Request { ticket, request: request.clone() }, &step_input);
         let own_response = replies(&effects)
@@ -303,6 +299,7 @@ impl Run {
     /// timeout of an OPEN transaction, but never shortens it.
     fn update_deadlines(&mut self, before: &Snapshot, step_input: &StepInput, effects: &[Effect]) {
         let now_ms = self.driver.now_ms;
+        // Find the transaction, if any, whose keep-alive succeeded in this step.
         let renewed = match step_input {
             StepInput::Txn { key, op: Op::KeepAlive, .. } => {
                 let response = replies(effects)
@@ -394,8 +391,11 @@ impl Run {
         }
     }
 
-    /// Asserts that no client is needed to clean up. After the participants are retired, only PREPARED transactions
-    /// without a timeout may remain, and only one commit of each client may outlive expiry.
+    /// Asserts that the coordinator cleans up without any request from a client.
+    ///
+    /// Once all timeouts have passed and an operator has retired the participants, only PREPARED transactions without a
+    /// timeout may remain unfinished. Once all outcomes are old enough to expire, each client may retain only one
+    /// commit.
     fn assert_everything_finishes(&mut self) {
         // Restart, and keep every sealed batch.
         self.apply(&Command::Crash(usize::MAX));

@@ -1,12 +1,9 @@
 //! The oracle of the property tests. It remembers everything that responses have reported, across crashes, and checks
 //! that neither a later response nor the disk contradicts it.
 //!
-//! For example, a transaction that was reported as committed must never be reported as aborted, and must stay on disk
-//! until its client's watermark (the greatest removed id) covers it.
-//!
-//! A *ticket* matches a response to its request. A response is *released* when the server would send it. An
-//! *incarnation* identifies the process that sent an `open`. A *check-back* asks a group of producers for the outcome
-//! of a PREPARED transaction. A client's *last commit* is its committed transaction with the greatest id.
+//! For example, a transaction that was reported as committed must never be reported as aborted. It must also stay on
+//! disk until it expires. The disk shows expiry through the client's *watermark*, which is the greatest transaction id
+//! whose records were removed.
 
 use std::collections::BTreeMap;
 
@@ -46,12 +43,12 @@ struct ReportedFacts {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Oracle {
     facts: BTreeMap<TxnKey, ReportedFacts>,
-    /// The incarnation to which each epoch of each client was issued.
+    /// The instance of a job (its incarnation) to which each epoch of each client was issued.
     epoch_owners: BTreeMap<(ClientName, u64), u128>,
     /// Every decision that has been on disk.
     durable_outcomes: BTreeMap<TxnKey, Outcome>,
     durable_epochs: BTreeMap<ClientName, u64>,
-    /// The requests that have had no response.
+    /// The requests that have had no response, by correlation id.
     pending_requests: BTreeMap<Ticket, RequestInfo>,
 }
 
@@ -60,16 +57,17 @@ impl Oracle {
         self.pending_requests.insert(ticket, request);
     }
 
-    /// Checks a released response against all earlier ones, and records what it reports.
+    /// Checks a response that the coordinator has sent against all earlier ones, and records what it reports.
     pub(super) fn check_response(&mut self, ticket: Ticket, response: &WireResponse) {
         let request = self.pending_requests.remove(&ticket).expect("a response has no matching request");
-        // A batch reports the state after each of its operations. A long poll that the batch woke may already have
-        // reported a later state.
+        // A batch request, whose response has `results`, reports the state after each of its operations. A long poll
+        // that the batch woke may already have reported a later state.
         let may_be_stale = response.body.get("results").is_some();
         self.check_mentioned_txns(request.client.as_ref(), &response.body, may_be_stale);
         if let Some(code) = response.body.get("code").and_then(Value::as_str) {
             self.check_rejection(&request, code);
         }
+        // A successful `open` must not return an epoch that another instance has received.
         if let (200, Some(incarnation), Some(client)) = (response.status, request.incarnation, request.client) {
             let epoch = response.body["epoch"].as_u64().unwrap();
             let owner = *self.epoch_owners.entry((client.clone(), epoch)).or_insert(incarnation);
@@ -125,12 +123,14 @@ impl Oracle {
         assert!(!facts.expired, "{key:?} is reported after it expired: {txn}");
         // A transaction has a `state`, and a decision or a retained outcome has an `outcome`.
         let state_name = txn.get("state").or(txn.get("outcome")).and_then(Value::as_str);
-        // Two objects have neither. A check-back implies PREPARED, and a client's last commit implies COMMITTED.
+        // Two kinds of object have neither. One is a check-back, which asks producers for the outcome of a PREPARED
+        // transaction, and has `preparedForMs`. The other is a client's `lastCommitted`.
         let implied_state = if txn.get("preparedForMs").is_some() { TxnState::Prepared } else { TxnState::Committed };
         let state = state_name
             .map_or(implied_state, |name| TxnState::ALL.into_iter().find(|state| state.as_str() == name).unwrap());
         let reason = txn.get("endReason").and_then(Value::as_str).map(str::to_owned);
         facts.seen = true;
+        // Compare the outcome that was reported earlier with the one that is reported now. `None` means undecided.
         match (facts.outcome.as_mut(), state.outcome()) {
             (Some((earlier_outcome, earlier_reason)), Some(outcome)) => {
                 assert_eq!(*earlier_outcome, outcome, "{key:?} was reported with both outcomes");
@@ -193,11 +193,13 @@ impl Oracle {
     /// Records the disk after a sync or a recovery. Checks that no durable decision has changed, and that no epoch has
     /// decreased.
     pub(super) fn record_durable(&mut self, disk: &Snapshot) {
+        // A transaction that still has a record must have the decision that it had before.
         for key in disk.unfinished.keys().chain(disk.outcomes.keys()) {
             if let Some(before) = self.durable_outcomes.get(key) {
                 assert_eq!(Some(*before), disk.decided(key), "{key:?} was durably {before}");
             }
         }
+        // Remember every decision, including each client's last commit, which may have no record of its own.
         for key in disk.known_txns() {
             if let Some(outcome) = disk.decided(&key) {
                 let before = self.durable_outcomes.insert(key.clone(), outcome);

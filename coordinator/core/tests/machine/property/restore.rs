@@ -1,9 +1,6 @@
 //! A property test of backup and restore. It takes a backup after any command, and lets the original store run the
 //! remaining commands before it is lost. The restored store must not contradict a decision of the lost store, and must
 //! not reuse one of its epochs or transaction ids. `mod.rs` defines the commands' runner, `Run`.
-//!
-//! A restored client is read-only until an operator sends `accept`. `OpenRestored` is an `open` from a caller that last
-//! used the lost store.
 
 use super::*;
 use crate::support::{accept, begin, epoch, get};
@@ -35,7 +32,11 @@ fn check_restore(before_backup: &[Command], after_backup: &[Command]) -> usize {
     let backup = Snapshot::of(&restored.machine.records());
     run.apply_all(after_backup);
     let lost = run.current;
+    // Collect every decision that the lost store still knew.
     let decided: Vec<_> = lost.known_txns().into_iter().filter_map(|key| Some((lost.decided(&key)?, key))).collect();
+    // For each of those, the restored store may report the same outcome, PREPARED, or that the outcome has expired. It
+    // must not report OPEN or the opposite outcome. For a client in the backup, it must not claim that the transaction
+    // never began.
     let assert_no_contradiction = |restored: &mut Driver| {
         for (outcome, key) in &decided {
             let response = restored.call_read_only(get(key.0.as_str(), id_number(&key.1.to_string())));
@@ -55,8 +56,10 @@ fn check_restore(before_backup: &[Command], after_backup: &[Command]) -> usize {
     };
     assert_no_contradiction(&mut restored);
     for (name, record) in &lost.clients {
+        // A restored client is read-only until an operator accepts it.
         assert_eq!(restored.call(accept(name.as_str())).status, 200);
         // Open the client as a new process (number 99, which no command uses), with permission to create it.
+        // `OpenRestored` marks the caller as one that last used the lost store.
         let Request::Open { client, body, by } = support::open_with(name.as_str(), 99, true) else { unreachable!() };
         let opened = restored.call(Request::OpenRestored { client, body, by });
         if opened.body["code"] == "TOO_MANY_CLIENTS" {
@@ -65,6 +68,7 @@ fn check_restore(before_backup: &[Command], after_backup: &[Command]) -> usize {
         }
         let new_epoch = opened.field("epoch").as_u64().unwrap();
         assert!(new_epoch > record.epoch.as_u64(), "{name}: epoch {new_epoch} was already issued by the lost store");
+        // The newest id that the lost store used must not begin again.
         if let Some(newest) = record.newest_txn_id.filter(|_| backup.clients.contains_key(name)) {
             let second_begin = restored.call(begin(name.as_str(), id_number(&newest.to_string()), &epoch(new_epoch)));
             assert_ne!(second_begin.status, 201, "{name}: {newest} began a second time");

@@ -1,11 +1,5 @@
 //! Checks that one step of the state machine, which handles a request or a background sweep, made only permitted
 //! changes. The checks use the step's input, its effects, and the records before and after it.
-//!
-//! A client's *watermark* is its greatest transaction id of which all records have been removed.
-//!
-//! Its *last commit* is its committed transaction with the greatest id. A *forgotten* client is a tombstone, left by an
-//! operator's `forget` or by the sweep of idle clients. A *check-back* asks a group of producers for the outcome of a
-//! PREPARED transaction. `Batch` is one request with several operations. A `TxnKey` is (client, transaction id).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,17 +14,20 @@ use super::{
 /// The input of a step, as far as the checks need it. An `epoch` of `None` means that the request has none.
 #[derive(Debug, Clone)]
 pub(super) enum StepInput {
+    /// One operation on the transaction `key`, which is a client name and a transaction id.
     Txn {
         key: TxnKey,
         op: Op,
         epoch: Option<u64>,
     },
+    /// One request with several operations.
     Batch {
         client: ClientName,
         items: Vec<(TxnId, Op)>,
         epoch: Option<u64>,
     },
     Open(ClientName),
+    /// An operator's request to delete a client's history. The client is then *forgotten*: only a tombstone remains.
     Forget(ClientName),
     /// The next page of a request that takes several steps. It may complete a `forget` of one of these clients.
     PagedRequests(BTreeSet<ClientName>),
@@ -98,6 +95,7 @@ impl ObservedStep<'_> {
                 .has_op(key, |op, epoch| matches!(op, Op::Begin { .. }) && self.is_current_epoch(key, epoch));
             assert!(has_begin, "{key:?} was created by {:?}", self.step_input);
             assert!(!self.before.known_txns().contains(key), "{key:?} began again");
+            // The watermark is the client's greatest id whose records were removed. Any id up to it may have been used.
             let watermark = self.before.watermark(&key.0);
             assert!(watermark < Some(key.1), "{key:?} began at or below the watermark {watermark:?}");
         }
@@ -148,6 +146,7 @@ impl ObservedStep<'_> {
                 Op::Resolve(_) => to == TxnState::Aborting,
                 _ => false,
             }),
+            // In a check-back, the coordinator asks a group of producers for the outcome of a PREPARED transaction.
             (to, Some(EndReason::CheckBack)) => self.step_input.has_op(&key, |op, _| match op {
                 Op::Check { answer: "COMMIT", .. } => to == TxnState::Committing && was_prepared,
                 Op::Check { answer: "ABORT", .. } => to == TxnState::Aborting && was_prepared,
@@ -178,6 +177,7 @@ impl ObservedStep<'_> {
             let newer = remaining().filter(|(_, record)| record.termination > removed.termination).count();
             let by_count = newer >= self.limits.persist_count && age_ms >= self.limits.gc_retention_ms;
             let by_limit = newer >= self.limits.max_outcomes_per_client.max(self.limits.persist_count);
+            // A client's newest few commits are exempt from expiry by age.
             let never_expires = removed.outcome == Outcome::Committed && newer < self.limits.min_committed_per_client;
             let by_age = age_ms >= self.limits.persist_time_ms && !never_expires;
             let with_client = self.after.clients[&key.0].forgotten;
@@ -199,7 +199,7 @@ impl ObservedStep<'_> {
         self.after.outcomes.iter().filter(move |(key, record)| key.0 == *client && record.outcome == outcome)
     }
 
-    /// Checks that each watermark is exactly the greatest id whose last record has been removed.
+    /// Checks that each client's watermark (`evicted_through`) is exactly the greatest id of which no record remains.
     fn check_watermarks(&self) {
         let known_before = self.before.known_txns();
         let known_after = self.after.known_txns();

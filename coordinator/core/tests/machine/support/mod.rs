@@ -1,17 +1,16 @@
-//! The test driver, which stands in for the server. It owns a state machine, a manual clock and a disk in memory.
+//! The test driver. It runs the coordinator's state machine, which does no I/O, with a manual clock and a disk in
+//! memory.
 //!
 //! [`Driver::call`] takes a request through three stages. A test can also run them one by one, and crash in between:
 //!
-//! - [`Driver::submit`] runs the request as one *step* in memory, and checks every invariant.
+//! - [`Driver::submit`] runs the request as one *step* in memory, and checks every invariant. A step that changes
+//!   stored data gets the next *revision* number. Its response is held until that revision is durable.
 //! - [`Driver::seal`] ends the *batch* of steps, and checks that its writes bring the disk in line with memory.
 //! - [`Driver::sync`] makes the sealed batches durable, and releases the responses that waited for them.
 //!
 //! `requests.rs` builds requests: `begin("c", 1, &epoch(2))` begins transaction 1 of client `c` at epoch 2. Most tests
 //! compare a [`WireResponse::summary`], such as `200 COMMITTED CLIENT replayed preserved`. That example reads: status
 //! 200, state COMMITTED, decided by the client, a repeated request, and served from the retained outcome.
-//!
-//! A *revision* numbers a step that changed stored data, and each response waits until its revision is synced. A
-//! *ticket* matches a response to its request. An *incarnation* is the idempotency key of an `open`.
 
 pub(crate) mod requests;
 pub(crate) mod wire_response;
@@ -56,9 +55,9 @@ pub(crate) struct Driver {
     /// Oldest first.
     unsynced: VecDeque<Batch>,
     sealed_revision: Revision,
-    /// The responses that wait until their revision is synced.
+    /// The responses that wait until their revision is synced. Each has the ticket (correlation id) of its request.
     held: Vec<(Ticket, Revision, Answer)>,
-    /// The responses that a server would have sent and that the test has not yet taken, oldest first.
+    /// The responses that the coordinator would have sent and that the test has not yet taken, oldest first.
     released: Vec<(Ticket, Answer)>,
     next_ticket: u64,
 }
@@ -278,11 +277,13 @@ impl Driver {
 
     /// Crashes like [`Self::crash`], but returns the error if recovery rejects the records on disk.
     pub(crate) fn try_crash(&mut self, surviving_batches: usize) -> Result<(), RecoveryError> {
+        // Work out what the disk holds after the crash.
         self.unsynced.truncate(surviving_batches);
         let survived = self.disk_after_sync();
         let uptime_ms = self.unsynced.back().map_or(self.synced_uptime_ms, |batch| batch.uptime_ms);
         self.unsynced.clear();
         self.held.clear();
+        // Start a new state machine from that disk, and sync the writes of its recovery.
         self.load_count += 1;
         self.now_ms = uptime_ms;
         let recovery = Recovery::new(self.limits, self.load_count).restored_from(self.lineage.clone());
@@ -321,6 +322,7 @@ impl Driver {
             Restoration::new(lost_store, lineage, wall, incarnation(RESTORE_INCARNATION), text("restore")).unwrap();
         self.synced = disk_of(self.machine.records().into_iter().filter_map(|record| restoration.restore(record)));
         self.lineage = restoration.lineage().clone();
+        // A restored store skips every number of starts that the lost store can have reached.
         self.load_count = Restoration::loads(self.load_count);
         self.crash(0);
     }
@@ -330,7 +332,8 @@ impl Driver {
     }
 }
 
-/// The incarnation with which a restore fences every client. No test opens a client with this number.
+/// The process number (incarnation) that a restore records as every client's owner, which fences the real owners. No
+/// test opens a client with this number.
 const RESTORE_INCARNATION: u128 = 0xbac;
 
 /// Builds a state machine from records. Also returns the writes that must be synced before it serves requests.

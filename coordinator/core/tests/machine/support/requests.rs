@@ -42,7 +42,7 @@ pub(crate) fn text(text: &str) -> ShortText {
     ShortText::try_from(text.to_owned()).unwrap()
 }
 
-/// Decodes a request body in the same way as the server.
+/// Decodes a request body in the same way as the HTTP handlers.
 pub(crate) fn body<T: RequestBody>(json: &Value) -> T {
     decode_body(&serde_json::to_vec(json).unwrap()).unwrap()
 }
@@ -164,7 +164,7 @@ pub(crate) fn dry_run(mut request: Request) -> Request {
     request
 }
 
-/// Builds an operator's decision. `outcome` is COMMIT or ABORT.
+/// Builds an operator's decision, with the reason "because". `outcome` is COMMIT or ABORT.
 pub(crate) fn resolve(name: &str, n: u64, outcome: &str) -> Request {
     resolve_if(name, n, outcome, None)
 }

@@ -1,15 +1,11 @@
 //! Converts the state machine's responses to the form that a caller sees: an HTTP status and a JSON body.
-//!
-//! `Answer` is the state machine's response type. `Batch` and `Many` respond to a batch for one client and for several.
-//! `Preserver` lists a client's retained outcomes, and `Preserved` is one of them. A *ticket* matches a response to its
-//! request. A *revision* numbers the change that must be durable before the response is sent.
 
 use std::fmt;
 
 use ratified_core::{Answer, Effect, Revision, Ticket};
 use serde_json::Value;
 
-/// A response as the server would send it.
+/// A response as the coordinator would send it.
 #[derive(Clone, PartialEq)]
 pub(crate) struct WireResponse {
     pub(crate) status: u16,
@@ -21,11 +17,13 @@ impl WireResponse {
         let (status, body) = match answer {
             Answer::Txn(success, txn) => (success.status(), serde_json::to_value(txn)),
             Answer::Open(open) => (200, serde_json::to_value(open)),
+            // The responses to a batch for one client, and for several clients.
             Answer::Batch(batch) => (200, serde_json::to_value(batch)),
             Answer::Many(batch) => (200, serde_json::to_value(batch)),
             Answer::Decisions(decisions) => (200, serde_json::to_value(decisions)),
             Answer::Checks(checks) => (200, serde_json::to_value(checks)),
             Answer::Participant(participant) => (200, serde_json::to_value(participant)),
+            // All of a client's retained outcomes, and a single one.
             Answer::Preserver(preserver) => (200, serde_json::to_value(preserver)),
             Answer::Preserved(outcome) => (200, serde_json::to_value(outcome)),
             Answer::Clients(list) => (200, serde_json::to_value(list)),
@@ -95,7 +93,8 @@ impl fmt::Debug for WireResponse {
     }
 }
 
-/// Returns the replies among `effects`: each one's ticket, the revision that it waits for, and its response.
+/// Returns the replies among `effects`. Each has its request's correlation id, the number of the change that must be
+/// durable before it is sent (a revision), and its response.
 pub(crate) fn replies(effects: &[Effect]) -> Vec<(Ticket, Revision, &Answer)> {
     let reply = |effect| match effect {
         &Effect::Reply { ticket, after, answer: ref response } => Some((ticket, after, response)),
