@@ -1,13 +1,14 @@
 //! Starts and stops a coordinator in this process.
 //!
+//! A coordinator keeps its state in a durable *store*: a data directory, PostgreSQL or etcd. The state is divided into
+//! *partitions*, each with its own state machine and a thread that runs it, the *writer*. Only a store in etcd has more
+//! than one partition.
+//!
 //! 1. Listen. `Components::listen` binds the addresses, and starts the HTTP server and the background tasks. Requests
 //!    get `COORDINATOR_LOADING` for now.
-//! 2. Load and serve. A store in a data directory or in PostgreSQL is one partition, which runs on its own thread
-//!    (`partitions/run.rs`). With etcd, a cluster node claims and runs partitions instead (`cluster/node.rs`).
+//! 2. Load and serve. Without etcd, a new thread loads and serves the only partition (`partitions/run.rs`). With etcd,
+//!    the coordinator joins a cluster as a node, and serves the partitions that it comes to own (`cluster/node.rs`).
 //! 3. Stop. [`Handle::shutdown`] rejects new requests, and waits for the writers and then for open connections.
-//!
-//! The *store* is the durable storage. A *partition* is a set of clients with its own state machine, and its *writer*
-//! is the thread that runs it. In a cluster, a node *claims* a partition in etcd to become its only owner.
 
 use std::{io, net::SocketAddr, pin::Pin, sync::Arc, thread, time::Duration};
 
@@ -36,7 +37,8 @@ use crate::{
 #[cfg(feature = "postgres")]
 const NO_STORAGE_TIMEOUT_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// A boxed startup future. An `async fn` is compiled in every crate that awaits it, and boxing keeps its code here.
+/// A boxed startup future. Boxing shortens builds: the code of an `async fn` is compiled again in every crate that
+/// awaits it, whereas a boxed future is compiled once, in this crate.
 type Starting<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;
 
 /// Starts coordinators. Several may run in one process, each with its own store. A failure is reported through the
@@ -139,8 +141,9 @@ impl Coordinator {
         Ok(handle)
     }
 
-    /// Starts a cluster node. In a release build, `inline` makes only the programs that call this compile it. A debug
-    /// build compiles it here, once for all test binaries.
+    /// Starts a cluster node. The conditional `inline` only shortens builds. In a release build, the cluster's code is
+    /// then compiled only by programs that call this function. A debug build compiles it here, once for all test
+    /// binaries.
     #[cfg_attr(not(debug_assertions), inline)]
     fn join_cluster(config: &Config) -> Starting<'_, Handle> {
         Box::pin(Self::listen_in_cluster(config))
@@ -149,6 +152,7 @@ impl Coordinator {
     async fn listen_in_cluster(config: &Config) -> Result<Handle, StartError> {
         let (handle, components) =
             Components::start(config, config.etcd.partitions, Some(Forwarder::TO_OWNERS)).await?;
+        // `url` is where the other coordinators reach this one.
         let url = match config.etcd.advertise_url.as_str() {
             "" => handle.base_url(),
             url => url.to_owned(),
@@ -156,6 +160,7 @@ impl Coordinator {
         let Components { partition_table, frontend, metrics, credentials, phase } = components;
         let start_error = |error: ClusterError| StartError::Failed(Arc::new(error.into()));
         metrics.enable_cluster_metrics();
+        // Enable the forwarding of requests for partitions that other coordinators own.
         let peer_client = PeerClient::new(config, frontend.tls(), url.starts_with("https:"));
         let peer_client = peer_client.map_err(|e| start_error(e.into()))?;
         frontend.enable_forwarding(peer_client, config.etcd.peers.clone());
@@ -163,6 +168,7 @@ impl Coordinator {
         // The gateway is the etcd client. Storing it here lets the reloader refresh its TLS files.
         credentials.etcd.get_or_init(|| node.gateway());
         tokio::spawn(async move {
+            // The node runs until it stops or fails. It counts as serving once it has joined the cluster.
             let on_joined = || drop(phase.send_replace(Phase::Serving));
             let result = node.run(on_joined).await;
             publish_exit(result.map_err(Failure::Cluster), &frontend, &phase);
@@ -190,6 +196,7 @@ impl Components {
     /// Loads and serves an unpartitioned store on a new thread.
     fn spawn_partition(self, config: Config, store: Box<dyn Store>) -> Result<(), StartError> {
         self.partition_table.set_store_status(store.status());
+        // The table routes requests to partitions. The registration lets the new thread update this partition's route.
         let registration = self.partition_table.register(Partition::FIRST);
         let partition = SinglePartition { config, store, registration, components: self };
         let thread = thread::Builder::new().name("ratified-writer".to_owned());
@@ -224,6 +231,7 @@ impl Components {
         };
         let partition_table = PartitionTable::new(partitions);
         let metrics = Arc::new(Metrics::with_routes(route_labels()));
+        // The token and TLS files were just read, which counts as their first successful reload.
         metrics.record_reload(/* is_success */ true);
         report_config_warnings(config, local_addr, &metrics);
         let frontend = Frontend::with_partitions(config, partition_table.clone(), credentials.clone(), metrics.clone());
@@ -231,6 +239,7 @@ impl Components {
             frontend.enable_spans(SpanExporter::new(url)?);
         }
 
+        // Start the background tasks: file reloads, disk space sampling, the HTTP server, and statistics sampling.
         let (stop, stop_receiver) = watch::channel(false);
         let reloader = Reloader::default();
         tokio::spawn(reloader.clone().run(credentials.clone(), metrics.clone(), stop_receiver.clone()));

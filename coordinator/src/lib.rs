@@ -90,6 +90,7 @@ pub use reload::Reloader;
 pub use systemd::Supervisor;
 pub use telemetry::log::{LogFormat, flush_log, log_to_stderr, print_exit_message};
 
-// Names of earlier releases. Only the check of released paths sets `released_paths`, to see them in rustdoc's output.
+// A former name, kept for compatibility. It is hidden from rustdoc except in the API compatibility check, which builds
+// with `--cfg released_paths`.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use self::print_exit_message as say_last;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-// The writer allocates many small responses that other threads free. mimalloc is faster at this than the system's
-// allocator.
+// The state machine's thread allocates many small responses that other threads free. mimalloc is faster at this than
+// the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

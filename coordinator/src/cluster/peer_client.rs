@@ -1,5 +1,5 @@
-//! The HTTP client that forwards a request to the coordinator that owns its partition. `http/forwarding/` chooses the
-//! peer and decides on retries.
+//! The HTTP client for *peers*, the other coordinators of a cluster. Each partition of the cluster's data has one
+//! owner, and this client forwards a request to that owner. `http/forwarding/` chooses the peer and decides on retries.
 //!
 //! A slow response is no reason to retry, because retries would add to an overload. While a caller waits, this client
 //! therefore polls the peer's `/healthz` to distinguish a slow peer from a dead one.
@@ -22,7 +22,7 @@ use crate::{
     tls::{ReloadWatch, ServerTls, TlsFailure, TlsFiles, client_config, error_chain},
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::cluster::relay";
 
 /// The timeout for connecting. Peers are close by, so one that takes longer is down.
@@ -30,7 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a forwarded request waits before each health check of its peer. A result is reused for as long.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long health results and errors are kept. This exceeds the time that any request waits for the same result.
+/// How long the result of a health check, and a peer's last error, are kept. It must exceed the time that a request can
+/// wait to read that result.
 const RETENTION: Duration = Duration::from_secs(60);
 
 /// A request to forward to a peer.
@@ -74,8 +75,8 @@ struct ReloadingClient {
 impl PeerClient {
     /// Creates a client for all peers. `uses_https` must be set if any peer's URL is `https`.
     ///
-    /// If `peers` is configured, coordinators authenticate each other by certificate. This client then presents the
-    /// server's certificate, and trusts the CAs in `tls_client_ca`.
+    /// If the `peers` setting lists certificate names, coordinators authenticate each other with mutual TLS. This
+    /// client then presents this coordinator's own certificate, and trusts the CAs in `tls_client_ca`.
     ///
     /// # Errors
     /// The system's CAs or a TLS file cannot be read.
@@ -144,7 +145,8 @@ impl PeerClient {
         http.client.clone()
     }
 
-    /// Forwards a request to `owner`, and waits for the whole response. `store_id` names the request's partition.
+    /// Forwards a request to `owner`, and waits for the whole response. `store_id` identifies the cluster and the
+    /// partition that `owner` is expected to serve.
     ///
     /// # Errors
     /// See [`ForwardFailure`].
@@ -156,7 +158,7 @@ impl PeerClient {
     ) -> Result<PeerResponse, ForwardFailure> {
         let url = format!("{}{}", owner.url.trim_end_matches('/'), forwarded.path_and_query);
         let request = self.client().request(forwarded.method.clone(), url).headers(forwarded.headers.clone());
-        // The hops header stops the peer from forwarding the request again.
+        // `Ratified-Hops` marks the request as forwarded, which stops the peer from forwarding it again.
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, store_id.to_string());
         let response = request.body(forwarded.body.clone()).send().await.map_err(|error| {
             // `Unreached` means that the request was not sent. After any other error (`Cut`), the peer may have applied

@@ -1,8 +1,10 @@
 //! The settings for `store = "etcd"`, in which several coordinators form a cluster and share the store's partitions.
 //!
-//! A *client* is a named producer of transactions, and a *partition* is a set of clients that one coordinator owns at a
-//! time. Each partition appends its changes to a log in etcd. Compacting that log, which the key `fold_log_bytes` calls
-//! folding, is separate from etcd's compaction of its own history.
+//! Transactions belong to *clients*, which are like Kafka transactional ids. The clients are divided into *partitions*,
+//! and one coordinator owns each partition at a time. The owner appends the partition's changes to a log in etcd.
+//!
+//! There are two kinds of compaction. `fold_log_bytes` controls the compaction ("folding") of a partition's log, and
+//! `etcd_compact_interval_seconds` controls etcd's compaction of its own revision history.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -14,7 +16,8 @@ use ratified_core::Limits;
 
 use super::{Config, ConfigError, Endpoint};
 
-/// The upper limit for the keys that set how many outcomes a client retains. A client's outcomes share one etcd value.
+/// The most outcomes (results of finished transactions) that a client may be configured to retain. The limit exists
+/// because all outcomes of a client are stored in one etcd value.
 const MAX_OUTCOMES: usize = 10_000;
 
 /// Settings for `store = "etcd"`. Use the same values on every coordinator, except for `advertise_url`.

@@ -6,10 +6,6 @@
 //!
 //! `etcd.rs`, `postgres.rs` and `tls.rs` define the settings for those subjects. `endpoint.rs` and `server_name.rs`
 //! define value types that are validated when parsed.
-//!
-//! The *store* is the coordinator's durable storage, and the *writer* is the thread that applies requests and writes to
-//! it. An *outcome* is the retained result of a finished transaction. In `max_batch_body_bytes`, a *batch* is one HTTP
-//! request with many operations. In the other keys, it is one durable write that holds many requests.
 
 mod endpoint;
 mod etcd;
@@ -99,6 +95,8 @@ pub struct Config {
     pub max_discard_bytes: usize,
     /// `discard_timeout_ms`: timeout for draining a rejected request.
     pub discard_timeout_ms: u64,
+    // Requests wait in a queue for the *writer*, the thread that applies them and makes them durable. It writes many
+    // requests at once (group commit), and `max_batch_requests` and `max_batch_bytes` limit such a write.
     /// `max_queue`: maximum requests queued for the writer.
     pub max_queue: usize,
     /// `max_queue_bytes`: maximum total body size of queued requests.
@@ -151,7 +149,8 @@ impl StoreKind {
     }
 }
 
-/// The intervals of the sweeps, in milliseconds. A sweep is a periodic scan of the coordinator's state.
+/// The intervals of the sweeps, in milliseconds. A sweep is a periodic scan that times out transactions or removes old
+/// *outcomes*, the retained results of finished transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Periods {
     /// `timeout_sweep_interval_seconds`: the sweep for timed-out transactions, which also runs at the next deadline.

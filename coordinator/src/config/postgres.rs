@@ -81,6 +81,7 @@ impl PostgresConfig {
     /// Parses `postgres_url`, with defaults from libpq's environment variables.
     #[cfg(feature = "postgres")]
     pub(crate) fn parse_url(&self) -> Result<Parsed, ConfigError> {
+        // `variable` looks up an environment variable, and `with_causes` formats an error with its chain of causes.
         parse(&self.url, variable).map_err(|error| ConfigError::unusable_value("postgres_url", with_causes(&*error)))
     }
 }

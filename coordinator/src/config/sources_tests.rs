@@ -7,6 +7,7 @@ fn file(text: &str) -> Sources {
     Sources { file: Some((PathBuf::from("r.toml"), text.to_owned())), ..Sources::default() }
 }
 
+/// Converts names and values to the form that `Sources` uses for environment variables and flags.
 fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, OsString)> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), value.into())).collect()
 }
@@ -19,6 +20,7 @@ fn error_message(sources: &Sources) -> String {
 #[test]
 fn defaults_have_the_documented_values() {
     let config = Sources::default().resolve().unwrap();
+    // `persist_*` limit the number and the age of the retained outcomes of finished transactions.
     assert_eq!(config.limits.persist_count, 64);
     assert_eq!(config.limits.persist_time_ms, 72 * 3_600_000);
     assert_eq!(config.periods, crate::Periods { timeouts_ms: 60_000, expiry_ms: 300_000, gc_ms: 300_000 });
@@ -42,6 +44,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
 #[test]
 fn hours_may_be_fractional_and_zero_client_retention_means_forever() {
     let config = file("transaction_meta_persist_time_in_hour = 0.001\nclient_retention_hours = 0").resolve().unwrap();
+    // 0.001 hours are 3.6 seconds.
     assert_eq!(config.limits.persist_time_ms, 3600);
     assert_eq!(config.limits.client_retention_ms, None);
     let config = file("transaction_meta_persist_time_in_hour = 1\nclient_retention_hours = 0.5").resolve().unwrap();
@@ -51,6 +54,7 @@ fn hours_may_be_fractional_and_zero_client_retention_means_forever() {
 
 #[test]
 fn error_names_the_file_the_key_and_the_accepted_values() {
+    // Each row has the text of the file, and the start of the expected error.
     for (text, message) in [
         ("max_queue = 0", "r.toml: max_queue: takes a whole number of requests, 1..=10000000, not 0"),
         ("max_queue = 1.5", "r.toml: max_queue: takes a whole number of requests, 1..=10000000, not 1.5"),
@@ -141,6 +145,7 @@ fn unknown_ratified_variables_are_ignored_and_reported() {
 fn remote_listen_address_requires_tls_and_authentication_or_the_insecure_flag() {
     let config = file("listen = \"0.0.0.0:7117\"\ninsecure_allow_remote = true").resolve().unwrap();
     assert_eq!(config.listen.to_string(), "0.0.0.0:7117");
+    // This sets up TLS. Authentication also needs `token_file`.
     let secure = "listen = \"0.0.0.0:7117\"\ntls_certificate = \"c\"\ntls_key = \"k\"\n";
     assert!(
         error_message(&file(secure)).starts_with("listen: 0.0.0.0:7117 can be reached"),
@@ -256,6 +261,7 @@ fn a_list_may_be_a_toml_array_or_comma_separated_in_every_source() {
         let flags = pairs(&[(key, &array)]);
         assert_eq!(Sources { flags, ..Sources::default() }.resolve().unwrap(), expected, "{key}");
         assert_eq!(file(&format!("{key} = []")).resolve().unwrap(), Config::default(), "{key}");
+        // An array must hold only strings, and each string only one item.
         for invalid in [format!("['{one}', 2]"), format!("['{one},{other}']")] {
             assert_eq!(file(&format!("{key} = {invalid}")).resolve().unwrap_err().key(), key, "{invalid}");
         }

@@ -66,7 +66,8 @@ pub(crate) fn check_cluster_state(state: ClusterState) -> Result<(), ClusterErro
     }
 }
 
-/// Explains to the operator why this state cannot be served, and what to do.
+/// Explains to the operator why this state cannot be served, and what to do. `ratifyd move` migrates a store between
+/// etcd and a data directory. `ratifyd accept-restore` resumes a cluster after etcd has lost writes.
 fn remedy(state: &ClusterState) -> &'static str {
     match state {
         ClusterState::Importing => "a move is unfinished; repeat `ratifyd move --to-etcd`",

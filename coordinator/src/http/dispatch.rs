@@ -5,14 +5,11 @@
 //! 3. Authenticate the caller, and apply its rate limit.
 //! 4. Parse the path, query and headers, and check the caller's permissions on the names in them.
 //! 5. Read the body, parse it, and check the caller's permissions on the names in it.
-//! 6. Submit the request to the local writer. In a cluster, route it to the owner of its partition instead.
+//! 6. Queue the request for the *writer*, the thread that runs the state machine and makes its changes durable. In a
+//!    cluster, the state is divided into *partitions*, and the request goes to the coordinator that owns its partition.
 //!
 //! The first step that fails determines the error. This layer decides nothing about transactions: the state machine
 //! does, after step 6.
-//!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. Outside a cluster, there is only one. The *writer* is the thread that applies a partition's requests to its
-//! state machine and makes the changes durable.
 
 use std::time::Instant;
 
@@ -180,10 +177,13 @@ async fn serve_api(
         }
     };
 
+    // `sender` identifies the caller to the writer's queue, which limits each caller's share.
     let sender = route.permission.sender(&caller, parts, trace);
+    // In a cluster, `forward` executes the request on the owner of its partition, which may be this coordinator.
     if let Some(Forwarder(forward)) = forwarder.filter(|_| frontend.peer_client().is_some()) {
         return Ok(forward(frontend, RoutedRequest::new(frontend, parts, body, known_store, sender, request)?).await?);
     }
+    // This coordinator is not in a cluster, so no other coordinator should have forwarded a request to it.
     if let Some(rejection) = forwarding::reject_if_forwarded(&parts.headers) {
         return Ok(rejection);
     }

@@ -51,6 +51,8 @@ fn openapi_lists_exactly_the_problem_codes() {
     let documented: Vec<_> = document["components"]["schemas"]["Code"]["enum"].as_array().unwrap().iter().collect();
     let codes: Vec<_> = Code::ALL.iter().map(|code| code.as_str()).collect();
     assert_eq!(documented, codes);
+    // The description of each error response lists its codes, separated by commas. Each code must exist, and have the
+    // status of that response.
     for (name, _, operation) in operations(&document) {
         for (status, response) in
             operation["responses"].as_object().unwrap().iter().filter(|(s, _)| !s.starts_with('2'))
@@ -68,6 +70,7 @@ fn openapi_lists_exactly_the_problem_codes() {
 #[test]
 fn openapi_and_route_table_accept_the_same_parameters() {
     let document = openapi_document();
+    // A parameter is written either in place, or as a `$ref` to another part of the document.
     let resolve_ref = |value: &Value| match value["$ref"].as_str() {
         Some(path) => document.pointer(path.strip_prefix('#').unwrap()).unwrap().clone(),
         None => value.clone(),
@@ -104,6 +107,8 @@ fn openapi_and_route_table_require_the_same_permissions() {
     let mut public = Vec::new();
     for (name, _, operation) in operations(&document) {
         let (_, route) = all_routes().into_iter().find(|(route_name, _)| *route_name == name).unwrap();
+        // Map the route's permission to the scopes that the document must require of a token. `None` means that no
+        // token is needed, and an empty list that any valid token will do.
         let scopes = match route.permission {
             RequiredPermission::Public => None,
             RequiredPermission::Authenticated => Some(json!([])),

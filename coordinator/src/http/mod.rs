@@ -1,8 +1,9 @@
 //! The HTTP API.
 //!
-//! `Frontend` is the state that all handlers share. A *client* is a named producer of transactions, like a Kafka
-//! transactional id, and its *epoch* fences the processes that had it open before. A *partition* is a set of clients
-//! with its own *store* (durable storage) and *writer* (the thread that runs its state machine).
+//! Most requests concern one *client*, a named producer of transactions, like a Kafka transactional id. Clients are
+//! divided into *partitions*; without a cluster, there is only one. Each partition has a *writer*, the thread that runs
+//! its state machine and writes to the durable *store*. All handlers share one `Frontend`, through which they reach the
+//! writers.
 //!
 //! # The path of a request
 //!
@@ -25,8 +26,9 @@
 //! 2. The names in the path, query and headers, then the caller's permissions on them.
 //! 3. The body's size, media type and fields, then the caller's permissions on the names in it.
 //! 4. Whether the store is loaded, then whether it is the store that the caller last used (`Ratified-Known` header).
-//! 5. In the state machine: the client, an outcome that is already decided, a restore that no operator has accepted,
-//!    whether the transaction exists, the epoch, the transaction's state, and the limits.
+//! 5. In the state machine, in this order: whether the client exists, whether the outcome is already decided, whether
+//!    the client is blocked after a restore from a backup, whether the transaction exists, whether the caller's epoch
+//!    is current, the transaction's state, and the limits.
 //!
 //! # Hostile requests
 //!

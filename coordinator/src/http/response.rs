@@ -8,7 +8,7 @@ use axum::{
 use ratified_protocol::{Code, PROBLEM_MEDIA_TYPE, Problem};
 use serde::Serialize;
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::http::shared::problem";
 
 /// The `Retry-After` header of 429 and 503 responses.
@@ -63,7 +63,7 @@ pub(crate) fn typed_response(status: StatusCode, media_type: &'static str, body:
 pub(crate) fn closed_problem(code: Code) -> Problem {
     let detail = match code {
         Code::ShuttingDown => "the coordinator is shutting down; retry the same request",
-        // The preserver keeps the outcomes of finished transactions, so that a retry gets the same result.
+        // The preserver is the table of finished transactions' outcomes, from which a retry gets the same result.
         Code::TransactionPreserverClosed => {
             "the decision is durable, but the store failed before preserving the outcome; retry the same request"
         }

@@ -1,27 +1,27 @@
 //! Resumes a cluster whose etcd was restored from an older snapshot. This implements `ratifyd accept-restore`.
 //!
+//! The lost writes may have issued epochs and decided transactions, and running jobs may remember them. This command
+//! therefore changes the records of each *client* (a named producer, like a Kafka transactional id). The code calls
+//! this *restoring* the records:
+//!
+//! - The client's epoch jumps ahead, which fences all its earlier owners.
+//! - Its *watermark* rises. A transaction id up to the watermark that has no record is reported as expired, so the id
+//!   of a lost transaction cannot be taken for a new one.
+//! - Its OPEN transactions are dropped, because the lost writes may have committed them.
+//! - It is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this command
+//!   accepts only the loss of data.
+//!
+//! The steps are:
+//!
 //! 1. Wait until no coordinator is running. Give the store a new UUID (`cluster_id`), and the state `Accepting`, which
 //!    blocks serving.
-//! 2. Claim every partition. A *claim* is the etcd value that names a partition's owner. Every write compares it, so a
+//! 2. Claim every partition of the store. A *claim* is the etcd value that names a partition's owner. It has an owner
+//!    epoch (`loads`, the *load number*) and the owner's random `nonce`. Every write is conditional on the claim, so a
 //!    new claim fences other writers.
-//! 3. Restore each partition's records, as described below.
+//! 3. Restore each partition's records.
 //! 4. Mark the cluster as ready.
 //!
-//! After an interruption, the next attempt keeps the new id and skips the partitions that already carry it.
-//!
-//! The lost writes may have issued epochs and decided transactions, and jobs may remember them. *Restoring* the records
-//! makes the older data safe to serve:
-//!
-//! - Each client's epoch jumps ahead, which fences all its earlier owners. A client is a named writer of transactions.
-//! - Each client's *watermark* rises. It is the transaction id up to which an id without a record is reported as
-//!   expired, so the id of a lost transaction cannot be taken for a new one.
-//! - OPEN transactions are dropped, because the lost writes may have committed them.
-//! - Each client is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this
-//!   command accepts only the loss of data.
-//!
-//! Each claim has a *load number* (the field `loads`), which grows whenever the partition gets a new owner, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a rollback. The number is a counter, and
-//! unrelated to `etcd.load`, which reads a partition's records.
+//! After an interruption, the next attempt keeps the new UUID and skips the partitions that already carry it.
 
 use ratified_cluster::{
     log::Loaded,
@@ -87,6 +87,7 @@ pub async fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<
     let mut empty_partitions = Vec::new();
     for (done, token) in (0..).zip(&tokens) {
         on_progress(Progress { step: Step::Accept, done, all: total });
+        // `load` reads the partition's records.
         let partition = etcd.load(token, &meta).await?;
         if partition.records.is_empty() {
             empty_partitions.push((token, partition));
@@ -125,6 +126,7 @@ impl PartitionRestorer<'_> {
             self.lineage = Some(contents.lineage);
             return Ok(());
         }
+        // `restoration` holds the rules for changing the records, and `into_restored` applies them.
         let restoration = new_restoration(&contents)?;
         let new_id = StoreId::new(self.result.store, token.claim().loads);
         let (mut restored, counts) = contents.into_restored(&restoration, new_id, self.etcd.nonce);

@@ -2,10 +2,6 @@
 //!
 //! The migrations from etcd and from PostgreSQL to a data directory share these steps. The migration to PostgreSQL uses
 //! only [`verify`].
-//!
-//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. The list of
-//! recent loads is the *load history*. A copy must keep it, so that clients recognize the store.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +16,7 @@ use crate::{
     store::{EmbeddedOptions, EmbeddedStore, StoreContents, StoreError, TargetState, codec},
 };
 
-/// The number of records that every batch writes in addition to the contents: the batch number and the store's clock.
+/// The number of records that the store adds to each write: the write's sequence number and the store's clock.
 const BATCH_META_RECORDS: usize = 2;
 
 /// Locks the destination directory. `cluster_id` is the UUID of the store that is being migrated, which the copy keeps.
@@ -47,6 +43,10 @@ pub(super) fn check_vacant(config: &Config, target_state: &TargetState, cluster_
 }
 
 /// Merges the contents of all partitions into those of one unpartitioned store.
+///
+/// Each start of a coordinator on a store is a *load*, with a growing number (like a leader epoch) and a random nonce.
+/// Clients look for the last load that they saw in the store's history, to detect a rollback. The copy must therefore
+/// keep the history.
 ///
 /// The migration itself counts as a load. `new_id` holds the store's UUID and the number of that load, and `nonce` is
 /// the migration's random value.

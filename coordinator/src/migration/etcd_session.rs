@@ -1,14 +1,12 @@
 //! The etcd operations that migrations and `accept-restore` share.
 //!
-//! In etcd, a store is divided into partitions. Each has a *claim*, a record of its owner, and every write to the
-//! partition requires that claim to be unchanged. A session claims all partitions first. If a coordinator or another
-//! migration then takes one over, the session's next write fails.
+//! In etcd, a store is divided into partitions. Each has a *claim*, a record that names its owner and holds an owner
+//! epoch (`loads`, the *load number*). Every write to the partition is conditional on the claim, of which the writer
+//! keeps a copy in its `FencingToken`. A session claims all partitions first. If a coordinator or another migration
+//! then takes one over, the session's next write fails.
 //!
-//! `ratified_cluster` describes each operation as a [`Machine`], a state machine that produces etcd transactions.
-//!
-//! A claim's *load number* (`loads`) grows with each new owner, and is unrelated to the method `load`, which reads
-//! records. A `FencingToken` holds the claim that writes compare. A `View` is one read of the cluster's metadata,
-//! members and claims.
+//! Each operation is a [`Machine`] from `ratified_cluster`: a state machine that produces etcd transactions and
+//! consumes their responses. `drive` runs one to completion.
 
 use std::{
     collections::BTreeMap,
@@ -83,6 +81,7 @@ impl EtcdSession {
         let request_timeout = Duration::from_millis(config.etcd.request_timeout_ms);
         let max_wait = session.timeout.saturating_add(request_timeout.saturating_mul(2));
         let probe = async {
+            // Find the etcd cluster that the endpoints belong to.
             session.gateway.discover::<MoveError>(&session.keys, session.timeout).await?;
             // Fencing depends on etcd's compares, so check that they are enforced.
             session.drive(ProbeCompares(session.keys.clone())).await.map_err(MoveError::from)
@@ -263,6 +262,7 @@ mod tests {
         let mut reports = Vec::new();
         let result = EtcdSession::connect(&config, &mut |progress| reports.push(progress.to_string())).await;
         assert!(result.is_err_and(|error| error.is_io_error()), "expected a retryable I/O error");
+        // The limit is the default storage timeout of 60 s, plus two request timeouts of 2 s. Reports are 5 s apart.
         assert_eq!(reports[0], "connecting to etcd: 0 s of at most 64 s");
         assert_eq!(reports[1], "connecting to etcd: 5 s of at most 64 s");
         assert_eq!(reports[12], "connecting to etcd: 60 s of at most 64 s");

@@ -1,21 +1,25 @@
-//! Migrates a store between a data directory and etcd or PostgreSQL, and resumes it after either has lost writes.
+//! Migrates a store (all of a coordinator's durable data) between a data directory and etcd or PostgreSQL. Also resumes
+//! a store after etcd or PostgreSQL has lost writes.
 //!
-//! A *store* is all of a coordinator's durable data. A migration rebuilds the store from its records. The command is
-//! `ratifyd move`, so "move" in names means migration. It keeps the store's UUID (its *cluster id*), the ages of the
-//! records and the *load history*, which lists the store's recent starts. Jobs therefore recognize the migrated store
-//! as the one that they used before.
+//! # Migrating
 //!
-//! At most one copy can be served at any time, because the destination is enabled only after the source is retired. A
-//! retired directory contains a `MOVED` file, and a retired store in a database is marked there. Both copies carry the
-//! migration's random id (its *nonce*), by which a repeated command recognizes its own copy. On etcd, it is in the
-//! claim (the ownership record) of every partition.
+//! The command is `ratifyd move`, so "move" in names means migration. It copies the records, and keeps their ages, the
+//! store's UUID and the history of the store's recent starts. Jobs therefore recognize the migrated store as the one
+//! that they used before.
 //!
-//! An interrupted operation is safe to repeat. The source can be served until the copy is verified and the source is
+//! At most one copy can be served at any time, because the destination is enabled only after the source is *retired*,
+//! that is, permanently disabled. A retired directory contains a `MOVED` file, and a retired store in a database is
+//! marked there.
+//!
+//! An interrupted migration is safe to repeat. Both copies carry the migration's random id (its *nonce*), by which a
+//! repeated command recognizes its own copy. The source can be served until the copy is verified and the source is
 //! retired. After an interruption in the last step, neither copy can be served until the migration is repeated.
 //! Repeating a finished migration succeeds, and the command exits with 0.
 //!
-//! Accepting a restored etcd or PostgreSQL changes the records as [restoring a backup](crate::backup) does, in one
-//! batch per partition.
+//! # Resuming after lost writes
+//!
+//! `accept_restore` changes the records as [restoring a backup](crate::backup) does, in one atomic write per partition.
+//! It is also safe to repeat.
 
 // Each direction (`to_etcd.rs`, `to_dir.rs`, `postgres/`) takes the same steps, which `Step` reports:
 //

@@ -1,21 +1,14 @@
 //! Migrates a store from etcd to a data directory. This implements `ratifyd move --to-dir`.
 //!
+//! In etcd, a store is divided into partitions. A *claim* is the etcd value that names a partition's owner, with an
+//! owner epoch (`loads`, the *load number*) and a random *nonce*. Every write is conditional on the claim.
+//!
 //! 1. Wait until no coordinator is running. Claim every partition to fence other writers, and read its records.
-//! 2. Merge the partitions, mark the directory as importing, and write the records.
+//! 2. Merge the partitions, mark the directory as importing, and write the records. The mark has the nonce of the
+//!    claims, so a repeated command can recognize its own copy.
 //! 3. Read the directory back and compare it.
-//! 4. Retire the cluster by marking it as moved.
-//! 5. Remove the directory's importing mark.
-//!
-//! A *claim* is the etcd value that names a partition's owner. Every write compares it.
-//!
-//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
-//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
-//! (`max_load_count`). The migration's nonce is also in its claims and in the importing mark, so a repeated command can
-//! recognize its own copy. `etcd.load` and `target.load` merely read records.
-//!
-//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
-//! `Step::GiveUp` retires the source, and `all` is the total.
+//! 4. Retire the cluster by marking it as moved (`Step::GiveUp`).
+//! 5. Remove the directory's importing mark (`Step::Enable`).
 
 use ratified_cluster::{
     View,
@@ -42,6 +35,7 @@ use crate::{
 /// See [`MoveError`]. The copy in etcd stays authoritative until [`Step::GiveUp`].
 pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result<Moved, MoveError> {
     let etcd = EtcdSession::connect(config, on_progress).await?;
+    // A view is one read of the cluster's metadata, members and claims. `cluster_id` is the store's UUID.
     let view = etcd.read_view().await?;
     let Meta { cluster_id, state, .. } = view.meta.record;
     let (mut target, target_state) = open_target(config, cluster_id)?;
@@ -59,8 +53,8 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
         ));
     }
     on_progress(Step::Read.started(0));
-    // A load number must grow with each takeover, and etcd's revision does, so it serves as the number, as it does for
-    // a coordinator. The directory's path labels the claims, in place of a coordinator's URL.
+    // A load number must grow with each takeover. etcd's revision always grows, so it is used as the number;
+    // coordinators do the same. The directory's path labels the claims, in place of a coordinator's URL.
     let tokens = etcd.claim_all(&view, view.revision.0, &config.data_dir.display().to_string()).await?;
     let mut parts = Vec::new();
     for token in &tokens {
@@ -70,6 +64,7 @@ pub async fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> 
             parts.push(StoreContents::decode(records)?);
         }
     }
+    // The copy keeps the store's UUID and takes the highest load number, so that clients see no rollback.
     let max_loads = tokens.iter().map(|token| token.claim().loads).max().unwrap_or(1);
     let contents = merge_partitions(parts, StoreId::new(cluster_id, max_loads), etcd.nonce);
     let new_id = contents.store.clone();

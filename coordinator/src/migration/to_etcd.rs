@@ -1,21 +1,16 @@
 //! Migrates a store from a data directory to etcd. This implements `ratifyd move --to-etcd`.
 //!
+//! Each start of a coordinator on a store is a *load*, with a growing number (`loads`, like a leader epoch) and a
+//! random *nonce*. Clients use the store's history of loads to detect a rollback. The migration keeps that history, and
+//! counts as one more load.
+//!
 //! 1. Lock the directory, read its records, and split them into partitions.
-//! 2. Mark the etcd prefix as importing, claim every partition to fence other writers, and write the records.
-//! 3. Read the partitions back and compare them.
-//! 4. Retire the directory with a `MOVED` file.
+//! 2. Mark the etcd prefix as importing, claim every partition, and write the records. A *claim* is the etcd value that
+//!    names a partition's owner, with its load number and nonce. It fences other writers.
+//! 3. Read the partitions back and compare them (`Step::Compare`).
+//! 4. Retire the directory with a `MOVED` file (`Step::GiveUp`). That file has the nonce too, so a repeated command can
+//!    recognize its own copy.
 //! 5. Mark the cluster as ready.
-//!
-//! A *claim* is the etcd value that names a partition's owner. Every write compares it.
-//!
-//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
-//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
-//! (`max_load_count`). The migration's nonce is also in its claims and in the `MOVED` file, so a repeated command can
-//! recognize its own copy.
-//!
-//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
-//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use ratified_cluster::{
     Partitions,
@@ -56,12 +51,13 @@ pub async fn to_etcd(config: &Config, on_progress: &mut ProgressCallback<'_>) ->
     let contents = StoreContents::decode(records)?;
     let source_id = contents.store.clone();
     let partitions = config.etcd.partitions;
-    // The store keeps its UUID, and the migration takes the next load number.
+    // The store keeps its UUID (`cluster_id`), and the migration takes the number after the latest load.
     let new_id = StoreId::new(source_id.cluster_id(), source_id.max_load_count().saturating_add(1));
     let parts = split_into_partitions(contents, &new_id, partitions, etcd.nonce)?;
     let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
 
-    // The prefix may be new, or hold data from an earlier migration of this store, which the reset deletes.
+    // Prepare the prefix: create its metadata if it is new, check that it holds no store that is still needed, and
+    // delete any data from an earlier migration of this store.
     let importing = Meta { cluster_id: source_id.cluster_id(), partitions, state: ClusterState::Importing };
     etcd.drive(BootstrapCluster::new(etcd.keys.clone(), importing)).await?;
     let view = etcd.read_view().await?;
@@ -124,7 +120,8 @@ fn split_into_partitions(
     nonce: LoadNonce,
 ) -> Result<Vec<Records>, MoveError> {
     let StoreContents { history, lineage, part: whole_store, .. } = contents;
-    // The history of loads has a maximum length. `join` is called only because it leaves space for one more load.
+    // Add the migration to the history of loads, which has a maximum length. `join` normally merges several histories.
+    // With only one, it just drops the oldest loads if there is no space for another.
     let mut history = LoadHistory::join(&[history]);
     history.push((new_id.max_load_count(), nonce));
     // A `part` is the data of one partition: the records of the clients that hash to it.

@@ -1,8 +1,10 @@
 //! The partitions that this process serves. Every coordinator uses this module, with or without a cluster.
 //!
-//! A partition is a set of clients with its own store, state machine and writer. A store in a data directory or in
-//! PostgreSQL is one partition, which this process always serves. A store in etcd has several, and `cluster/` decides
-//! which of them this process serves.
+//! A *partition* is a set of clients (named producers of transactions) with its own store and state machine. Its
+//! *writer* is the thread that runs the state machine, and takes requests from a queue, the *inbox*.
+//!
+//! A store in a data directory or in PostgreSQL is one partition, which this process always serves. A store in etcd has
+//! several, and `cluster/` decides which of them this process serves.
 //!
 //! 1. The partition's thread registers in the partition table, which marks the partition as loading (`table.rs`).
 //! 2. It loads the store, starts the writer, and publishes the writer's inbox in the table (`run.rs`).

@@ -1,8 +1,9 @@
-//! Runs one partition on the calling thread: loads its store, starts its writer, publishes the writer's inbox in the
-//! partition table, and waits until the writer ends.
+//! Runs one partition (a share of the coordinator's data) on the calling thread:
 //!
-//! The *writer* applies the partition's requests and makes them durable, and its *inbox* is their queue. The *partition
-//! table* routes each request to an inbox, and a `RouteRegistration` is the permission to set this partition's entry.
+//! 1. Load the partition's store.
+//! 2. Start its *writer*, which takes requests from a queue (the *inbox*), applies them and makes them durable.
+//! 3. Publish the inbox in the table that routes requests. A `RouteRegistration` is the permission to do so.
+//! 4. Wait until the writer ends.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -21,7 +22,7 @@ use crate::{
     writer::{BatchCapacity, Inbox, RandomIds, Writer, WriterExit, WriterThreads},
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::cluster::tenure";
 
 /// Loads a partition and serves it. Blocks until its inbox is closed or its store fails. Calls `on_serving` once
@@ -61,6 +62,7 @@ fn load_and_serve(
     // The store's id and its recent starts, by which a client's request reveals a store that was rolled back.
     let history = loaded.history.clone();
     let records = loaded.records;
+    // A shared store is one that another process can take over, such as etcd or PostgreSQL.
     let is_shared = store.is_shared();
     let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes)
         .with_shared_usage(registration.queue_usage());

@@ -1,9 +1,11 @@
-//! The partition table: for each partition, whether this process serves it, and through which inbox.
+//! The partition table, which routes each request to the partition of the data that it concerns.
 //!
-//! The HTTP layer reads the table for every request. A partition's thread updates its entry through a
+//! For each partition, the table has a *route*: whether this process serves the partition, and if so through which
+//! request queue (*inbox*). The HTTP layer reads it for every request. A partition's thread updates its route through a
 //! [`RouteRegistration`]: from `NotLocal` to `Loading`, to `Serving`, and back. When the coordinator stops or fails,
-//! every entry becomes `Closed` for good. In a cluster, the table also holds the node's latest view of the members and
-//! owners, for forwarding requests.
+//! every route becomes `Closed` for good.
+//!
+//! In a cluster, the table also holds this node's latest view of the members and owners, for forwarding requests.
 
 use std::{
     future::pending,
@@ -28,7 +30,8 @@ use crate::{
     writer::{Inbox, QueueUsage},
 };
 
-/// How long a request may run although contact with etcd is lost. It is enough for those that do not need etcd.
+/// How long a request may still run after contact with etcd is lost. A request that does not need etcd finishes within
+/// this time.
 const LOST_CONTACT_GRACE: Duration = Duration::from_millis(250);
 
 /// A partition that this process has loaded.
@@ -191,8 +194,9 @@ impl PartitionTable {
         self.observation.subscribe()
     }
 
-    /// Returns once no poll of etcd has succeeded for a lease TTL, so that other nodes may own this node's partitions.
-    /// A request races this to fail early. It first gets a short grace period, in case it does not need etcd.
+    /// Returns once no poll of etcd has succeeded for a lease TTL. Other nodes may then own this node's partitions.
+    ///
+    /// A request waits for this alongside its result, to fail early. This never returns within `LOST_CONTACT_GRACE`.
     pub(crate) async fn wait_for_lost_contact(&self) {
         let mut next_check = Instant::now() + LOST_CONTACT_GRACE;
         loop {
@@ -332,7 +336,8 @@ mod tests {
         ServingPartition::new(inbox, LoadHistory::new(Uuid::nil(), 1, LoadNonce::new(Uuid::nil())))
     }
 
-    /// Routes a request to the first partition, and describes the result.
+    /// Routes a request to the first partition, and describes the result. `away` means that the partition is not local,
+    /// `taken` that its inbox accepted the request, and `ended` that the route was closed for shutdown.
     fn send_request(table: &PartitionTable) -> &'static str {
         match table.route(Partition::FIRST) {
             PartitionRoute::NotLocal => "away",
@@ -362,6 +367,7 @@ mod tests {
         assert_eq!(send_request(&table), "loading");
         first.start_serving(loaded_partition());
         assert_eq!(send_request(&table), "taken");
+        // A second registration revokes the first, whose update and drop then have no effect.
         let second = table.register(Partition::FIRST);
         assert_eq!(send_request(&table), "loading");
         first.start_serving(loaded_partition());
@@ -378,8 +384,10 @@ mod tests {
         let table = PartitionTable::new(Partitions::ONE);
         let registration = table.register(Partition::FIRST);
         table.close(Code::ShuttingDown);
+        // The second close must not replace the code of the first.
         table.close(Code::StorageUnavailable);
         assert_eq!(send_request(&table), "ended");
+        // The partition finishes loading after the close. Its writer must find the `stop` flag when it reads its inbox.
         let late = loaded_partition();
         let inbox = late.inbox.clone();
         registration.start_serving(late);

@@ -1,29 +1,21 @@
 //! Encodes the state machine's records as the keys and values of a store, and decodes them.
 //!
+//! Most records belong to a *client*, a named producer of transactions, like a Kafka transactional id. The record types
+//! of `ratified_core` explain each field.
+//!
 //! | Record | Key | Value |
 //! |---|---|---|
-//! | meta | name | Format version, cluster id, load count, last batch, uptime, last 1,024 loads and nonces, restores |
-//! | client | client | Epoch, last 16 incarnations, owners, generation, eviction watermark, newest id, last commit |
-//! | transaction | client, id | State, epoch, timeouts, checkpoint, labels, participants, decision, check-back |
-//! | ack | client, id, participant | Empty |
+//! | meta | name | One fact about the store itself; see `Meta` |
+//! | client | client | Epoch, current and previous owner, bounds of its transaction ids, last commit |
+//! | transaction | client, id | An unfinished transaction: state, epoch, timeouts, labels, participants, decision |
+//! | ack | client, id, participant | Empty. The participant has applied the transaction's outcome |
 //! | payload | client, id | Up to 64 KiB. Deleted with the transaction, except for the client's last commit |
-//! | outcome | client, id | Outcome, reason, checkpoint, end time |
-//! | participant | name | Retirement and its reason |
+//! | outcome | client, id | A finished transaction: outcome, reason, checkpoint, end time |
+//! | participant | name | Whether an operator has retired this service, and why |
 //! | audit | number | An operator action, written in the same batch as its effect |
 //!
-//! A client's stored newest id may lag. Loading raises it to the greatest id that has a record.
-//!
-//! A *load* is one start of a coordinator on the store, and has a number and a random *nonce*. A *check-back* is the
-//! coordinator's request to a producer group for the outcome of an undecided transaction. In a client's record:
-//!
-//! - An *incarnation* is the random id of one `open` call, by which a retry of that call is recognized.
-//! - The *generation* is an optional number from the job's deployment, which keeps an older deployment from reopening
-//!   the client.
-//! - The *eviction watermark* is the transaction id up to which an id without a record counts as expired.
-//! - The *restore state* (`origin`) says whether the client came from a backup, and whether an operator has accepted it
-//!   since.
-//!
-//! The record types of `ratified_core` explain the other fields.
+//! A client's record is not rewritten for each new transaction, so its newest transaction id may lag. Loading raises it
+//! to the greatest id that has a record.
 //!
 //! # Keys
 //!
@@ -36,14 +28,17 @@
 //! A value is a version byte followed by a postcard record. A record is written in the lowest version that can hold it,
 //! so that older releases can read it. Every version is read. An unknown tag or version is an error, never skipped.
 //!
-//! | Record | Version | Content |
+//! Later versions append fields to version 1:
+//!
+//! | Record | Version | Added fields |
 //! |---|---|---|
-//! | client | 2 | Version 1, then the generation |
-//! | client | 3 | Version 1, an optional generation, then the opener |
-//! | client | 4 | Version 1, an optional generation and opener, then the restore state |
-//! | client | 5 | As version 4, for a decision that came from a check-back |
-//! | transaction | 2 | Version 1, then the check-back settings |
-//! | outcome | 2 | A decision that came from a check-back |
+//! | client | 2 | `generation`: the job's own fencing token, which keeps older deployments from reopening the client |
+//! | client | 3 | An optional `generation`, then `opened_by`: the caller that opened the client |
+//! | client | 4 | Both as options, then `origin`: whether the client was restored from a backup, and accepted since |
+//! | transaction | 2 | The settings for *check-back*, in which a producer group reports the transaction's outcome |
+//!
+//! A decision that came from a check-back has an end reason that older releases do not know. Such a record gets a
+//! higher version without new fields: 2 for an outcome, and 5 for a client, with the layout of version 4.
 
 use ratified_cluster::schema::{Layout, Placement};
 use ratified_core::{
@@ -93,9 +88,9 @@ pub enum Meta {
     Format(u64),
     /// The store's ID, which is generated when the store is created.
     ClusterId(Uuid),
-    /// The number of times that the store has been loaded.
+    /// The number of *loads*, which are the starts of a coordinator on the store. It acts like a leader epoch.
     Loads(u64),
-    /// The number of the last batch.
+    /// The sequence number of the last batch, which is one atomic write.
     Batch(u64),
     /// The coordinator's cumulative uptime at the last batch.
     Uptime(Uptime),
@@ -477,6 +472,6 @@ fn hex(bytes: &[u8]) -> String {
 #[path = "codec_tests.rs"]
 mod tests;
 
-// Names of earlier releases.
+// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use self::describe_key as place;

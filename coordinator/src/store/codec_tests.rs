@@ -1,10 +1,14 @@
-//! Pins the stored bytes of every record in every version, and the errors for invalid ones.
+//! Golden tests: they pin the stored bytes of every record in every version, and the errors for invalid ones.
 //!
-//! A value starts with its version byte. Later versions add optional fields, so there is one sample for each of them: a
-//! client's `generation`, its opener, its `origin` (whether it was restored from a backup), and *check-backs*, the
-//! coordinator's requests to a producer group for a transaction's outcome. `codec.rs` has the layouts. Spaces in the
-//! hexadecimal strings are only for reading. A client's *cell* is the one etcd value that holds its record and its
-//! outcomes.
+//! A key is a tag byte for the kind of record, then a name, and for some records a zero byte and a transaction id. A
+//! value is a version byte, then the record's fields in postcard encoding:
+//!
+//! - An integer is a varint, so `ac02` is 300. An enum is the index of its variant.
+//! - An `Option` is `00` for `None`, or `01` and the value.
+//! - A string or list is its length and then its elements, so `026d65` is "me".
+//!
+//! Later versions append fields, so there is one sample for each version. `codec.rs` has the layouts. The samples'
+//! values are arbitrary. Spaces in the hexadecimal strings are ignored.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +24,9 @@ use ratified_protocol::{
 
 use super::*;
 
+/// The transaction id of all samples.
 const ID: &str = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
+/// Used wherever a sample needs another UUID.
 const UUID: &str = "6ba7b810-9dad-41d1-80b4-00c04fd430c8";
 
 fn client() -> ClientName {
@@ -35,6 +41,7 @@ fn short_text(text: &str) -> ShortText {
     text.to_owned().try_into().unwrap()
 }
 
+/// Returns a client (a named producer of transactions) that needs none of the fields of later versions.
 fn client_record() -> Record {
     Record::Client(
         client(),
@@ -83,7 +90,8 @@ fn transaction_record() -> Record {
     )
 }
 
-/// Returns `transaction_record` with check-back settings.
+/// Returns `transaction_record` with settings for *check-back*, in which the coordinator requests the outcome of a
+/// prepared transaction from a group of producers.
 fn transaction_record_with_check_back() -> Record {
     let Record::Transaction(client, id, record) = transaction_record() else { unreachable!() };
     let mut check_back = CheckBackRecord::new(&CheckBack::new("g".parse().unwrap()));
@@ -117,12 +125,14 @@ fn outcome_record() -> Record {
             checkpoint_id: None,
             end_time: WallTime::from_unix_millis(3000),
             ended: Uptime::from_millis(30),
+            // The sequence number among the store's finished transactions.
             termination: 5,
         },
     )
 }
 
-/// Returns `client_record` with the given origin and generation.
+/// Returns `client_record` with an `origin` (whether it was restored from a backup) and a `generation` (the job's own
+/// fencing token).
 fn client_record_with_origin(origin: Origin, generation: Option<u64>) -> Record {
     let Record::Client(name, record) = client_record() else { unreachable!() };
     Record::Client(name, ClientRecord { generation: generation.map(Generation::new), origin, ..record })
@@ -135,6 +145,7 @@ fn client_record_with_opened_by(generation: Option<u64>) -> Record {
     Record::Client(name, ClientRecord { generation, opened_by: Some(short_text("job@::1")), ..record })
 }
 
+/// Returns the record of an operator's abort of a prepared transaction.
 fn audit_record() -> Record {
     let record = AuditRecord {
         time: WallTime::from_unix_millis(3000),
@@ -158,69 +169,99 @@ fn audit_record() -> Record {
 /// Returns every kind of record in every version, with its key and value in hexadecimal. These bytes must never change:
 /// a different encoding needs a new version.
 fn golden_records() -> Vec<(Record, &'static str, &'static str)> {
+    // In a key, `632e31` is the client's name, "c.1". The value of every client sample has these fields after its
+    // version byte:
+    //
+    //   ac02                          epoch 300
+    //   01 10 <UUID>                  incarnations: one, of 16 bytes
+    //   01 026d65, 00                 owner "me", no previous owner
+    //   01 <ID>, 00                   evicted_through, no newest_txn_id
+    //   01 <ID> 0107 e297a0cf942c 04  last_committed: id, checkpoint 7, end time, reason `PreparedTimeout`
+    //   01, 8101                      forgotten, written at 129 ms
     let participant = ParticipantRecord { retired: true, reason: Some(short_text("gone")) };
     vec![
+        // Version 2 appends generation 300 (`ac02`).
         (
             client_record_with_origin(Origin::Opened, Some(300)),
             "02632e31",
             "02ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101ac02",
         ),
+        // Version 3 appends no generation (`00`) and the opener "job@::1".
         (
             client_record_with_opened_by(None),
             "02632e31",
             "03ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101 00 076a6f62403a3a31",
         ),
+        // Version 3 with generation 300 (`01ac02`).
         (
             client_record_with_opened_by(Some(300)),
             "02632e31",
             "03ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101 01ac02 076a6f62403a3a31",
         ),
+        // The key has the number 300, big-endian. The value's groups are: version, time, uptime and action; subject;
+        // name "ops"; actor "mk"; address "::1"; no trace; reason "gone"; states before and after, and the affected
+        // count.
         (
             audit_record(),
             "08000000000000012c",
             "01b8171e00 0003632e310190f2c47a617c3e9d0a0d0f6b1c2e3f 01036f7073 01026d6b 01033a3a31 00 0104676f6e65 010401",
         ),
+        // Version 1 appends nothing.
         (
             client_record(),
             "02632e31",
             "01ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101",
         ),
+        // Version 4 appends no generation, no opener and the origin `Restored` (`00 00 01`).
         (
             client_record_with_origin(Origin::Restored, None),
             "02632e31",
             "04ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c04018101000001",
         ),
+        // Version 4 with generation 300, no opener and the origin `Accepted` (`01ac02 00 02`).
         (
             client_record_with_origin(Origin::Accepted, Some(300)),
             "02632e31",
             "04ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c0401810101ac020002",
         ),
+        // Version 5: the last commit's reason is `CheckBack` (`05`). The fields of version 4 follow (`00 00 00`).
         (
             client_record_by_check_back(),
             "02632e31",
             "05ac0201106ba7b8109dad41d180b400c04fd430c801026d6500010190f2c47a617c3e9d0a0d0f6b1c2e3f00010190f2c47a617c3e\
              9d0a0d0f6b1c2e3f0107e297a0cf942c05018101000000",
         ),
+        // Version 1, retired, and the reason "gone".
         (Record::Participant("p".parse().unwrap(), participant), "0370", "01010104676f6e65"),
+        // Version `01`, `Aborted` `01`, `Timeout` `01`, no checkpoint `00`, end time `b817`, uptime `1e`, termination
+        // `05`.
         (outcome_record(), "04632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f", "01010100b8171e05"),
+        // The same with version `02` and the reason `ChecksExhausted` (`06`).
         (outcome_record_by_check_back(), "04632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f", "02010600b8171e05"),
+        // Version `01`, `Aborting` `04`, epoch `02`, timeouts `e0d403` and `0105`, require_prepare `01`, checkpoint
+        // `0109`, labels `01 016b 0176`, participants `01 0170 01 00`, wall times `e807` and `01d00f`, uptimes `0a` and
+        // `0114`, and the decision `01 02 04`.
         (
             transaction_record(),
             "05632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f",
             "010402e0d403010501010901016b017601017001 00e80701d00f0a01140102 04",
         ),
+        // Version 2 appends group "g" `0167`, the default delays of 6 s `f02e` and 30 s `b0ea01`, max_checks `01ac02`
+        // and unknown_answers `02`. The decision's reason is now `06`.
         (
             transaction_record_with_check_back(),
             "05632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f",
             "020402e0d403010501010901016b017601017001 00e80701d00f0a01140106 04 0167f02eb0ea0101ac0202",
         ),
+        // The key ends with the participant "p:2". The value is only its version byte.
         (Record::Ack(client(), id(), "p:2".parse().unwrap()), "06632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f703a32", "01"),
+        // The payload follows the version byte as it is, without a length.
         (
             Record::Payload(client(), id(), Bytes::from_static(b"\x00\xff")),
             "07632e31000190f2c47a617c3e9d0a0d0f6b1c2e3f",
@@ -248,17 +289,20 @@ fn every_record_version_keeps_its_stored_bytes() {
 
 #[test]
 fn every_meta_record_keeps_its_stored_bytes() {
+    // A key is the tag `01` and the record's name in ASCII, such as "format". A value starts with the version `01`.
     for (meta, key, value) in [
         (Meta::Format(1), "01666f726d6174", "0101"),
         (Meta::ClusterId(UUID.parse().unwrap()), "01636c75737465724964", "016ba7b8109dad41d180b400c04fd430c8"),
         (Meta::Loads(2), "016c6f616473", "0102"),
         (Meta::Batch(300), "016261746368", "01ac02"),
         (Meta::Uptime(Uptime::from_millis(128)), "01757074696d65", "018001"),
+        // Two entries (`02`), each a number and a 16-byte nonce.
         (
             Meta::History(vec![(2, LoadNonce::new(UUID.parse().unwrap())), (300, LoadNonce::new(Uuid::nil()))]),
             "01686973746f7279",
             "0102026ba7b8109dad41d180b400c04fd430c8ac0200000000000000000000000000000000",
         ),
+        // One store (`01`) as the 38 (`26`) characters "<UUID>.3", and then `01` and the transaction id.
         (
             Meta::Lineage(Lineage::new(vec![StoreId::new(UUID.parse().unwrap(), 3)], Some(id()))),
             "016c696e65616765",
@@ -303,6 +347,9 @@ fn meta_records_sort_before_all_others() {
 fn invalid_entries_are_rejected_with_their_key_and_the_problem() {
     let transaction_key = encode_key(&Key::Transaction(client(), id()));
     let ack_key = encode_key(&Key::Ack(client(), id(), "p".parse().unwrap()));
+    // Each row has a key, a value and the start of the expected problem. A key's first byte is its tag: 1 for meta, 2
+    // for a client, 3 for a participant, 5 for a transaction and 8 for audit. A value's first byte is its version. A
+    // message that ends with a colon continues with postcard's own error about a truncated record.
     for (key, value, message) in [
         (vec![], vec![1], "key (empty): the key is empty"),
         (vec![99, 1], vec![1], "key 0x6301: unknown tag 99"),
@@ -331,6 +378,8 @@ fn invalid_entries_are_rejected_with_their_key_and_the_problem() {
     }
 }
 
+/// In etcd, a client's record and its outcomes share one value, the client's *cell*. Its other records are stored
+/// separately under its name. The remaining records belong to the partition as a whole.
 #[test]
 fn records_are_placed_by_client_and_outcomes_share_the_clients_cell() {
     let describe_placement = |key: &[u8]| match LAYOUT.placement(key) {

@@ -1,9 +1,9 @@
 //! The decoded contents of a whole store. Restores and migrations read a store into this form, change it, and write it
 //! to another store.
 //!
-//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. The store's
-//! UUID is called `cluster_id`. *Meta records* hold such facts about the store itself.
+//! Besides the state machine's records, a store has *meta records* about itself. They hold its UUID (`cluster_id`) and
+//! its *loads*, the starts of a coordinator on it. Each load has a growing number, like a leader epoch, and a random
+//! *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use super::{
 pub(crate) struct StoreContents {
     /// The store's UUID and its latest load number, which `max_load_count` returns.
     pub(crate) store: StoreId,
-    /// The number of the last batch.
+    /// The sequence number of the last batch, which is one atomic write.
     pub(crate) batch: u64,
     /// The number and nonce of each recent load, oldest first.
     pub(crate) history: Vec<(u64, LoadNonce)>,
@@ -95,6 +95,7 @@ impl StoreContents {
         store: StoreId,
         nonce: LoadNonce,
     ) -> (Self, RestoreCounts) {
+        // `restore` returns the changed record, or `None` for an `OPEN` transaction, which is dropped.
         let original_count = self.part.records.len();
         let records: Vec<_> = self.part.records.into_iter().filter_map(|record| restoration.restore(record)).collect();
         let dropped = (original_count - records.len()) as u64;

@@ -55,7 +55,7 @@ pub enum StoreError {
         /// The new location or the remedy.
         notice: String,
     },
-    /// Acknowledged batches are missing. Nothing was modified; restore a backup.
+    /// Acknowledged batches (atomic writes) are missing from the log. Nothing was modified; restore a backup.
     #[error(
         "acknowledged data is missing: the store ends at batch {stored}, but batch {marked} had been synced; \
          nothing was changed"

@@ -1,13 +1,8 @@
-//! The keys for the listeners, TLS, the data directory, retention, limits and telemetry.
+//! The configuration keys for the listeners, TLS, the data directory, retention, limits and telemetry.
 //!
-//! Each description is the key's help text. `mod.rs` defines the kinds of key and the `integer!` macro.
-//!
-//! A *client* is a named producer of transactions, like a Kafka transactional id. An *outcome* is the retained result
-//! of a finished transaction, and a *tombstone* is what remains of a deleted client. The *writer* is the thread that
-//! applies requests and makes them durable. The `transaction_meta_*` keys take their names from Pulsar's PIP-255.
-//!
-//! *Batch* has two meanings in key names. In `max_batch_body_bytes`, it is one HTTP request with many operations. In
-//! `max_batch_requests` and `max_batch_bytes`, it is one durable write that holds many requests.
+//! Each entry has the key's name, its help text, and the field of `Config` that it sets. Most use the macro from
+//! `mod.rs`: `integer!(name, min..=max, unit, field, help text)`. A field such as `periods.gc_ms * 1000` is stored in
+//! milliseconds and configured in seconds.
 
 use super::{Key, Kind};
 use crate::config::{ClientAuth, TlsVersion};
@@ -86,6 +81,9 @@ pub(super) const KEYS: &[Key] = &[
         description: "data directory; used by one process at a time",
         kind: Kind::Path { get: |c| c.data_dir.clone(), set: |c, v| c.data_dir = v },
     },
+    // Retention. A *client* is a named producer of transactions, like a Kafka transactional id. When one of its
+    // transactions finishes, the coordinator retains the *outcome* (committed or aborted) for later lookups. Outcomes
+    // are removed by age and by count. The `transaction_meta_*` keys take their names from Pulsar's PIP-255.
     integer!(
         "transaction_meta_persist_count",
         0..=1_000_000,
@@ -144,6 +142,7 @@ pub(super) const KEYS: &[Key] = &[
         limits.max_outcomes_per_client,
         "hard limit on commits, and on aborts, retained per client; at least transaction_meta_persist_count applies"
     ),
+    // A *tombstone* is what remains of a deleted client, so that its epochs and transaction ids are never reused.
     Key {
         name: "client_retention_hours",
         description: "idle time after which a client without transactions or outcomes becomes a tombstone; 0 = never",
@@ -175,6 +174,7 @@ pub(super) const KEYS: &[Key] = &[
         "maximum OPEN, PREPARED, COMMITTING and ABORTING transactions per client; at least max_open_per_client \
          applies"
     ),
+    // This limits the requests that the state machine holds on to and responds to later.
     integer!(
         "max_waiting",
         0..=1_000_000,
@@ -198,6 +198,7 @@ pub(super) const KEYS: &[Key] = &[
             set_ms: |c, v| c.limits.audit_retention_ms = v.unwrap_or_default(),
         },
     },
+    // HTTP limits. A *batch request* is one HTTP request with many operations.
     integer!("max_body_bytes", 1024..=GIB, "bytes", max_body_bytes, "maximum request body size"),
     integer!("max_batch_body_bytes", 1024..=GIB, "bytes", max_batch_body_bytes, "maximum body size of a batch request"),
     integer!(
@@ -264,6 +265,7 @@ pub(super) const KEYS: &[Key] = &[
         discard_timeout_ms,
         "timeout for draining a rejected request"
     ),
+    // The *writer* is the thread that takes requests from a queue, applies them and makes them durable.
     integer!("max_queue", 1..=10_000_000, "requests", max_queue, "maximum requests queued for the writer"),
     integer!(
         "max_queue_bytes",
@@ -272,6 +274,7 @@ pub(super) const KEYS: &[Key] = &[
         max_queue_bytes,
         "maximum total body size of queued requests"
     ),
+    // In the next two keys, "batch" means a group commit: one durable write that covers many requests.
     integer!("max_batch_requests", 1..=1_000_000, "requests", max_batch_requests, "maximum requests per durable write"),
     integer!(
         "max_batch_bytes",

@@ -1,7 +1,7 @@
 //! A limit per remote address, so that one host cannot use up a shared resource.
 //!
-//! The unit is up to the user of the limit. The listener has one that counts connections, and `BodyBudget` has one that
-//! counts the kibibytes of request bodies that are being received.
+//! The limit counts abstract units. The listener uses one `AddressLimit` to count connections, and `BodyBudget` uses
+//! another to count the kibibytes of request bodies that are being received.
 
 use std::{
     collections::HashMap,

@@ -1,7 +1,8 @@
 //! Tracks whether a connection is idle, handling a request or sending a response.
 //!
-//! The phase cycles from `AWAITING_REQUEST` through `HANDLING` and `RESPONDING`, and ends at `CLOSING`. The listener
-//! uses it to close idle connections at shutdown, and to recognize errors that the HTTP parser writes by itself.
+//! For each request, the phase goes from `AWAITING_REQUEST` to `HANDLING`, to `RESPONDING` and back. It ends at
+//! `CLOSING`. The listener uses the phase to close idle connections at shutdown. It also recognizes the HTTP parser's
+//! own error responses by it: they are the only writes during `AWAITING_REQUEST`.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 

@@ -1,16 +1,12 @@
-//! `GET /v1/audit` across partitions.
+//! `GET /v1/audit` in a cluster: one page of the log of operator actions.
 //!
-//! Each partition has its own numbered log of operator actions. This file reads a page from each, has `audit_rows.rs`
-//! merge them, and computes where each partition's next read starts.
+//! A cluster's data is divided into partitions, and each has its own audit log with numbered records. This file reads a
+//! page from each log, and has `audit_rows.rs` merge the pages into rows. An action that was sent to all partitions has
+//! a record in each of them, and becomes one row.
 //!
-//! A position in one partition's log is a record number. A *cursor* is the position after which a forward read
-//! continues, and a *page token* is the position before which a backward read continues. The caller gets one string
-//! that holds a position for each partition.
-//!
-//! One action can leave a record, or *copy*, in every partition. The merged log shows these copies as one row.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! The response says where the next read continues, with one record number per partition, packed into one string. For a
+//! forward read, that string is a *cursor*, and the read continues after those numbers. For a backward read, it is a
+//! *page token*, and the read continues before them.
 
 use std::mem::take;
 
@@ -32,7 +28,8 @@ use crate::{
     http::{frontend::Frontend, handlers::submit::PartitionRequest},
 };
 
-/// Extra records read from each partition, to find the copies of actions that were recorded in a different order.
+/// How many records are read from each partition beyond the page size. Partitions can record the same actions in
+/// different orders, so an action's record may come later in one partition than in another.
 const LOOKAHEAD: usize = 64;
 
 /// Returns one page of the merged audit log.
@@ -71,6 +68,7 @@ impl AuditQuery<'_> {
         });
         let direction = Direction::Forward { now: SystemClock::new().now().wall };
         let responses = request_all(self.frontend, requests).await;
+        // `store` is for the response header by which the caller detects a replaced or rolled-back store.
         let store = merged_store_id(&responses);
         let mut feeds = match parse_all::<Feed<AuditItem>>(responses) {
             Ok(feeds) => feeds,
@@ -108,6 +106,7 @@ impl AuditQuery<'_> {
         };
         let records = feeds.iter_mut().map(|(partition, feed)| (*partition, take(&mut feed.items))).collect();
         let page = audit_rows::merge_page(records, self.size, Direction::Backward);
+        // The response also has a cursor, with which the caller can switch to reading forward.
         let mut cursors = Cursors::default();
         for (partition, feed) in feeds {
             let unread = page.unread.get(&partition.number());
@@ -122,7 +121,8 @@ impl AuditQuery<'_> {
         merged_response(&feed, store)
     }
 
-    /// Builds one partition's request. `position_param` is `from` as a query parameter.
+    /// Builds one partition's request. The partition may be local or remote, so the start position is needed in two
+    /// forms: parsed (`from`), and as the name and value of a query parameter (`position_param`).
     fn partition_request(&self, from: AuditFrom, position_param: (&str, Option<String>)) -> RoutedRequest {
         let size = self.size + LOOKAHEAD;
         let path_and_query =

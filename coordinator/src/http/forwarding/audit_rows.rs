@@ -1,11 +1,12 @@
 //! Merges the audit records of all partitions into one row per operator action.
 //!
-//! Retiring or reinstating a participant leaves a record, or copy, in every partition. Stored records carry no action
-//! id, so copies are recognized by their content and time. A record is never dropped: one that cannot be merged gets
-//! its own row.
+//! A cluster's data is divided into partitions, each with its own audit log. Most operator actions concern one
+//! partition. The exceptions are retiring and reinstating a *participant*, a service that applies transactions'
+//! outcomes. It may take part in transactions of any partition, so such an action is sent to all of them. Each
+//! partition records it, and this file calls those records the *copies* of the action.
 //!
-//! A *participant* is a service that applies transactions' outcomes. It can be enlisted in any partition (a share of
-//! the cluster's clients, with its own audit log), which is why an action on it is sent to all of them.
+//! Stored records carry no action id, so copies are recognized by their content and time. A record is never dropped:
+//! one that cannot be merged gets its own row.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use ratified_protocol::{AuditItem, ParticipantName, WallTime};
 /// How far apart the copies of one action may be. Covers a retry across a failover, and clock skew.
 const MAX_COPY_DISTANCE_MS: u64 = 60_000;
 
-/// How long a reader that follows the log waits for an action to reach the remaining partitions.
+/// For how long a forward read holds back an action that only some partitions have recorded, so that the others can
+/// record it too. Until then, the action is *unsettled*.
 const SETTLE_MS: u64 = 2_000;
 
 /// The direction in which the log is read.
@@ -51,10 +53,11 @@ pub(super) fn merge_page(mut records: BTreeMap<Partition, Vec<AuditItem>>, size:
     if let Direction::Forward { now } = direction {
         actions.drop_unsettled(partition_count, now);
     }
-    // The reader keeps one position per partition, so the page must take each partition's records without leaving any
-    // out. Partitions can record actions in different orders: say one has A then B, and another B then A. A page with
-    // only A cannot reach the second copy of A, which would appear later as a row of its own. A would be *split*. So
-    // pick the longest page that splits no action. If there is none, take the longest and accept the split.
+    // Choose where the page ends. The caller resumes from one position per partition, so a page cannot skip a record.
+    //
+    // That matters if partitions record actions in different orders. Say one has A then B, and another B then A. A page
+    // with only A cannot reach the second copy of A, which would appear later as a row of its own. A would be *split*.
+    // So pick the longest page that splits no action. If there is none, take the longest and accept the split.
     let max_rows = actions.list.len();
     let row_count = (1..=max_rows).rev().find(|rows| actions.can_end_page_after(*rows)).unwrap_or(max_rows);
     let mut page = actions.to_page(row_count);
@@ -192,6 +195,7 @@ fn is_copy(record: &AuditItem, copies: &[&AuditItem]) -> bool {
     copies.first().is_some_and(is_same_action) && copies.iter().all(|copy| copy.partition != record.partition)
 }
 
+/// Adds another copy of an action to its row. `affected` counts the transactions that the action changed.
 fn merge_into_row(row: &mut AuditItem, copy: &AuditItem) {
     row.affected += copy.affected;
     row.time = row.time.min(copy.time);

@@ -1,7 +1,10 @@
 //! Tests of merging the partitions' audit records into pages.
 //!
-//! Retiring or reinstating a participant leaves one record in each partition, and the merged log should show them as
-//! one row. Every record here has `affected = 1`, and merging adds that field up, so it counts the records in a row.
+//! Each partition of a cluster has its own log of operator actions. Retiring or reinstating a participant (a service
+//! that applies transactions' outcomes) leaves one record in each log, and the merged log should show them as one row.
+//!
+//! The tests compare the number of records that were merged into each row. For example, `[2, 2]` means two rows of two
+//! records each. Merging adds up the field `affected`, so every record here has `affected = 1`.
 
 use ratified_cluster::Partitions;
 use ratified_protocol::{OperatorActionKind, SubjectState};
@@ -15,8 +18,8 @@ fn forward(now: u64) -> Direction {
     Direction::Forward { now: WallTime::from_unix_millis(now) }
 }
 
-/// Builds one log per partition. Each record is a time and a participant that was retired, or reinstated if its name
-/// starts with `+`.
+/// Builds one log per partition, with records numbered from 1. `(5, "p")` means that participant `p` was retired at 5
+/// ms, and `(5, "+p")` that it was reinstated then.
 fn log(partitions: &[&[(u64, &str)]]) -> Log {
     let record = |(number, &(time, name)): (u64, &(u64, &str))| {
         let kind = if name.starts_with('+') { OperatorActionKind::Reinstate } else { OperatorActionKind::Retire };
@@ -39,6 +42,7 @@ fn read_all_pages(mut log: Log, size: usize, direction: Direction) -> Vec<u64> {
         if page.unread.is_empty() {
             return rows;
         }
+        // Keep only the records that the page did not cover. `next` is the number of the first of them.
         for (partition, records) in &mut log {
             let next = page.unread.get(&partition.number());
             records.retain(|record| {
@@ -53,6 +57,7 @@ fn read_all_pages(mut log: Log, size: usize, direction: Direction) -> Vec<u64> {
 
 #[test]
 fn repeated_actions_are_one_row_each_despite_clock_skew() {
+    // Retire, reinstate and retire again. The second partition's clock is 900 ms ahead.
     let log = log(&[&[(1, "p"), (2, "+p"), (3, "p")], &[(901, "p"), (902, "+p"), (903, "p")]]);
     for size in 1..=4 {
         for direction in [forward(0), Direction::Backward] {
@@ -63,9 +68,12 @@ fn repeated_actions_are_one_row_each_despite_clock_skew() {
 
 #[test]
 fn overlapping_actions_stay_on_one_page_if_they_fit_and_no_record_is_lost_otherwise() {
+    // The two partitions record `b` and `c` in opposite orders.
     let log = log(&[&[(1, "a"), (2, "b"), (5, "c"), (6, "d")], &[(1, "a"), (3, "c"), (4, "b"), (6, "d")]]);
     for direction in [forward(u64::from(u32::MAX)), Direction::Backward] {
+        // With two rows per page, `b` and `c` share a page, and each of the four actions is one complete row.
         assert_eq!(read_all_pages(log.clone(), 2, direction), [2; 4]);
+        // With one row per page, an action is split into two rows, but all eight records still appear.
         assert_eq!(read_all_pages(log.clone(), 1, direction).iter().sum::<u64>(), 8);
     }
 }
@@ -80,6 +88,7 @@ fn records_of_another_operator_reason_or_time_are_not_merged() {
     ];
     for change in changes {
         let mut log = log(&[&[(0, "p")], &[(0, "p")]]);
+        // Change one of the two otherwise equal records.
         log.values_mut().flatten().take(1).for_each(change);
         assert_eq!(read_all_pages(log, 9, Direction::Backward), [1, 1]);
     }

@@ -1,13 +1,10 @@
-//! `POST /v1/batch` with clients in several partitions.
+//! `POST /v1/batch` in a cluster, for a batch whose operations belong to several partitions.
 //!
-//! The batch is split into one batch per partition. These run concurrently and fail independently, and their results
-//! are returned in the order of the original items.
+//! Each operation, or *item*, names a client, which is like a Kafka transactional id. The client determines the
+//! partition, and thus the coordinator that must execute the item. The batch is split into one batch per partition.
+//! These run concurrently and fail independently, and their results are returned in the order of the original items.
 //!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. The wire types call a batch with several clients `Many`.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! In type names, `Many` means a batch that may have items of several clients.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +34,7 @@ pub(super) async fn split_by_partition(
     routed: &RoutedRequest,
     items: &[Result<ManyItem, Problem>],
 ) -> Result<Response, Problem> {
+    // Group the valid items' indexes by partition, and set the invalid items aside with their errors.
     let partitions = frontend.partition_table().partitions();
     let partition_of =
         |item: &Result<ManyItem, Problem>| item.as_ref().ok().map(|item| partitions.of(&item.client_name));
@@ -48,6 +46,7 @@ pub(super) async fn split_by_partition(
         }
     }
 
+    // Build each partition's batch in two forms: parsed for a local partition, and as JSON for a remote one.
     let raw: Operations<'_> = serde_json::from_slice(routed.body())
         .map_err(|error| Problem::new(Code::InvalidArgument, format!("operations: {error}")))?;
     let mut requests = Vec::new();
@@ -59,6 +58,8 @@ pub(super) async fn split_by_partition(
         requests.push((partition, routed.with_request(request, routed.path_and_query().to_owned(), body.into())));
     }
 
+    // Send the batches and join their results. `store` is for the response header by which the caller detects a
+    // replaced or rolled-back store.
     let responses = request_all(frontend, requests).await;
     let store = merged_store_id(&responses);
     let mut results = BTreeMap::new();

@@ -1,14 +1,12 @@
-//! Helpers that send requests to several partitions concurrently, and collect and parse the responses.
+//! Scatter-gather helpers: send a request to several partitions of a cluster concurrently, and collect the responses.
 //!
-//! A list needs every partition's response, because the caller would take a missing item for nonexistent
+//! A list needs every partition's response, because the caller would conclude that a missing item does not exist
 //! ([`request_all`], [`parse_all`]). A poll returns the responses that arrive in time, because the next poll delivers
 //! the rest ([`collect_until`], [`parse_available`]).
 //!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! Each response has a header with a *store id*: the store's UUID and the partition's *load count*. That count grows
+//! with each new owner of the partition, like a leader epoch. Callers use it to detect a store that was rolled back, so
+//! the merged response carries the counts of all partitions that responded.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -166,8 +164,7 @@ pub(super) fn parse_available<T: DeserializeOwned>(
     Ok(parsed)
 }
 
-/// Merges the responses' store ids into one, which has the load count of each partition that responded. Callers use
-/// these counts to detect a rollback of the store.
+/// Merges the responses' store ids into one, which has the load count of each partition that responded.
 pub(super) fn merged_store_id(responses: &Responses) -> Option<StoreId> {
     let store_id = |response: &PartitionResponse| response.headers.get(STORE_HEADER)?.to_str().ok()?.parse().ok();
     StoreId::merged(responses.values().filter_map(store_id))
@@ -184,9 +181,12 @@ pub(super) fn merged_response<T: Serialize>(body: &T, store: Option<StoreId>) ->
 
 /// Reduces the partitions' pages to the first `size` items overall.
 ///
-/// Each page comes with one token, which continues after its last item. Cutting a page here would therefore make the
-/// next request skip the items that were cut off. So a page that fits only partly is requested again with a smaller
-/// size, through `request_for`. A partition with no item that fits is left out, and so keeps its position.
+/// A partition's page comes with one continuation token, which points after the page's last item. Truncating the page
+/// here would make the next request skip the removed items. So each page is handled in one of three ways:
+///
+/// - If all its items fit, it is kept.
+/// - If some fit, it is requested again with that smaller size, through `request_for`.
+/// - If none fits, it is left out, so that the partition keeps its position.
 pub(super) async fn fit_to_page_size<T: Paged + DeserializeOwned>(
     frontend: &Frontend,
     pages: BTreeMap<Partition, T>,

@@ -1,17 +1,18 @@
-//! Long polls across all partitions: a participant's decisions, a group's check-backs, and transaction events.
+//! Long polls across all partitions of a cluster. There are three kinds:
+//!
+//! - A *participant*, a service that applies transactions' outcomes, polls for commit and abort decisions.
+//! - A group of producers polls for *check-backs*: prepared transactions whose outcome it must report, as in RocketMQ.
+//! - A monitoring tool polls for transaction events.
+//!
+//! Any partition may have items, so a poll runs in rounds:
 //!
 //! 1. The first round polls every partition without waiting, and collects all responses.
 //! 2. If none has items, further rounds long-poll every partition, until one has items or the caller's wait is over.
 //! 3. The results are merged. The returned cursor holds one cursor per partition, so a partition that did not respond
 //!    keeps its position. Check-backs need no cursor: the partition offers them again until they are resolved.
 //!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. A *participant* is a service that fetches and applies the commit or abort decisions of its transactions. In a
-//! *check-back*, the coordinator requests the outcome of a prepared transaction from its group of producers, as in
-//! RocketMQ.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! The response also has a header with the *store id*: the store's UUID and an owner epoch for each partition, by which
+//! a caller detects a store that was replaced or rolled back.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -107,7 +108,8 @@ pub(super) async fn decisions(
     let has_items = |result: &DecisionsAnswer| !result.decisions.is_empty();
     match poll_partitions(frontend, wait, request_for, has_items).await {
         Ok((results, store)) => {
-            // The rotation changes which partition comes first, so that none is always left out of a full response.
+            // The merged response has a size limit. `next_rotation` changes which partition fills it first, so that no
+            // partition is starved.
             merged_response(&cursors.clone().merge_decisions(results, frontend.next_rotation()), store)
         }
         Err(failure) => Ok(failure),
@@ -172,10 +174,12 @@ pub(super) async fn events(
         Ok(polled) => polled,
         Err(failure) => return Ok(failure),
     };
+    // The response reports which client names its permissions have limited the result to.
     let visible = query.visible.visible_patterns(&query.client_prefix);
     if query.after.is_none() {
         return merge_newest(cursors, feeds, query.size, visible, store);
     }
+    // Each partition may have returned a full page. Reduce them to one page in total, without skipping any event.
     let smaller_page_request = |partition, size| request_for(partition, size, Duration::ZERO);
     match fit_to_page_size(frontend, feeds, query.size, smaller_page_request).await {
         Ok(feeds) => merge_feeds(cursors, feeds, visible, store),

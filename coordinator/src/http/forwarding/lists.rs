@@ -1,13 +1,11 @@
-//! Merges the cluster-wide requests that do not poll: lists, operator actions on a participant, and the overview.
+//! The requests, other than long polls, that span all partitions of a cluster: lists, operator actions on a
+//! participant, and the health overview.
 //!
-//! Lists and actions fail if any partition fails. The overview instead reports which parts are missing.
+//! Each function sends the request to the partitions' owners and merges their responses. Lists and actions fail if any
+//! partition fails. The overview instead reports which parts are missing.
 //!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. A *participant* is a service that applies transactions' outcomes, and retiring it stops the wait for its
-//! acknowledgements.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! The response also has a header with the *store id*: the store's UUID and an owner epoch for each partition, by which
+//! a caller detects a store that was replaced or rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +90,7 @@ pub(super) async fn stuck(
         Ok(pages) => pages,
         Err(failure) => return Ok(failure),
     };
+    // Each partition may have returned a full page. Reduce them to one page in total, without skipping any item.
     let pages = match fit_to_page_size(frontend, pages, size, request_for).await {
         Ok(pages) => pages,
         Err(failure) => return Ok(failure),
@@ -101,14 +100,17 @@ pub(super) async fn stuck(
         tokens.advance(partition, page.next_page_token);
         items.insert(partition, page.items);
     }
+    // An item's rank is the time that it has spent in its current state.
     let mut list = List::new(merge_by_rank(items), tokens.token());
     list.visible = visible.visible_patterns(&filter.client_prefix);
     merged_response(&list, store)
 }
 
-/// Retires or reinstates a participant in every partition, because it may be enlisted in transactions of any of them.
+/// Retires or reinstates a participant in every partition. A *participant* is a service that applies transactions'
+/// outcomes, and may be enlisted in any partition. Once it is retired, transactions no longer wait for it.
 ///
-/// The action succeeds only if all partitions respond. A retry is recorded again by those that had already applied it.
+/// The action succeeds only if all partitions respond. If the caller retries after a failure, the partitions that had
+/// already applied the action get a second audit record.
 pub(super) async fn participant_action(frontend: &Frontend, routed: &RoutedRequest) -> Result<Response, Problem> {
     let partitions = frontend.partition_table().partitions();
     let responses = request_all(frontend, partitions.all().map(|partition| (partition, routed.clone()))).await;

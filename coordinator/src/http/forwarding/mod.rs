@@ -1,6 +1,7 @@
 //! Only in a cluster: routes a request to the owner of its partition, or to all owners.
 //!
-//! A partition is a set of clients. One coordinator owns it at a time, but any coordinator accepts requests for it.
+//! A cluster divides its clients (named producers, like Kafka transactional ids) into *partitions*. One coordinator
+//! owns each partition at a time, but any coordinator accepts requests for it.
 //!
 //! 1. The dispatcher wraps the validated request in a [`RoutedRequest`] (`routed_request.rs`).
 //! 2. A request for one partition runs locally, is forwarded, or waits for the partition to get an owner

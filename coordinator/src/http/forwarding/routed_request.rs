@@ -1,10 +1,7 @@
-//! A validated request in both of its forms: parsed for a local partition, and as bytes for another coordinator.
+//! A validated request on its way to the coordinator that owns its partition of the cluster's data.
 //!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time.
-//!
-//! A *store id* identifies the cluster's stored data, and counts how often each partition has been loaded. Responses
-//! carry it in a header, so that a caller can detect a store that was replaced or rolled back.
+//! That owner may be this coordinator or another one, and can change while the request waits. The request is therefore
+//! kept in two forms: parsed, to execute it here, and as HTTP, to forward it.
 
 use std::sync::Arc;
 
@@ -44,7 +41,8 @@ pub(crate) struct RoutedRequest {
     pub(super) request: PartitionRequest,
     /// The caller, as the partition's queue identifies it for its limits.
     pub(super) sender: Sender,
-    /// The store id that the caller last saw, from its `Ratified-Known` header.
+    /// The store that the caller last used, from its `Ratified-Known` header. The partition's owner rejects the request
+    /// if the store was replaced or rolled back since.
     pub(super) known_store: Option<KnownStore>,
     /// The HTTP form, for another coordinator.
     pub(super) forwarded: ForwardedRequest,
@@ -89,11 +87,13 @@ impl RoutedRequest {
         Ok(Self { request, sender, known_store, forwarded, forwarded_for, buffered_body: Arc::new(body) })
     }
 
-    /// Returns the store id for a response that this coordinator builds alone. Older SDKs require one.
+    /// Returns the store id for a response that this coordinator builds without consulting a partition's owner. Older
+    /// SDKs require one in every response.
     ///
-    /// The id comes from the partitions that are loaded here, without a check that this coordinator still owns them. If
-    /// another has loaded one since, our load count is too low, which the caller would take for a rollback. The id is
-    /// therefore withheld during an outage, and from callers that already know a store id.
+    /// A store id holds each partition's *load count*, which grows with each new owner, like a leader epoch. A caller
+    /// that sees a count decrease concludes that the store was rolled back. The counts here are those of the local
+    /// partitions, and are too low if another coordinator has taken one over unnoticed. The id is therefore withheld
+    /// during an outage of etcd, and from callers that already know a store id.
     pub(super) fn local_store_id(&self, frontend: &Frontend) -> Option<StoreId> {
         frontend.store_id().filter(|_| self.known_store.is_none() && frontend.partition_table().outage().is_none())
     }

@@ -1,12 +1,12 @@
-//! Gets a request executed by the owner of its partition, whichever coordinator of the cluster that is.
+//! Executes a request on the coordinator that owns its partition.
 //!
-//! 1. Look up the partition in the local table, and in this node's last observation of the cluster's state in etcd.
+//! A cluster's data is divided into *partitions*, and one coordinator, or *node*, owns each at a time. Every node polls
+//! etcd for the owners, and its latest result is its *observation*.
+//!
+//! 1. Look up the partition in the table of local partitions, and then in the observation.
 //! 2. [`RequestRouter`] picks the next step: execute locally, forward to the owner, wait for an owner, or reject.
 //! 3. If the request certainly was not applied, start again, until [`OWNER_WAIT_TIMEOUT`]. If it may have been applied,
 //!    return an error and leave the retry to the caller.
-//!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. A *node* is one coordinator of the cluster.
 
 use std::time::Duration;
 
@@ -77,8 +77,7 @@ pub(super) async fn send_to_owner(
             PartitionRoute::NotLocal => observed_location(observation.as_ref(), partition),
             PartitionRoute::Closed(code, _) => return Err(closed_problem(*code)),
         };
-        // How often this node has read the cluster's state. It lets the router see whether `location` is newer than its
-        // last attempt.
+        // The number of polls of etcd so far. It lets the router see whether `location` is newer than its last attempt.
         let poll_count = observation.as_ref().map_or(0, |observation| observation.poll_count);
         let is_late = Instant::now() >= deadline;
         match (router.next(&location, poll_count, is_late), route, observation) {
@@ -184,6 +183,7 @@ async fn forward(
     observation: &ClusterObservation,
     mut changes: watch::Receiver<Option<ClusterObservation>>,
 ) -> Result<Response, ForwardFailure> {
+    // `target` names the cluster and the partition, so that the receiver can check that it is the intended owner.
     let target = forwarding_target(observation.view.meta.record.cluster_id, partition, owner);
     let Some((peer_client, target)) = frontend.peer_client().zip(target) else { return Err(ForwardFailure::Unreached) };
     let has_owner_changed = |latest: &Option<ClusterObservation>| {

@@ -1,13 +1,11 @@
-//! [`Frontend`], the state that all handlers share: the partition table, limits, credentials and telemetry.
+//! [`Frontend`], the state that all HTTP handlers share: limits, credentials, telemetry and the partition table.
 //!
-//! A *partition* is a set of clients with its own store and writer. Without a cluster, there is exactly one. The
-//! *writer* is the thread that runs the partition's state machine, and its *inbox* is the queue of requests for it.
-//!
-//! A *store id* identifies the stored data, and counts how often it has been loaded. Responses carry it in a header, so
-//! that a caller can detect a store that was replaced or rolled back.
+//! The coordinator's data is divided into *partitions*; without a cluster, there is exactly one. Each has a *writer*,
+//! the thread that runs its state machine. A handler looks up the partition in the table, and puts the request in the
+//! writer's queue, its *inbox*.
 //!
 //! - `status.rs`: readiness and statistics.
-//! - `overview_sampler.rs`: the task that samples those statistics for the overview.
+//! - `overview_sampler.rs`: the task that samples those statistics for `GET /v1/overview`.
 //! - `ownership_check.rs`: the task that checks the ownership of a PostgreSQL store while no requests arrive.
 
 pub(super) mod overview_sampler;
@@ -156,7 +154,8 @@ impl Frontend {
         self.0.partition_table.close(code);
     }
 
-    /// Returns the id of the store, merged over the partitions that this process has loaded; `None` if it has none.
+    /// Returns the store's UUID with the load count (owner epoch) of each partition that this process has loaded;
+    /// `None` if it has loaded none. Callers use this id to detect a store that was replaced or rolled back.
     pub fn store_id(&self) -> Option<StoreId> {
         let routes = self.0.partition_table.routes();
         let loaded: Vec<_> = routes.filter_map(|(_, route)| route.partition().cloned()).collect();
@@ -274,8 +273,8 @@ impl Frontend {
         let _ = self.0.spans.set(spans);
     }
 
-    /// Returns the next value of a counter. A poll across partitions rotates their order by it, so that none is
-    /// always last and left out of a full response.
+    /// Returns the next value of a counter. A poll that merges the results of several partitions uses it to take them
+    /// in round-robin order, so that the response's size limit starves none of them.
     pub(crate) fn next_rotation(&self) -> usize {
         self.0.rotation.fetch_add(1, Ordering::Relaxed)
     }

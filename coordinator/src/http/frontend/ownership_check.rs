@@ -1,8 +1,7 @@
-//! The background task that has the writer confirm that this process still owns its PostgreSQL store.
+//! The background task that regularly confirms that this process still owns its PostgreSQL store.
 //!
-//! Another coordinator can take that store over at any time. Without this task, only a request would reveal that.
-//!
-//! The *writer* is the thread that runs the state machine and writes to the store. Its *inbox* is its request queue.
+//! Another coordinator can take that store over at any time. Without this task, only a request would reveal that. The
+//! thread that writes to the store performs each check, so this task only posts a request to that thread's `inbox`.
 
 use std::time::Duration;
 

@@ -78,8 +78,9 @@ impl Frontend {
     ///
     /// Returns `None` if a writer does not respond. Outside a cluster, it also returns `None` while there is no writer.
     pub(crate) async fn writer_stats(&self) -> Option<WriterStats> {
-        // Read the totals of stopped writers first, so that a writer that stops meanwhile is not counted twice. It may
-        // be missed instead, which is harmless: the exported counters ignore a lower value.
+        // Start from `final_stats`, the totals of the writers that have already stopped. Reading them before the probes
+        // ensures that a writer that stops meanwhile is not counted twice. It may be missed instead, which is harmless:
+        // the exported counters ignore a lower value.
         let mut stats = self.0.metrics.final_stats();
         let writers = self.probe_writers().await.into_iter().collect::<Option<Vec<_>>>()?;
         if writers.is_empty() && self.peer_client().is_none() {

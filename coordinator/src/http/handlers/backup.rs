@@ -1,10 +1,8 @@
 //! `POST /v1/backup`: streams a consistent snapshot of the store while the coordinator keeps serving.
 //!
-//! 1. Take the snapshot from the writer.
+//! 1. Request a snapshot from the *writer*, the thread that writes to the store, through its queue (`inbox`).
 //! 2. Record the backup in the audit log.
 //! 3. Encode the snapshot on a blocking thread, which feeds the response body through a bounded channel.
-//!
-//! The *writer* is the thread that runs the state machine and writes to the store. Its *inbox* is its request queue.
 
 use std::{
     io,
@@ -52,6 +50,7 @@ pub(crate) async fn start(
     sender: Sender,
     params: &RequestParams,
 ) -> Result<Response, Problem> {
+    // Only a member of a cluster has a client for peers.
     if frontend.peer_client().is_some() {
         let detail = "backup is not supported with store = \"etcd\"; run `etcdctl snapshot save FILE` instead, and \
                       `ratifyd accept-restore` after restoring such a snapshot";

@@ -11,8 +11,8 @@ use crate::http::request::RequestParams;
 /// `POST /v1/clients/{clientName}/open`
 pub(crate) fn open(mut params: RequestParams, body: &[u8]) -> Result<Request, Problem> {
     let mut body = decode_body::<OpenRequest>(body)?;
-    // The incarnation is an id that the opening process chooses, so that a retry of its `open` is recognized. It also
-    // carries the optional `ifEpoch` condition: open the client only if it still has that epoch.
+    // The incarnation is the idempotency key of this `open` request. Its type also has a slot for the optional
+    // `ifEpoch` query parameter, which means: open the client only if it still has that epoch.
     body.incarnation = body.incarnation.if_epoch(params.if_epoch);
     let address = params.remote.map(|remote| remote.address().to_string());
     // The state machine records who opened the client.

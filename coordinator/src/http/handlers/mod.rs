@@ -1,10 +1,9 @@
 //! Turns validated requests into requests for the state machine, and their results into responses.
 //!
-//! Most files parse the requests of one subject. `submit.rs` queues a parsed request for the writer and builds the
-//! response. `server_info.rs`, `monitoring.rs` and `backup.rs` serve the endpoints that are more than a state machine
-//! request, or need none.
+//! Most files parse the requests of one subject. `submit.rs` queues a parsed request for the thread that runs the state
+//! machine, and builds the response.
 //!
-//! The *writer* is the thread that applies a partition's requests to its state machine and makes the changes durable.
+//! Three files serve their endpoints themselves: `server_info.rs`, `monitoring.rs` and `backup.rs`.
 
 pub(super) mod backup;
 pub(super) mod batch;

@@ -1,9 +1,8 @@
 //! The monitoring endpoints: `GET /v1/config`, `/v1/events` and `/v1/overview`.
 //!
-//! They need a loaded store, but do not pass through the writer's request queue. `submit.rs` calls them.
-//!
-//! A *partition* is a set of clients with its own store, and the *writer* is the thread that runs its state machine.
-//! The store's *load count* grows by one each time a coordinator opens it.
+//! They need a loaded store, but do not pass through the state machine's request queue. `submit.rs` calls them. In a
+//! cluster, the functions here cover one coordinator or one partition of the data, and `forwarding/` merges the
+//! results.
 
 use std::time::Duration;
 
@@ -70,6 +69,7 @@ pub(crate) async fn events(
     partition: &ServingPartition,
     query: EventsQuery,
 ) -> Result<Response, Problem> {
+    // The load count is the owner epoch: it grows each time a coordinator opens the partition's store.
     let load_count = partition.history.store_id().max_load_count();
     let EventsQuery { after, client_prefix, visible, size, wait } = query;
     let filter = EventFilter { after: after.as_deref().map(parse_cursor).transpose()?, client_prefix, visible, size };

@@ -1,10 +1,10 @@
 //! Parses operator actions and diagnostic queries into state machine requests.
 //!
-//! Each action carries the caller's identity and a reason, which the audit log records.
+//! An action applies to a transaction, to a *client* (a named producer of transactions, like a Kafka transactional id),
+//! or to a *participant* (a service that applies transactions' outcomes and acknowledges them). It carries a reason and
+//! the caller's identity (`ByRecord`), which the audit log records.
 //!
-//! A *client* is a named producer of transactions, like a Kafka transactional id. A *participant* is a service that
-//! applies a transaction's outcome and acknowledges it. In a list request, `visible` holds the names that the caller
-//! may read. `ByRecord` is the audit log's description of who acted.
+//! A query returns only the names that the caller may read, which are in `params.visible`.
 
 use ratified_core::{AuditFrom, ByRecord, OperatorAction, OperatorRequest, Request, StuckFilter};
 use ratified_protocol::{

@@ -1,8 +1,7 @@
-//! Parses reads of the preserver, which keeps the outcomes of a client's finished transactions.
+//! Parses reads of the *preserver*, the table of finished transactions' outcomes.
 //!
-//! A job that lost the response to its commit can still learn the outcome there.
-//!
-//! A *client* is the name under which a job commits, like a Kafka transactional id.
+//! A job that lost the response to its commit can still learn the outcome there. The table is keyed by client, the name
+//! under which a job commits, like a Kafka transactional id.
 
 use ratified_core::Request;
 use ratified_protocol::Problem;

@@ -1,9 +1,5 @@
-//! The endpoints that describe this server: version, cluster layout, the caller's identity, health, metrics and the
-//! OpenAPI document. They respond while the store is still loading, and are never forwarded.
-//!
-//! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
-//! time. The owner records that in a *claim* in etcd. A partition's `loads` counts how often a coordinator has loaded
-//! it. The *cluster id* identifies the stored data, and a single coordinator has one too.
+//! The endpoints that describe this coordinator: version, cluster layout, the caller's identity, health, metrics and
+//! the OpenAPI document. They respond while the store is still loading, and are never forwarded.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::ownership::owner_of;
@@ -52,7 +48,11 @@ pub(crate) async fn respond(frontend: &Frontend, endpoint: InfoEndpoint, caller:
     }
 }
 
-/// Describes the partitions and their owners. Outside a cluster, that is one partition and no members.
+/// Describes the partitions of the data, and the coordinators that own them. Outside a cluster, that is one partition
+/// and no members.
+///
+/// `cluster_id` is the store's UUID, which a single coordinator has too. `loads` is a partition's owner epoch, which
+/// grows each time a coordinator loads the partition.
 fn describe_cluster(frontend: &Frontend) -> ClusterAnswer {
     if let Some(observation) = frontend.partition_table().observation() {
         return describe_observed_cluster(frontend, &observation);
@@ -80,6 +80,7 @@ fn describe_observed_cluster(frontend: &Frontend, observation: &ClusterObservati
         entry
     });
     let owners = frontend.partition_table().routes().map(|(partition, route)| {
+        // A claim is the record in etcd that names the partition's current or last owner.
         let claim = observation.view.claims.get(&partition).map(|claim| &claim.record);
         let has_owner = owner_of(&observation.view, partition).is_some();
         // `Held` means that the partition has an owner but is not served here, and `Free` that it has no owner.

@@ -1,15 +1,10 @@
-//! Executes a validated request on a partition that this process serves.
+//! Executes a validated request on a *partition*, a share of the coordinator's data, that this process serves.
 //!
-//! 1. Check that the partition's store is the one that the caller expects (the `Ratified-Known` header).
-//! 2. Queue the request in the inbox of the partition's writer.
+//! 1. Check that the store was not replaced or rolled back since the caller last used it. Each start of a coordinator
+//!    on a store is a *load*, and the store keeps a history of its loads. The `Ratified-Known` header names the last
+//!    load that the caller saw. If the history lacks it, the request fails with `STORE_CHANGED`.
+//! 2. Put the request in the queue (`inbox`) of the partition's *writer*, the thread that runs its state machine.
 //! 3. Wait for the result, which the writer releases once it is durable, and encode it as JSON.
-//!
-//! A *partition* is a set of clients with its own store. Its *writer* is the thread that runs its state machine, and
-//! the *inbox* is that thread's request queue.
-//!
-//! Step 1 detects a store that was replaced or rolled back. Each opening of a store by a coordinator is a *load*, and
-//! the store keeps a history of its loads. The header names the last load that the caller saw. If the history lacks it,
-//! the request fails with `STORE_CHANGED`.
 
 use axum::{http::StatusCode, response::Response};
 use ratified_cluster::{Partition, Partitions};
@@ -91,9 +86,9 @@ pub(crate) async fn execute(
     request: PartitionRequest,
     queue_bytes: usize,
 ) -> Result<Response, Problem> {
-    // Both `history.check` and `history.admit` fail if this is not the store that the caller knows. `admit` makes one
-    // exception: if this store was restored from a backup of that one, it lets a request to open a client pass. The
-    // client can then resume once an operator allows it.
+    // Step 1. Both `history.check` and `history.admit` fail if this is not the store that the caller knows. `admit`
+    // makes one exception: if this store was restored from a backup of the caller's store, a request to open a client
+    // passes. The client can then resume once an operator allows it.
     let request = match (request, known_store) {
         (request, None) => request,
         (PartitionRequest::StateMachine(request), Some(known)) => {
@@ -116,8 +111,8 @@ pub(crate) async fn execute(
 
 /// Returns the result of the store check, but reports a mismatch only after confirming that we still own the store.
 ///
-/// If another coordinator has taken over a shared store, the caller may know that coordinator's load of it. To a
-/// fenced coordinator, that load looks like a different store, and `STORE_CHANGED` would be wrong.
+/// Another coordinator may have taken over the store without our noticing, and the caller may have used it since. Our
+/// history then lacks the caller's load although nothing was lost, and `STORE_CHANGED` would be wrong.
 async fn confirm_mismatch<T>(partition: &ServingPartition, store_check: Result<T, Problem>) -> Result<T, Problem> {
     if store_check.is_err() && partition.is_shared {
         Box::pin(confirm_ownership(partition)).await?;
@@ -182,10 +177,12 @@ fn to_response(result: Answer) -> Result<Response, Problem> {
 mod tests {
     use super::*;
 
+    /// Builds a request that lists clients. `Of` selects those of one sink, and `From` those with a name prefix.
     fn list(names: ClientNames) -> PartitionRequest {
         PartitionRequest::StateMachine(Request::Clients { names, visible: NameSet::all(), page: Page::default() })
     }
 
+    /// Builds a batch with one operation for each of these clients.
     fn batch(clients: &[&str]) -> PartitionRequest {
         let item = |client: &&str| {
             let text =
@@ -197,20 +194,23 @@ mod tests {
 
     #[test]
     fn request_maps_to_one_partition_or_several() {
-        // `a` and `e` are in partition 0, and `b` is in partition 1. The clients of the sink `orders.7` are not in the
-        // partition of the client `orders.7`.
+        // With four partitions, the clients `a` and `e` hash to partition 0, and `b` to partition 1.
         let partitions = Partitions::new(4).unwrap();
         let partition_of = |request: PartitionRequest| request.single_partition(partitions).map(Partition::number);
         assert_eq!(
             [batch(&["a", "e"]), batch(&["b"]), batch(&["a", "b"]), batch(&[])].map(partition_of),
             [Some(0), Some(1), None, Some(0)]
         );
+        // The list of a sink's clients goes to the partition of those clients, such as `orders.7.3`. This sink's name
+        // ends in a number, which must not be mistaken for the number of a client.
         let sink: ratified_protocol::ClientName = "orders.7".parse().unwrap();
         assert_eq!(
             partition_of(list(ClientNames::Of(sink.clone()))),
             Some(partitions.of(&"orders.7.3".parse().unwrap()).number())
         );
+        // A list by prefix spans all partitions.
         assert_eq!(partition_of(list(ClientNames::From("a".to_owned()))), None);
+        // `belongs_to_each` returns whether partition 0, and whether partition 1, may execute the request.
         let first_two = [Partition::FIRST, partitions.get(1).unwrap()];
         let belongs_to_each =
             |request: PartitionRequest| first_two.map(|partition| request.belongs_to(partition, partitions));

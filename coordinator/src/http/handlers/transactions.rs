@@ -1,10 +1,8 @@
 //! Parses the requests of a transaction's lifecycle: begin, register participants, prepare, commit or abort, and
 //! acknowledge. `submit.rs` queues the result for the state machine.
 //!
-//! Below, `...` stands for `/v1/clients/{clientName}/txns/{txnId}`.
-//!
-//! A *client* is a named producer of transactions, like a Kafka transactional id. A *participant* is a service that
-//! applies a transaction's outcome and then acknowledges it.
+//! A transaction belongs to a *client*, which is like a Kafka transactional id. Its *participants* are the services
+//! that apply its outcome and then acknowledge it. Below, `...` stands for `/v1/clients/{clientName}/txns/{txnId}`.
 
 use ratified_core::{Request, TxnCall};
 use ratified_protocol::{Problem, decode_body};

@@ -4,7 +4,7 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::http::connections::descriptors";
 
 /// Descriptors for the store (its directory, its lock file, the file that records the last sync, and two log segments)
@@ -40,6 +40,7 @@ mod tests {
 
     #[test]
     fn connection_limit_leaves_descriptors_for_the_store() {
+        // 256 descriptors are reserved, or half of the limit if it is below 512. One connection is always allowed.
         for (limit, configured, expected) in [
             (None, 10_000, 10_000),
             (Some(1_048_576), 10_000, 10_000),

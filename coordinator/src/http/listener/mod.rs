@@ -34,7 +34,7 @@ use crate::{
     tls::{CertificateNames, ReloadWatch, TlsConnection},
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::http::connections";
 
 /// The pause after a failed accept, for example when the process has no file descriptors left.

@@ -1,8 +1,9 @@
 //! Identifies the original caller of a request that another coordinator may have forwarded.
 //!
-//! A forwarding coordinator marks the request with the hops header. If `peers` lists the coordinators' certificate
-//! names, it also passes on the caller's address and certificate names in the caller header. Any client could send
-//! that header, so it is trusted only on a connection whose certificate is listed in `peers`.
+//! A forwarding coordinator marks the request with `Ratified-Hops`, the *hops header*. The `peers` setting can list the
+//! names in the coordinators' certificates. If it does, the forwarding coordinator also passes on the caller's address
+//! and certificate names in `Ratified-Caller`, the *caller header*. Any client could send that header, so it is trusted
+//! only from a *listed peer*: a connection whose certificate has a name in `peers`.
 
 use std::{net::IpAddr, sync::Arc};
 

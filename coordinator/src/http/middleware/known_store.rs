@@ -1,9 +1,9 @@
 //! Parses the `Ratified-Known` header, in which a caller names the store that it expects.
 //!
-//! Each time a coordinator opens a store, it increments the store's *load count* and draws a random *nonce*. The header
-//! repeats the last pair that the caller saw, as `<clusterId>.<loads>.<nonce>`, where the cluster id identifies the
-//! store. The handler looks for that pair in the store's history, so that a job cannot continue on a different or
-//! rolled-back store unnoticed.
+//! Each time a coordinator opens a store, it increments the store's *load count*, which is like a leader epoch, and
+//! draws a random *nonce*. The header repeats the last pair that the caller saw, as `<clusterId>.<loads>.<nonce>`,
+//! where the cluster id is the store's UUID. The handler looks for that pair in the store's history, so that a job
+//! cannot continue on a different or rolled-back store unnoticed.
 
 use std::cell::RefCell;
 
@@ -57,9 +57,11 @@ mod tests {
         };
         let header_for =
             |loads: u8| format!("0190f2c4-7a61-4c3e-9d0a-0d0f6b1c2e3f.{loads}.6ba7b8109dad41d180b400c04fd430c8");
+        // The second value hits the cache. The third and fourth each replace the cached value.
         for loads in [1, 1, 2, 1] {
             assert_eq!(round_trip(&header_for(loads)), Ok(Some(header_for(loads))));
         }
+        // Upper case is invalid, even though the same header in lower case is cached.
         assert_eq!(round_trip(&header_for(1).to_uppercase()).unwrap_err().code, Code::InvalidArgument);
         assert_eq!(parse(&HeaderMap::new()), Ok(None));
     }

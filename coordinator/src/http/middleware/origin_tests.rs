@@ -1,7 +1,9 @@
-//! Tests of the `Host`, `Origin` and `Sec-Fetch-Site` checks.
+//! Tests of the `Host`, `Origin` and `Sec-Fetch-Site` checks, which keep a foreign web page from reaching the
+//! coordinator through a user's browser, by a cross-site request or by DNS rebinding.
 
 use super::*;
 
+/// The DNS names that the coordinator is configured to accept.
 const SERVER_NAMES: [&str; 2] = ["ratifyd.example", "r2"];
 
 /// Checks a request whose headers are given as `Name: value`. Returns the error code, or `accepted` if there is none.
@@ -36,6 +38,7 @@ fn host_must_be_an_address_localhost_or_a_configured_name() {
     ] {
         assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "accepted", "{host}");
     }
+    // Well-formed, but unknown names. The last three are unusual spellings of 127.0.0.1, which count as names.
     for host in [
         "evil.example",
         "evil.example:7117",
@@ -50,6 +53,7 @@ fn host_must_be_an_address_localhost_or_a_configured_name() {
     ] {
         assert_eq!(check_result("/v1", &[&format!("Host: {host}")]), "CROSS_ORIGIN", "{host}");
     }
+    // Malformed values.
     for host in [
         "",
         ":80",
@@ -125,13 +129,17 @@ fn ambiguous_requests_are_rejected() {
 
 #[test]
 fn behind_a_proxy_that_rewrites_host_only_our_own_page_is_accepted() {
+    // A reverse proxy has replaced `Host` with the coordinator's address, so it no longer matches `Origin`. The
+    // coordinator's own dashboard is then recognized by `Sec-Fetch-Site`, or else by this header and an allowed origin.
     let dashboard_header = "X-Requested-With: ratified-dashboard";
     for (origin, extra_header, expected) in [
         ("https://proxy.example", "Sec-Fetch-Site: same-origin", "accepted"),
         ("https://ratifyd.example", "Sec-Fetch-Site: same-site", "CROSS_ORIGIN"),
         ("http://ratifyd.example:8080", dashboard_header, "accepted"),
         ("http://10.0.0.9", dashboard_header, "accepted"),
+        // A CORS preflight, which only requests permission to send the header.
         ("http://ratifyd.example:8080", "Access-Control-Request-Headers: x-requested-with", "CROSS_ORIGIN"),
+        // A page that uses DNS rebinding can send the header, but its name is unknown.
         ("http://rebound.example", dashboard_header, "CROSS_ORIGIN"),
         ("null", dashboard_header, "CROSS_ORIGIN"),
     ] {

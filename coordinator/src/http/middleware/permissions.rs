@@ -1,14 +1,17 @@
 //! Authenticates a request's caller and checks its permissions.
 //!
+//! Permissions are granted on names:
+//!
+//! - `read` and `write` on a *client*, a named producer of transactions, like a Kafka transactional id.
+//! - `apply` on a *participant*, a service that is enlisted in a transaction and applies its outcome.
+//! - `apply` on a *group* of producers, which reports the outcomes of prepared transactions that were left undecided.
+//! - `operate` on a client or a participant, for operator actions.
+//!
+//! The checks run in three steps:
+//!
 //! 1. [`authenticate`] maps the bearer token or client certificate to a [`Caller`].
 //! 2. [`check_params`] checks the names in the path and query, before the body is read.
 //! 3. [`check_body`] checks the names in the parsed body.
-//!
-//! Permissions are granted on names. A client is a named producer of transactions, like a Kafka transactional id. A
-//! participant is a service that is enlisted in a transaction and applies its outcome.
-//!
-//! A *group* is a set of producers that the coordinator can poll for the outcome of a prepared transaction. The `apply`
-//! permission covers the names of both participants and groups.
 
 use std::{sync::Arc, time::SystemTime};
 
@@ -43,7 +46,8 @@ pub(crate) enum RequiredPermission {
     Write,
     /// `write` on the client, and permission to enlist the participant.
     Enlist,
-    /// `apply` on the participant or group in the path: acknowledging an outcome, or fetching the group's polls.
+    /// `apply` on the participant or group in the path. A participant needs it to acknowledge an outcome, and a group
+    /// to fetch the transactions whose outcome it must report.
     Apply,
     /// `apply` on the group in the body, which [`check_body`] checks.
     ApplyAsNamedInBody,

@@ -1,7 +1,7 @@
 //! Limits the memory used by request bodies that are still being read, in total and per remote address.
 //!
-//! A body's [`Reservation`] grows as its bytes arrive. It is released when the request enters the writer's queue, which
-//! has its own limit.
+//! A body's [`Reservation`] grows as its bytes arrive. It is released when the request enters the state machine's
+//! queue, which has its own limit.
 
 use std::sync::Arc;
 

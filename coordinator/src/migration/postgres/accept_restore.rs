@@ -1,24 +1,22 @@
 //! Resumes a store after PostgreSQL has lost writes in a restore or failover. This implements `ratifyd accept-restore`.
 //!
-//! 1. Replace the owner row, which names the only process that may write. The new row has a new store id, and the state
-//!    `Accepting`, which blocks serving.
-//! 2. Restore the records, as described below.
+//! The lost writes may have issued epochs and decided transactions, and running jobs may remember them. This command
+//! therefore changes the records of each *client* (a named producer, like a Kafka transactional id). The code calls
+//! this *restoring* the records:
+//!
+//! - The client's epoch jumps ahead, which fences all its earlier owners.
+//! - Its *watermark* rises. A transaction id up to the watermark that has no record is reported as expired, so the id
+//!   of a lost transaction cannot be taken for a new one.
+//! - Its OPEN transactions are dropped, because the lost writes may have committed them.
+//! - It is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this command
+//!   accepts only the loss of data.
+//!
+//! The steps are:
+//!
+//! 1. Replace the *owner row*, which identifies the only process that may write, by an owner epoch (`loads`, the *load
+//!    number*) and a random `nonce`. The new row has a new store UUID, and the state `Accepting`, which blocks serving.
+//! 2. Restore the records.
 //! 3. Mark the store as ready.
-//!
-//! The lost writes may have issued epochs and decided transactions, and jobs may remember them. *Restoring* the records
-//! makes the older data safe to serve:
-//!
-//! - Each client's epoch jumps ahead, which fences all its earlier owners. A client is a named writer of transactions.
-//! - Each client's *watermark* rises. It is the transaction id up to which an id without a record is reported as
-//!   expired, so the id of a lost transaction cannot be taken for a new one.
-//! - OPEN transactions are dropped, because the lost writes may have committed them.
-//! - Each client is *blocked* (read-only) until an operator accepts that client. That is a separate, later action: this
-//!   command accepts only the loss of data.
-//!
-//! The owner row also has a *load number* (`loads`), which grows with each new owner, and that owner's random *nonce*.
-//! Clients send the last pair that they saw, which reveals a rollback. The row's `store_id` is the same UUID as
-//! `cluster_id` in the records. `Accepted` reports it as `store`, and counts the blocked `clients` and the `dropped`
-//! transactions.
 
 use ratified_core::Restoration;
 use ratified_protocol::{LoadNonce, StoreId};
@@ -49,6 +47,7 @@ pub fn accept_restore(config: &Config, on_progress: &mut ProgressCallback<'_>) -
     let owner = store.take_ownership(|previous| next_owner(require_owner(previous, &location)?, nonce))?;
     on_progress(Step::Read.started(0));
     let records: Records = store.read_records()?.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+    // The result has the store's new UUID, and counts the blocked clients and the dropped transactions.
     let mut accepted = Accepted { store: owner.store_id, clients: 0, dropped: 0 };
     if !records.is_empty() {
         accepted = restore_records(&mut store, &owner, &records)?;
@@ -78,16 +77,19 @@ fn next_owner(previous: Owner, nonce: LoadNonce) -> Result<Owner, MoveError> {
 /// Restores the records, unless an earlier attempt did. All changes form one batch, so they apply exactly once.
 fn restore_records(store: &mut PostgresStore, owner: &Owner, records: &Records) -> Result<Accepted, MoveError> {
     let contents = StoreContents::decode(records)?;
+    // The records hold the store's UUID too, as `cluster_id`. They get the new one when they are restored.
     let is_already_restored = contents.store.cluster_id() == owner.store_id;
     if is_already_restored {
         return Ok(Accepted { store: owner.store_id, clients: contents.blocked_clients(), dropped: 0 });
     }
+    // `restoration` holds the rules for changing the records, and `into_restored` applies them.
     let restoration = new_restoration(&contents)?;
     let new_id = StoreId::new(owner.store_id, owner.loads);
     let (mut restored, counts) = contents.into_restored(&restoration, new_id, owner.nonce);
     // `batch` is the number of the last write. The restore is the next one.
     restored.batch += 1;
     let number = restored.batch;
+    // Check that a coordinator could start on the new records, and then write only the differences.
     let new_records = restored.into_records()?;
     MoveError::check_loadable(new_records.iter().map(|(key, value)| (key.to_vec(), value.to_vec())))?;
     let changes = diff_records(records, new_records)

@@ -1,19 +1,16 @@
-//! Migrates a store from a data directory to PostgreSQL. This implements `ratifyd move --to-postgres`.
+//! Migrates a store from a data directory to a PostgreSQL schema. This implements `ratifyd move --to-postgres`.
+//!
+//! Each start of a coordinator on a store is a *load*, with a growing number (`loads`, like a leader epoch) and a
+//! random *nonce*. Clients use the store's history of loads to detect a rollback. The migration keeps that history, and
+//! counts as one more load.
 //!
 //! 1. Lock the directory and read its records.
-//! 2. Write the schema's owner row, which fences other writers, with the state `Importing`. Then write the records.
-//! 3. Read the records back and compare them.
-//! 4. Retire the directory with a `MOVED` file.
+//! 2. Write the schema's *owner row*, which fences other writers. It holds the store's UUID, the migration's load
+//!    number and nonce, and the state `Importing`. Then write the records.
+//! 3. Read the records back and compare them (`Step::Compare`).
+//! 4. Retire the directory with a `MOVED` file (`Step::GiveUp`). That file has the nonce too, so a repeated command can
+//!    recognize its own copy.
 //! 5. Mark the schema as ready.
-//!
-//! A *load* is one start of a coordinator on the store. The store records each load's number, which only grows, and a
-//! random *nonce*. Clients send the last pair that they saw, which reveals a store that was rolled back. A migration
-//! counts as a load. A `StoreId` is the store's permanent UUID (`cluster_id`) and its latest load number
-//! (`max_load_count`). The owner row holds the same values as `store_id` and `loads`. The migration's nonce is in that
-//! row and in the `MOVED` file, so a repeated command can recognize its own copy.
-//!
-//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
-//! `Step::GiveUp` retires the source, and `all` is the total.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +40,7 @@ pub fn from_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Resu
     }
     on_progress(Step::Read.started(0));
     let mut contents = read_contents(&source)?;
+    // The id consists of the store's UUID (`cluster_id`) and its latest load number (`max_load_count`).
     let source_id = contents.store.clone();
     let location = target.location();
     let nonce = new_nonce();
@@ -59,13 +57,15 @@ pub fn from_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Resu
     })?;
     let new_id = StoreId::new(owner.store_id, owner.loads);
     contents.store = new_id.clone();
-    // The history of loads has a maximum length. `join` is called only because it leaves space for one more load.
+    // Add the migration to the history of loads, which has a maximum length. `join` normally merges several histories.
+    // With only one, it just drops the oldest loads if there is no space for another.
     contents.history = LoadHistory::join(&[contents.history]);
     contents.history.push((owner.loads, nonce));
 
     let total = contents.part.records.len() as u64;
     on_progress(Step::Write.started(total));
-    // An earlier copy may have left batches. The new ones continue their numbers, and make them obsolete.
+    // The schema's log may still hold batches of an earlier copy. The new batches are numbered after those, and replace
+    // them.
     let last_batch = target.discard_log()?;
     // `done` includes the store's metadata records, which `total` does not.
     let mut on_written = |done: u64| on_progress(Progress { step: Step::Write, done: done.min(total), all: total });

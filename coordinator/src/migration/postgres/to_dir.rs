@@ -1,18 +1,14 @@
-//! Migrates a store from PostgreSQL to a data directory. This implements `ratifyd move --to-dir`.
+//! Migrates a store from a PostgreSQL schema to a data directory. This implements `ratifyd move --to-dir`.
 //!
-//! 1. Replace the schema's owner row, which fences other writers, and read the records.
-//! 2. Mark the directory as importing, and write the records.
+//! The schema's *owner row* holds the store's UUID and state. It also identifies the only process that may write, by an
+//! owner epoch (`loads`) and a random *nonce*.
+//!
+//! 1. Replace the owner row, which fences other writers, and read the records.
+//! 2. Mark the directory as importing, and write the records. The mark has the migration's nonce too, so a repeated
+//!    command can recognize its own copy.
 //! 3. Read the directory back and compare it.
-//! 4. Retire the schema by marking it as moved.
-//! 5. Remove the directory's importing mark.
-//!
-//! The *owner row* holds the store's UUID and state, a *load number* (`loads`) that grows with each new owner, and that
-//! owner's random *nonce*. Clients send the last number and nonce that they saw, which reveals a store that was rolled
-//! back. The migration becomes the owner, and also writes its nonce to the importing mark, so a repeated command can
-//! recognize its own copy.
-//!
-//! "Move" in names and messages means migration. In progress reports, `Step::Compare` is the verification,
-//! `Step::GiveUp` retires the source, and `all` is the total.
+//! 4. Retire the schema by marking it as moved (`Step::GiveUp`).
+//! 5. Remove the directory's importing mark (`Step::Enable`).
 
 use ratified_protocol::StoreId;
 
@@ -56,7 +52,8 @@ pub fn to_dir(config: &Config, on_progress: &mut ProgressCallback<'_>) -> Result
     // A store whose first start was interrupted has no records.
     let parts = if records.is_empty() { Vec::new() } else { vec![StoreContents::decode(records)?] };
     let new_id = StoreId::new(owner.store_id, owner.loads);
-    // PostgreSQL has at most one partition. The merge still adds the migration to the store's history of owners.
+    // PostgreSQL has at most one partition, so there is nothing to merge. `merge_partitions` is called because it also
+    // adds the migration to the store's history of owners, by which clients detect a rollback.
     let contents = merge_partitions(parts, new_id.clone(), nonce);
     let total = contents.part.records.len() as u64;
 

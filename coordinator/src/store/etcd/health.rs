@@ -10,7 +10,7 @@ use std::{
 
 use crate::store::etcd::Gateway;
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::cluster::health";
 
 /// A problem that needs an operator but does not by itself make the coordinator unready.

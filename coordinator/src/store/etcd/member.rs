@@ -106,8 +106,9 @@ impl Member {
             // A denial without a token suggests that authentication was enabled after the last login.
             let needs_login =
                 error.cause.classify() == ErrorClass::Login || (session.token.is_none() && error.cause.is_denied());
-            // etcd's `simple` tokens contain a Raft index, and a request waits until the member has reached it. After
-            // etcd is restored from a snapshot, requests with an old token therefore hang.
+            // A timeout also forces a new login. etcd's default (`simple`) tokens contain a Raft index, and a request
+            // waits until the member has reached it. After etcd is restored from a snapshot, requests with an old token
+            // therefore hang.
             let token_may_hang = error.kind == RequestErrorKind::Timeout && session.token.is_some();
             if needs_login || token_may_hang {
                 session.is_expired.store(true, Ordering::Relaxed);

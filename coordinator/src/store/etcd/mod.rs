@@ -33,6 +33,6 @@ pub use crate::{
     tls::{TlsError, TlsFiles},
 };
 
-// Names of earlier releases.
+// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use self::ClaimRequest as Seat;

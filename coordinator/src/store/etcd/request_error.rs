@@ -79,7 +79,8 @@ impl RequestError {
     /// body counts as no response.
     pub(super) fn response(endpoint: &Endpoint, status: u16, body: &[u8]) -> Self {
         if let Some((code, message)) = grpc_status(body) {
-            // The gateway is a gRPC client of its own member, and presents the server's certificate to it.
+            // etcd's JSON gateway calls its own etcd server over gRPC, and uses that server's certificate as its client
+            // certificate. A TLS error in the response comes from that inner connection.
             let remedy = if message.contains("tls: ") || message.contains("x509: ") {
                 "; etcd's JSON gateway needs a server certificate that also allows clientAuth"
             } else {

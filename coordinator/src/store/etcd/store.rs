@@ -1,12 +1,12 @@
-//! The [`Store`] for one partition in etcd.
+//! The [`Store`] for one partition of a cluster's data in etcd.
 //!
-//! The owner first *claims* the partition, which gives it a fencing token that etcd compares on every write. It then
-//! appends each batch to the partition's log. A background task compacts that log. Each of these steps is a state
-//! machine of `ratified-cluster`, which the [`Gateway`] runs against etcd.
+//! 1. `claim` makes this coordinator the partition's owner. The *claim* has an owner epoch (`loads`) and a random
+//!    `nonce`. It is the fencing token that etcd compares on every write.
+//! 2. `load` reads the partition's records.
+//! 3. `write` appends each batch to the partition's log. A background task compacts that log, which option names and
+//!    error messages call "fold".
 //!
-//! A claim consists of a *load number* (`loads`), which grows with each new owner, and the owner's random *nonce*. The
-//! method `load` reads the partition's records. In option names and error messages, "fold" means compaction and
-//! "patience" means timeout.
+//! Each of these steps is a state machine of `ratified-cluster`, which the [`Gateway`] (the etcd client) runs.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -161,7 +161,8 @@ impl EtcdStore {
         let appended = self.drive("write", machine)?;
         log.finish_append(appended);
         self.start_compaction_if_due(log, token);
-        // The 0 is the space that a compaction by the writer would free: none, because this store compacts itself.
+        // The second argument is the space that the caller could free by compacting the log. It is 0, because this
+        // store compacts its log itself.
         self.status.set_log_bytes(log.uncompacted_bytes() as u64, 0);
         Ok(())
     }

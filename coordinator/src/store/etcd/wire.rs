@@ -281,6 +281,7 @@ mod tests {
     #[test]
     fn transaction_is_encoded_in_the_gateways_format() {
         let body: Value = serde_json::from_slice(&encode(&txn()).unwrap()).unwrap();
+        // In base64, `YQ==`, `Yg==` and `Yw==` are the keys a, b and c. `eA==`, `eQ==` and `eg==` are x, y and z.
         let expected = json!({
             "compare": [
                 {"target": "VALUE", "result": "EQUAL", "key": "YQ==", "value": "eA=="},
@@ -302,6 +303,8 @@ mod tests {
 
     #[test]
     fn omitted_response_fields_decode_as_false_or_empty() {
+        // The response omits `succeeded`, so it holds the results of the two reads in `otherwise`. The first omits all
+        // its fields, and the second omits the value of its key.
         let range =
             r#"{"response_range":{"header":{"revision":"7"},"kvs":[{"key":"YQ==","version":"1"}],"more":true}}"#;
         let body = format!(
@@ -316,6 +319,7 @@ mod tests {
     #[test]
     fn mismatched_or_malformed_response_is_rejected() {
         let mismatch = Err("the response does not match the transaction".to_owned());
+        // In order: no results, too few results, results of the wrong kind, and no revision.
         let responses = [
             r#"{"header":{"revision":"7"}}"#,
             r#"{"header":{"revision":"7"},"succeeded":true,"responses":[{"response_put":{}}]}"#,

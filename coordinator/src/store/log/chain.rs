@@ -1,8 +1,8 @@
 //! The hash chain that ties each batch to its store and to its position in the log.
 //!
-//! Each batch has a keyed hash of its own bytes, its *check*. The *chain* after a batch is the keyed hash of the
-//! previous chain and that check. The key is secret and lasts as long as the store, so a client cannot craft a payload
-//! that recovery would accept as a batch.
+//! A *batch* is one atomic write to the log. It has a keyed hash of its own bytes, its *check*. The *chain* after a
+//! batch is the keyed hash of the previous chain and that check. The key is secret and lasts as long as the store, so a
+//! client cannot craft a payload that recovery would accept as a batch.
 //!
 //! The hash is 128-bit SipHash-2-4, a message authentication code. It takes about a nanosecond per byte, and needs no
 //! lookup table or build step.

@@ -1,7 +1,11 @@
 //! A randomized test of corrupted data directories.
 //!
-//! Each one must either load with all of its records, or be rejected with the location of the problem. It must never
-//! load wrong data or panic. `TEST_DAMAGES` sets the number of cases, and `TEST_SEED` the seed.
+//! A data directory holds a log of numbered batches (atomic writes) in segment files under `log/`. It also has the
+//! files `STORE`, with the store's identity, and `MARK`, with the number of the last synced batch.
+//!
+//! Each case copies an intact directory and damages it in one random way. The copy must then either load with all of
+//! its records, or be rejected with the location of the problem. It must never load wrong data or panic. `TEST_DAMAGES`
+//! sets the number of cases, and `TEST_SEED` the random seed.
 
 use std::{
     collections::BTreeMap,
@@ -54,18 +58,21 @@ struct Fixtures {
     one_batch_earlier: TempDir,
     /// The same store before its compaction.
     before_compaction: TempDir,
+    /// An unrelated store.
     other_store: TempDir,
     /// The records of `intact`.
     entries: Entries,
 }
 
-/// Appends batches of random puts and deletions. Each also puts a key `n<number>`, so that a later call can count them.
+/// Appends batches of random puts and deletions. Each batch also puts a key `n<batch number>`. A later call counts
+/// those keys to find the next batch number.
 fn fill(dir: &Path, seed: u64, batches: u64) {
     let mut random = Random::new(seed);
     let (mut store, entries) = load(dir).unwrap();
     let first = u64::try_from(entries.iter().filter(|(key, _)| key.starts_with(b"n")).count()).unwrap() + 1;
     for number in first..first + batches {
         let mut changes = vec![put(format!("n{number:04}"), "")];
+        // Up to five changes to 40 possible keys. Three in four put up to 3 kB, and the others delete.
         for _ in 0..random.below(6) {
             let key = format!("k{:02}", random.below(40)).into_bytes();
             let value =
@@ -81,7 +88,7 @@ impl Fixtures {
     fn new() -> Self {
         let [intact, one_batch_earlier, before_compaction, other_store] =
             std::array::from_fn(|_| tempfile::tempdir().unwrap());
-        // The two numbers are the seed and the number of batches.
+        // The two numbers are the random seed and the number of batches.
         fill(intact.path(), 1, 60);
         fill(other_store.path(), 2, 60);
         copy_tree(intact.path(), before_compaction.path());
@@ -94,9 +101,11 @@ impl Fixtures {
         commit(&mut store, 62, [second_half, &[put("n0062", "")]].concat(), Some(61));
         drop(store);
 
+        // Append 100 more batches, and take a copy before the last one.
         fill(intact.path(), 3, 99);
         copy_tree(intact.path(), one_batch_earlier.path());
         fill(intact.path(), 4, 1);
+        // `segments` returns each segment's first batch number. Compaction must have deleted the segment of batch 1.
         assert!(segments(intact.path()).len() > 3 && segments(intact.path())[0] > 1, "{:?}", segments(intact.path()));
         let entries = load(intact.path()).unwrap().1;
         Self { intact, one_batch_earlier, before_compaction, other_store, entries }
@@ -119,6 +128,7 @@ fn read_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Corrupts a file's bytes in one random way, and returns a description of it.
 fn corrupt_file(path: &Path, random: &mut Random) -> String {
     let mut bytes = fs::read(path).unwrap();
+    // A segment is preallocated with zeros, so aim at the part that has been written.
     let used_bytes = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
     let description = match random.below(5) {
         0 | 1 => {
@@ -156,6 +166,7 @@ fn corrupt_segment_directory(
     fixtures: &Fixtures,
     random: &mut Random,
 ) -> String {
+    // Copies a random segment of the directory `from` over the file `to`, or else into `log` under its own name.
     let copy_segment = |from: &Path, to: Option<&PathBuf>, random: &mut Random| {
         let name = super::segment::file_name(*random.choose(&segments(from)));
         let to = to.cloned().unwrap_or_else(|| log.join(&name));
@@ -184,6 +195,7 @@ fn corrupt_segment_directory(
             }
             format!("stray {}", stray.display())
         }
+        // Bring back an outdated segment of the same store.
         3 => format!("replayed old segment {}", copy_segment(fixtures.before_compaction.path(), None, random)),
         _ => format!("replayed old segment {}", copy_segment(fixtures.one_batch_earlier.path(), None, random)),
     }
@@ -195,6 +207,7 @@ fn damage(dir: &Path, fixtures: &Fixtures, random: &mut Random) -> String {
     let segment_paths: Vec<_> =
         segments(dir).into_iter().map(|first_batch| log.join(super::segment::file_name(first_batch))).collect();
     let files: Vec<_> = segment_paths.iter().cloned().chain(["STORE", "MARK"].map(|name| dir.join(name))).collect();
+    // Half of the cases corrupt a file's bytes, one in ten deletes a file, and the rest change the set of segments.
     match random.below(10) {
         0..5 => corrupt_file(random.choose::<PathBuf>(&files), random),
         5 => {
@@ -237,5 +250,6 @@ fn damaged_store_loads_completely_or_is_rejected_with_the_location() {
         }
     }
     println!("{loaded} loaded, {rejected} rejected");
+    // Most damage must be detected, but some is harmless. Both results must occur for the test to mean anything.
     assert!(rejected > loaded && loaded > 0, "{rejected} rejected, {loaded} loaded");
 }

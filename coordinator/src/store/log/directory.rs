@@ -1,5 +1,8 @@
 //! The layout of a data directory, and the checks that it holds either a complete store or none. Nothing here modifies
 //! the directory.
+//!
+//! A store is a log of numbered *batches* (atomic writes). The log is split into *segment* files, each named after its
+//! first batch.
 
 use std::{
     fs::File,

@@ -1,7 +1,13 @@
 //! The binary format of a log segment: a header block, and then batches. This module does no I/O.
 //!
-//! All numbers are little-endian. A *check* is a hash, under the store's secret key, of the fields before it and of a
-//! batch's changes. The *chain* is a running hash of the checks of all batches so far; see [`chain`](super::chain).
+//! A *batch* is a set of puts and deletions that is written atomically. Once the next segment exists, a segment is
+//! closed with an empty batch, its *end record*.
+//!
+//! Two hashes under the store's secret key protect the data. A *check* covers the header fields before it and, in a
+//! batch, the changes. The *chain* is a running hash of the checks of all batches so far; see [`chain`](super::chain).
+//! The type `Chain` holds either hash, and `Key` is the secret key.
+//!
+//! All numbers are little-endian.
 //!
 //! # The header block
 //!
@@ -36,10 +42,6 @@
 //!
 //! Each change follows as the key's length (4 bytes), the value's length (4 bytes), the key and the value. A value
 //! length of `u32::MAX` marks a deletion.
-//!
-//! A batch is a set of puts and deletions that is written atomically. The *end record* is an empty batch that closes a
-//! segment once its successor exists. The type `Chain` holds any 16-byte hash, a check as well as a chain. `Key` is the
-//! secret key, whereas a change's key is that of a stored record.
 
 use uuid::Uuid;
 
@@ -211,6 +213,7 @@ fn encode(key: &Key, kind: Kind, position: &BatchPosition, changes: &[Change], o
         out.extend_from_slice(key);
         out.extend_from_slice(value.as_deref().unwrap_or_default());
     }
+    // Build the header in the order of the table above, and copy it into the reserved space.
     let mut header = Vec::with_capacity(BATCH_HEADER_BYTES);
     header.extend_from_slice(BATCH_MAGIC);
     header.extend_from_slice(&BATCH_VERSION.to_le_bytes());
@@ -343,6 +346,6 @@ impl<'a> Cursor<'a> {
 #[path = "format_tests.rs"]
 mod tests;
 
-// Names of earlier releases.
+// A former name, kept for compatibility. Only the API compatibility check sets `released_paths`.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use self::BatchPosition as Place;

@@ -1,4 +1,5 @@
-//! Recognizes data directories of release 8c024a7, which used another storage engine and must be converted before use.
+//! Recognizes data directories in a legacy format, which must be converted before use. The release that wrote them is
+//! known by its commit, 8c024a7, and used another storage engine.
 //!
 //! The converter, `ratifyd-migrate`, shares this module. It is not part of the documented API. "Migration" here means
 //! that conversion.

@@ -1,16 +1,17 @@
 //! Recovery: reads a data directory at startup, and returns a log that is open for appending.
 //!
+//! The log consists of numbered *batches* (atomic writes) in segment files. Each batch has a hash that is chained to
+//! the previous batch. A full segment ends with an *end record*, which says that another segment follows.
+//!
 //! 1. Inspect the directory. If it is empty, create a store.
-//! 2. Replay all segments into a map, and check that none is missing and that the log reaches the batch in `MARK`.
+//! 2. Replay all segments into a map, and check that none is missing. Also check that the log reaches the batch that
+//!    the `MARK` file records as synced.
 //! 3. Pass the records to the caller, which may reject them. Up to here, no file of an existing store has changed.
 //! 4. Replace the last segment with a synced copy. The copy omits a *torn tail*: a batch that a crash left incomplete.
 //!
 //! Step 4 is needed because the last segment may be partly in the page cache only, and the coordinator must not serve
 //! such data. Syncing it in place is not enough: after a failed sync, unwritten pages may be marked as clean
 //! (KAFKA-21349). Each earlier segment was synced before its successor was started.
-//!
-//! The `MARK` file records a batch that is known to have been synced. Each batch carries a hash that is chained to the
-//! previous batch. A segment's *end record* says that another segment follows. `cluster_id` is the store's UUID.
 
 use std::{
     cmp::Ordering,
@@ -134,6 +135,7 @@ impl SegmentBuffer {
 /// `STORE` is written last, so that the directory still counts as empty after an interrupted attempt.
 fn create_store(options: &EmbeddedOptions) -> Result<(Identity, Vec<(u64, PathBuf)>), StoreError> {
     let mut identity = Identity::random();
+    // `cluster_id` is the store's UUID. A migration into this directory keeps that of its source.
     if let Some(cluster_id) = options.cluster_id {
         identity.cluster_id = cluster_id;
     }
@@ -300,6 +302,8 @@ impl ReplayedLog {
         if header.first == expected && header.chain == self.position.chain {
             return Ok(());
         }
+        // There is a break. Without an end record, the previous segment is damaged. With one, this segment is either
+        // the wrong one or comes after a missing one.
         if !previous.end.is_closed {
             let problem = format!("batch {expected} cannot be read, but {} follows", path.display());
             return Err(damaged(&previous.path, previous.end.offset, problem));

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::store::StoreError;
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. It is fixed instead of following the module path, because operators filter the log by it.
 const LOG_TARGET: &str = "ratified_coordinator::store::log::held";
 
 /// An open directory. Its operations stay in this directory even if it is renamed.
@@ -157,6 +157,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let locked = LockedDir::acquire(dir.path()).unwrap();
         let lock_copy = locked.lock.try_clone().unwrap();
+        // `cat` inherits the lock's descriptor as its stdout, and runs until its stdin is closed.
         let mut child =
             Command::new("cat").stdin(Stdio::piped()).stdout(lock_copy.try_clone().unwrap()).spawn().unwrap();
         assert!(matches!(LockedDir::acquire(dir.path()), Err(StoreError::Locked { .. })));
@@ -182,6 +183,7 @@ mod tests {
         let problem =
             format!("{} was replaced by another directory while loading; restart the coordinator", data_dir.display());
         assert_eq!(error, format!("the load was rejected: {problem}"));
+        // File operations still go to the locked directory at its new path, and leave the replacement empty.
         locked.root().create("a").unwrap();
         locked.root().rename("a", "b").unwrap();
         assert!(moved.join("b").exists() && fs::read_dir(&data_dir).unwrap().next().is_none());

@@ -1,4 +1,4 @@
-//! The `MARK` file, which records the number of a batch that is known to have been synced.
+//! The `MARK` file, which records the number of a batch (an atomic write to the log) that is known to have been synced.
 //!
 //! The file is overwritten after the log is synced, and is not synced itself. It can therefore lag the log, but never
 //! lead it. A log that ends before the marked batch has lost acknowledged data.

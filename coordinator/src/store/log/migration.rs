@@ -6,11 +6,9 @@
 //! - `IMPORTING` exists from before the first record is copied into the directory until the copy is complete.
 //! - `MOVED` is written once the store has been migrated elsewhere, and stays.
 //!
-//! A notice's first line is a message for the operator, and its last line is the migration's ID. The lines between them
-//! are ignored, except `version=N`.
-//!
-//! The migration's ID is a random value, called `nonce` in the code. The other copy of the store carries it too, so a
-//! repeated command can recognize its own work. The store's ID is its UUID, called `cluster_id`.
+//! A notice's first line is a message for the operator. Its last line is the migration's random ID (`nonce`). The other
+//! copy of the store carries that ID too, so a repeated command can recognize its own work. The lines between them are
+//! ignored, except `version=N`.
 
 use std::{fs, io, path::Path};
 
@@ -213,9 +211,11 @@ mod tests {
         EmbeddedStore::open(EmbeddedOptions::new(dir)).unwrap_err().to_string()
     }
 
+    /// Loads an empty store, and writes one record with the key `[1]` and the value `[value]`.
     fn load_and_write(store: &mut EmbeddedStore, value: u8) {
         store.load(&mut |_, _| Ok(())).unwrap();
         let change = Change { key: vec![1], value: Some(vec![value]) };
+        // The embedded store ignores this fencing token.
         let claim = Claim { loads: 1, nonce: nonce(0) };
         store.write(claim, Batch { number: 1, changes: vec![change], ..Batch::default() }).unwrap();
         store.sync().unwrap();
@@ -266,6 +266,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let mut options = EmbeddedOptions::new(&data);
+        // The UUID of the store that is being imported. The first attempt stops before `finish_import`.
         options.cluster_id = Some(Uuid::from_u128(9));
         let (mut store, target_state) = EmbeddedStore::open_for_import(options.clone()).unwrap();
         assert_eq!(target_state, TargetState::Empty);

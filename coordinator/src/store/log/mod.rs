@@ -1,4 +1,5 @@
-//! The embedded store: an append-only log of batches in a local directory, split into segment files.
+//! The embedded store: an append-only log in a local directory, split into segment files. Each entry of the log is a
+//! numbered *batch*, a set of puts and deletions that is written atomically.
 //!
 //! # Files
 //!
@@ -19,13 +20,15 @@
 //!
 //! Segments start at 1 MiB and double up to `log_segment_bytes`. An oversized batch gets its own segment. A background
 //! thread zero-fills and syncs the next segment in advance, so writing a batch changes no metadata and opens no file. A
-//! segment gets an end record only after its successor is durable, which makes a missing last segment detectable.
+//! full segment is closed with an *end record*, but only after its successor is durable. An end record without a
+//! successor therefore reveals a missing segment.
 //!
 //! A batch is aligned to 512 bytes, and costs one write and one `fdatasync`. It carries a 128-bit SipHash-2-4 under the
 //! store's key, chained to the previous batch. A payload, or a batch from another store or position, therefore cannot
 //! pass as valid.
 //!
-//! The writer compacts the log by copying live records into new batches. The store then deletes the older segments.
+//! The store's caller compacts the log by copying live records into new batches. The store then deletes the older
+//! segments.
 //!
 //! # Recovery
 //!
@@ -41,8 +44,8 @@
 //! # A full disk
 //!
 //! A full disk or descriptor table is detected when the next segment is allocated. New clients and transactions then
-//! get 429 `OVERLOADED`, while decisions use the rest of the current segment. Allocation is retried every second. If
-//! the segment fills first, the process exits with code 3.
+//! get 429 `OVERLOADED`, while commits and aborts use the rest of the current segment. Allocation is retried every
+//! second. If the segment fills first, the process exits with code 3.
 
 // This file appends, syncs and rolls segments. The other files:
 //
@@ -250,6 +253,7 @@ impl Log {
         let next_path = self.dir.path_of(preallocator::NEXT);
         let mut next = self.preallocator.take().map_err(file_error("allocate", &next_path))?;
         if next.bytes < min_bytes {
+            // `|| false` means that the allocation is never cancelled.
             let larger =
                 self.dir.create(preallocator::NEXT).and_then(|file| segment::allocate(file, min_bytes, || false));
             next.file = larger.map_err(file_error("allocate", &next_path))?;

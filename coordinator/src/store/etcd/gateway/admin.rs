@@ -1,7 +1,7 @@
 //! The etcd calls other than transactions: leases, history compaction and member status. None of them is retried here.
 //!
-//! A *cursor* selects the etcd member that a request goes to. `pin` holds the ID of the etcd cluster in use, and
-//! rejects responses from any other.
+//! Each call goes to one etcd member, which a `cursor` (an index into the list of members) selects. Calls go through
+//! `self.pin`, which holds the ID of the etcd cluster in use and rejects responses from any other cluster.
 
 use std::time::Duration;
 

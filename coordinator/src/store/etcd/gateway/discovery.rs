@@ -1,10 +1,7 @@
-//! Finds the etcd cluster that holds the store, and keeps requests away from any other.
+//! Finds the etcd cluster that holds the store (the coordinators' data), and keeps requests away from any other.
 //!
 //! The configured endpoints may belong to different clusters: a member that was reinstalled and did not rejoin is a
-//! healthy, empty cluster. The client therefore *pins* one cluster ID, and checks every response against it.
-//!
-//! Here, a cluster ID is always etcd's own. The *store* is the coordinators' data under one prefix, and its *meta key*
-//! exists once it has been created.
+//! healthy, empty cluster. The client therefore *pins* one of etcd's cluster IDs, and checks every response against it.
 
 use std::{
     sync::{
@@ -121,6 +118,7 @@ impl Gateway {
             versions?;
             let observations: Vec<_> = results.iter().filter_map(|(_, result)| result.as_ref().ok().copied()).collect();
             let report = results.iter().map(describe).collect::<Vec<_>>().join(" | ");
+            // A cluster needs a majority of the endpoints, or half of them if it alone holds the store.
             match choose(&observations, self.members.len()) {
                 Choice::Cluster(cluster) => {
                     self.pin.0.store(cluster, Ordering::SeqCst);
@@ -188,7 +186,8 @@ impl Gateway {
     }
 }
 
-/// Reads the store's meta key from one member, to learn the member's cluster and whether that cluster has a store.
+/// Learns one member's cluster, and whether that cluster has a store. It reads the key of the store's metadata, which
+/// exists once the store has been created.
 async fn observe(member: Arc<Member>, keys: Keys) -> Result<EndpointObservation, RequestError> {
     let endpoint = &member.endpoint;
     let read = Txn { then: vec![Op::get(keys.meta())], ..Txn::default() };

@@ -1,10 +1,12 @@
-//! A client for one etcd cluster, over its JSON gateway: retries, failover between members and rollback detection.
+//! A client for one etcd cluster, over etcd's JSON gateway.
 //!
-//! A *machine* is one step of the cluster protocol, such as a claim or an append. It produces etcd transactions and
-//! consumes their responses, and [`Gateway::drive`] sends them. A *rollback* means that etcd has lost writes, as after
-//! a restore from a snapshot. It shows as a revision that is lower than one seen before.
+//! Each operation of the coordinators' protocol, such as an append to a log, is a *machine*: a state machine that
+//! produces etcd transactions and consumes their responses. [`Gateway::drive`] sends those transactions, and adds:
 //!
-//! A *member* is one etcd server. The client *pins* the ID of one etcd cluster, and skips members of any other.
+//! - Retries, with failover to the next *member* (one etcd server).
+//! - A check of etcd's cluster ID. The client *pins* one ID, and skips members of any other cluster.
+//! - Detection of a *rollback*, in which etcd has lost writes, as after a restore from a snapshot. Its sign is a
+//!   revision that is lower than one seen before. A stale read has the same sign, so the client checks which it was.
 
 mod admin;
 mod blockers;
@@ -205,8 +207,8 @@ impl Gateway {
         }
     }
 
-    /// Keeps one call's entry in `rollback_checks` for as long as that call `is_checking` whether an old revision means
-    /// a rollback or only a stale read.
+    /// Adds or removes one `drive` call's `entry` in `rollback_checks`. `is_checking` says whether that call is
+    /// currently finding out if an old revision means a rollback or only a stale read.
     fn track_rollback_check<'a>(&'a self, is_checking: bool, entry: &mut Option<blockers::BlockerGuard<'a>>) {
         let was_checking = entry.is_some();
         if is_checking && !was_checking {
