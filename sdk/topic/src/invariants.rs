@@ -1,18 +1,19 @@
 //! Checks that a whole log is well-formed, for tests and for diagnosing a damaged log.
 //!
-//! A log is a sequence of frames (batches of items), each in the lane of one client or named consumer. The invariants:
+//! A log is a sequence of *frames* (batches of items). The frames of one writer form its *lane*, in which a *snapshot*
+//! (`Item::Checkpoint`) occasionally stores the lane's state for recovery.
 //!
 //! 1. Positions ascend. Each frame points to its lane's previous frame and to its lane's newest snapshot.
 //! 2. A snapshot is the first item of its frame, and equals the state that results from the lane's earlier frames.
-//! 3. A transaction's chunks of messages are numbered consecutively, and precede its prepare record and its marker.
+//!
+//! A transaction is written as chunks of messages (`Item::Data`), a prepare record (`Item::Prepared`), and a commit or
+//! abort marker (`Item::End`). It is *ongoing* from its first chunk until its marker.
+//!
+//! 3. A transaction's chunks are numbered consecutively, and precede its prepare record and its marker.
 //! 4. A transaction has at most one prepare record, which lists exactly the frames with its chunks.
 //! 5. A commit marker ends an ongoing transaction, and points to its prepare record.
 //!
 //! The error messages call a snapshot a checkpoint, a chunk a part, a prepare record a list, and a marker an outcome.
-//!
-//! A *snapshot* (`Item::Checkpoint`) stores a lane's state for recovery. A transaction is written as chunks
-//! (`Item::Data`), a prepare record (`Item::Prepared`), and a commit or abort marker (`Item::End`). It is *ongoing*
-//! from its first chunk until its marker. A *trim* removes the frames before a position, the *trim point*.
 
 use std::collections::BTreeMap;
 
@@ -102,8 +103,8 @@ impl LaneChecker {
         if index != 0 {
             return Err("a checkpoint is not the first item".to_owned());
         }
-        // The snapshot of a trim also raises the trim point, but never beyond its own position. The earlier frames
-        // cannot predict that value, so the expected state takes it from the snapshot.
+        // Before old frames are removed, a snapshot raises `trimmed_below`, but never beyond its own position. The
+        // earlier frames cannot predict that value, so the expected state takes it from the snapshot.
         let expected = self.state.with_trimmed_below(state.trimmed_below());
         if *state != expected || state.trimmed_below() > at {
             return Err(format!("a checkpoint says {state:?}, and the lane {:?}", self.state));

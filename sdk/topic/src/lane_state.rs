@@ -1,16 +1,14 @@
-//! The durable state of a lane: its ongoing transactions, its fence, its trim point and its consumer's progress.
+//! The durable state of one writer in a topic's log.
 //!
-//! A lane is the frames (atomically appended batches of items) of one client or named consumer. Applying its items in
-//! order gives this state, and a snapshot stores it. Pulsar's transaction buffer tracks its ongoing transactions in the
-//! same way (Pulsar PR 8719).
+//! Each writer appends *frames* (atomic batches of items), which form its *lane*. Applying the lane's items in order
+//! gives this state, and a *snapshot* item stores it. The state has four parts:
 //!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Its *owner* is the process with
-//! its newest *epoch*. The *fence* stores that epoch, so that older writers are rejected. The fence is *reset* when the
-//! client moves to another coordinator, whose epochs start again at 1. A *trim* removes the frames before a position,
-//! the *trim point*.
-//!
-//! A transaction is written as chunks of messages (`Data`), then a *prepare record* that lists their frames, then a
-//! commit or abort *marker*.
+//! - The ongoing transactions, as in Pulsar's transaction buffer (Pulsar PR 8719). A transaction is written as chunks
+//!   of messages (`Data`), a *prepare record* that lists their frames, and a commit or abort *marker*, which ends it.
+//! - The *fence*, which rejects writers with an older epoch, like a Kafka producer epoch. The process with the newest
+//!   epoch is the *owner*. The fence is *reset* when the writer moves to another coordinator, whose epochs start at 1.
+//! - The *trim point*, before which frames may have been removed from the log.
+//! - If the writer is a named consumer, how far it has read.
 
 use std::collections::BTreeMap;
 

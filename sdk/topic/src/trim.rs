@@ -1,16 +1,15 @@
-//! Finds the position below which a log's frames can be removed: the trim point.
+//! Finds the *trim point*: the position before which a log's frames (atomic batches of items) can be removed.
+//!
+//! The frames of one writer form its *lane*. A client's lane holds its transactions, and a named consumer's lane
+//! records how far it has read.
 //!
 //! 1. Start with the position from which the caller wants to keep messages.
-//! 2. Propose the trim point to each lane (the frames of one client or named consumer). A lane that still needs earlier
-//!    frames rejects it, and the trim proposes a lower point. A lane that accepts it records it in a snapshot.
-//! 3. Read the commit markers that some consumer has not read yet. Their messages are earlier in the log, so lower the
-//!    trim point to the first frame of each such transaction.
+//! 2. Propose the trim point to each lane. A lane that still needs earlier frames rejects it, and the trim proposes a
+//!    lower point. A lane that accepts it records it in a *snapshot*, an item that stores the lane's state.
+//! 3. Read the commit markers (`Item::End`) that some consumer has not read yet. A consumer in commit order fetches a
+//!    transaction's messages only when it reaches the marker, so lower the trim point to the first frame of each such
+//!    transaction.
 //! 4. Return the trim point. The caller removes the frames.
-//!
-//! A *frame* is a batch of items that is appended atomically. A *client* writes transactions, and a *named consumer*
-//! records in its lane how far it has read. A *snapshot* is an item that stores a lane's state. A transaction is
-//! *ongoing* until its commit or abort *marker* (`Item::End`). A consumer in commit order receives a transaction's
-//! messages only when it reaches the marker, which is why step 3 is needed.
 
 use std::collections::VecDeque;
 

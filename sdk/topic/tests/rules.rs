@@ -8,8 +8,7 @@
 //! whole transaction at its marker. A reader in *log order* (`Order::Position`) delivers each message at its own
 //! position.
 //!
-//! Every request has the id 0, because the tests match responses by their order. A read limit of 9 messages stands for
-//! no limit. `Item::Gone`, which readers ignore, serves as a filler item.
+//! Every request has the id 0, because the tests match responses by their order.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -163,6 +162,7 @@ fn frame_with_a_lost_response_is_appended_exactly_once() {
             assert_eq!(buffer.command(), Some(sent.clone()));
             buffer.handle_log_response(log.execute(sent)).unwrap();
         }
+        // In both cases the log has two frames of one item: the fence, and the message.
         assert_eq!((log.run_until_idle(&mut buffer), log.items_per_frame()), (vec![LaneResponse::Done], vec![1, 1]));
     }
 }
@@ -172,6 +172,8 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
     let mut log = Log::default();
     let mut writer = buffer(1);
     submit_txn(&mut writer, id(1), &["x"]);
+    // Prepare two transactions. Transaction 1 will be committed, and 2 aborted. Transaction 3 is never written. The
+    // first commit is rejected because it names the location of transaction 2.
     let committed = staged_at(&log.run_until_idle(&mut writer));
     submit_txn(&mut writer, id(2), &["y"]);
     let aborted = staged_at(&log.run_until_idle(&mut writer));
@@ -313,8 +315,11 @@ fn commit_order_delivers_at_the_marker_and_resumes_within_a_transaction() {
     let of_first = |text: &str| (text.to_owned(), Some(id(1)));
 
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
+    // The frames are: transaction 1, the undecided transaction 2, "plain", and transaction 1's commit marker. Here and
+    // below, a limit of 9 messages is more than any read returns.
     assert_eq!(read(&log, &mut reader, 9), [("plain".to_owned(), None)]);
     assert_eq!(read(&log, &mut reader, 2), [of_first("a"), of_first("b")]);
+    // The cursor is at the marker, after two of its messages. A new reader resumes there.
     assert_eq!(reader.cursor(), Cursor { at: Position::new(4), item: 0, skip: 2 });
     let mut reader = Reader::new(Order::Commit, reader.cursor());
     assert_eq!(read(&log, &mut reader, 2), [of_first("c")]);
@@ -340,7 +345,7 @@ fn commit_order_detects_a_missing_chunk() {
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
     let mut frame = Frame::decode(&log.frames[0]).unwrap();
     assert!(matches!(frame.items.remove(1), Item::Data(_)));
-    // Insert a filler, so that the prepare record keeps the index that the commit marker points to.
+    // Insert an item that readers ignore, so that the prepare record keeps the index that the commit marker points to.
     frame.items.insert(0, Item::Gone);
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
     let frames = [frame.encode(), log.frames[1].clone()];
@@ -379,6 +384,8 @@ fn read_all(log: &Log, reader: &mut Reader) -> Vec<String> {
 fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     let mut log = Log::default();
     let mut writer = buffer(1);
+    // Write this log, in which all four transactions are prepared. Transaction 1 has the "a" messages, 2 has the "b"
+    // messages, 3 has "never" and 4 has "last": a 1, a 2, a 3, b 1, a 4, plain, b 2, never, last.
     let [mut first, mut second] = [id(1), id(2)].map(|txn_id| Chunks::new(txn_id, EPOCH, limits()));
     writer.submit(0, LaneRequest::Begin(id(1), EPOCH));
     writer.submit(0, LaneRequest::Begin(id(2), EPOCH));
@@ -409,6 +416,7 @@ fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     assert_eq!(reader.waits_for(), Some((lane().name(), id(1))));
 
     log.request(&mut writer, LaneRequest::Commit(id(1), first));
+    // Transaction 1's commit unblocks the reader. A new reader resumes within a chunk, and stops at transaction 3.
     assert_eq!(read(&log, &mut reader, 2), [("a 1".to_owned(), Some(id(1))), ("a 2".to_owned(), Some(id(1)))]);
     assert_eq!(reader.cursor(), Cursor { skip: 2, ..start });
     let mut reader = Reader::new(Order::Position, reader.cursor());
@@ -418,6 +426,7 @@ fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     assert_eq!(read_all(&log, &mut reader), ["last"]);
     assert_eq!(reader.waits_for(), None);
     let all_committed = ["a 1", "a 2", "a 3", "b 1", "a 4", "plain", "b 2", "last"];
+    // The result is the same with generous read-ahead limits and with minimal ones.
     for (max_markers, max_bytes) in [(100, 1 << 20), (1, 0)] {
         let mut reader = Reader::new(Order::Position, start).read_ahead_limits(max_markers, max_bytes);
         assert_eq!(read_all(&log, &mut reader), all_committed);
@@ -434,7 +443,9 @@ fn log_order_reads_frames_again_beyond_the_read_ahead_limit() {
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
     log.request(&mut writer, LaneRequest::Plain(batch));
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
-    // A limit of exactly the first frame's size lets no further frame be queued. One more byte admits the second.
+    // Each read returns one frame, and `expected` lists the positions that the reader requests. It reads 1 to 3 to find
+    // the marker, then reads again the frames that it could not queue, and then polls the end of the log at 4. A limit
+    // of exactly the first frame's size lets no further frame be queued. One more byte admits the second.
     for (extra_bytes, expected) in [(0, [1, 2, 3, 2, 3, 4]), (1, [1, 2, 3, 3, 4, 4])] {
         let start = Cursor::before(Position::new(1));
         let mut reader = Reader::new(Order::Position, start).read_ahead_limits(9, log.frames[0].len() + extra_bytes);
@@ -463,6 +474,7 @@ fn log_order_detects_a_missing_chunk() {
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
     let missing = format!("part 0 of {} is missing: there is part 1", id(1));
     let too_few = format!("{} has 1 parts, and was prepared with 2", id(1));
+    // Replace the first or the second chunk with an item that readers ignore. The errors call a chunk a part.
     for (damaged_index, reason) in [(0, missing), (1, too_few)] {
         let mut frames = log.frames.clone();
         let mut frame = Frame::decode(&frames[damaged_index]).unwrap();

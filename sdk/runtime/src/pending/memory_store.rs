@@ -91,6 +91,7 @@ mod tests {
     async fn begin_fails_at_the_entry_limit_until_an_id_is_removed() {
         let log = MemoryStore::new().open(&"job.0".parse().unwrap()).await.unwrap();
         let mut ids = IdSource::above([]);
+        // `IdSource` generates transaction ids, and 10,000 is `MAX_PENDING_ENTRIES`.
         for _ in 0..10_000 {
             log.begin(ids.draw().unwrap()).await.unwrap();
         }

@@ -1,8 +1,9 @@
 //! Appends to a client's pending file, the log of its unfinished transaction ids, and syncs each new id to disk.
 //!
-//! Each record is a `Change`: it begins an id, attaches data to one, removes one, or notes the coordinator's identity.
-//! Only a begin is synced. That sync also makes all earlier changes durable, so a transaction costs one `fdatasync`.
-//! When the file has doubled in size, it is compacted: a new file with the current contents replaces it atomically.
+//! Each record is a `Change`: it begins an id, attaches data to one, removes one, or stores the identity of the
+//! coordinator's database. Only a begin is synced. That sync also makes all earlier changes durable, so a transaction
+//! costs one `fdatasync`. When the file has doubled in size, it is compacted: a new file with the current contents
+//! replaces it atomically.
 
 use std::{
     fs::{self, File, OpenOptions},

@@ -1,16 +1,16 @@
-//! Runs a transaction buffer for each lane that this process writes. A lane is the frames of one client or consumer.
+//! Runs the tasks that append to a topic's log.
 //!
-//! [`Buffer`] is a state machine without I/O. One task owns it, and repeats these steps:
+//! The log consists of *frames* (atomic batches), and the frames of one client or consumer form its *lane*. For each
+//! lane that this process writes, a *transaction buffer* tracks the ongoing transactions, and packs requests such as
+//! writes and commits into frames. Other processes may append to the same lane, so the buffer also *loads* the lane by
+//! reading its frames.
+//!
+//! [`Buffer`] is that state machine, without I/O. One task owns it, and repeats these steps:
 //!
 //! 1. Pass the requests that have arrived through a [`BufferHandle`] to the buffer.
-//! 2. Execute the buffer's next command on the log: refresh the lane's last frame, read frames, or append a frame.
+//! 2. Execute the buffer's next command on the log: fetch the lane's last frame, read frames, or append a frame.
 //! 3. Pass the log's response to the buffer, and send the responses of the completed requests to their callers.
 //! 4. Back off if the buffer made no progress. After a permanent error, fail this and every later request.
-//!
-//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* tracks the lane's ongoing
-//! transactions, and packs requests such as writes and commits into frames. It *loads* the lane by reading its frames,
-//! which other processes may also append. A *determinate* error is a temporary failure that changed nothing. An
-//! *indeterminate* one may have taken effect.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The capacity of the buffer's queue, and also of the channel in front of it.
 const MAX_QUEUED_REQUESTS: usize = 1024;
 const READ_BYTES: usize = 1024 * 1024;
-/// A lane that cannot be loaded for this long has lost frames. A lagging replica or a running trim stalls it for less.
+/// A lane that cannot be loaded within this time has lost frames. A lagging replica or a concurrent removal of old
+/// frames causes only shorter stalls.
 const MAX_STALL: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -126,6 +127,8 @@ impl PendingResponse {
     }
 }
 
+/// Classifies a rejection. A determinate error is a temporary failure that changed nothing, whereas an indeterminate
+/// one may have taken effect.
 fn rejection_error(rejection: Rejection) -> SinkError {
     match rejection {
         Rejection::Full(_) => SinkError::determinate(rejection),

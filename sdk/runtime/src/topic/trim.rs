@@ -1,15 +1,13 @@
-//! Trims a topic's log, and records the progress of named consumers, which limits how far a trim may go.
+//! Trims a topic's log: removes the frames (atomic batches) before a position, the *cut*.
 //!
-//! The log consists of lanes: the frames of one client or named consumer. [`Trim`] chooses the cut, in these steps:
+//! The frames of one writer form its *lane*. A *named consumer* is a reader that appends its progress to a lane of its
+//! own, which limits how far a trim may go. [`Trim`] chooses the cut, in these steps:
 //!
 //! 1. Propose a cut to each lane. A lane rejects it if an ongoing transaction or its consumer needs earlier frames, and
-//!    the cut moves back. Otherwise the lane appends a snapshot, so that it can recover without the removed frames.
+//!    the cut moves back. Otherwise the lane appends a snapshot of its state, so that it can recover without the
+//!    removed frames.
 //! 2. Read the commit markers that a consumer has not reached yet, and move the cut before their transactions.
 //! 3. Let the log remove the frames before the cut.
-//!
-//! A *frame* is a batch that is appended atomically. A trim removes the frames before a position, the *cut*. A *named
-//! consumer* is a reader that appends its progress to its own lane. A *snapshot* saves a lane's state, such as its
-//! ongoing transactions. A *determinate* error is a temporary failure that changed nothing.
 
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use super::Topic;
 use crate::error::{Certainty, SinkError};
 
 const READ_BYTES: usize = 1024 * 1024;
-/// How often a trim of a full log is retried. A cluster takes a moment to account for freed space.
+/// The number of retries for a trim of a full log. A NATS cluster takes a moment to account for freed space.
 const FULL_LOG_RETRIES: usize = 5;
 /// How long a read waits for a frame, and also the delay between the retries.
 const READ_WAIT: Duration = Duration::from_secs(1);
@@ -47,7 +45,8 @@ impl Topic {
     pub async fn trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {
         let mut result = self.try_trim(keep_from).await;
         for retry in 0..FULL_LOG_RETRIES {
-            // A determinate error usually means that the log has no space for the snapshots.
+            // A determinate error is a temporary failure that changed nothing. Here it usually means that the log has
+            // no space for the snapshots, so `reclaim` frees some before the first retry.
             let Err(SinkError::Retry { certainty: Certainty::Determinate, .. }) = result else { break };
             if retry == 0 {
                 self.log().reclaim(keep_from).await?;

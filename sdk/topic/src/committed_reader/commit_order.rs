@@ -1,17 +1,18 @@
-//! Collects the messages of one committed transaction, for a reader in commit order.
+//! Collects the messages of one committed transaction, for a reader that delivers each transaction whole when it
+//! reaches the commit marker.
 //!
-//! The messages are earlier in the log than the commit marker, in numbered chunks. Each chunk is in a frame, the unit
-//! that the log appends and reads. When the reader reaches the marker:
+//! The log consists of *frames*, each a batch of items. A transaction's messages are in numbered *chunks*
+//! (`Item::Data`), earlier in the log than its marker. They are followed by a *prepare record* (`Item::Prepared`),
+//! which lists their frames. The marker has the record's `Place`: the position of its frame, and its index in that
+//! frame.
 //!
-//! 1. It fetches the frame with the transaction's prepare record, which lists the frames with the chunks.
+//! When the reader reaches the marker:
+//!
+//! 1. It fetches the frame with the prepare record.
 //! 2. It fetches each listed frame, and extracts the transaction's messages. An unlisted frame is never delivered.
 //! 3. It checks the totals against the prepare record. A missing chunk or message is an error.
 //!
 //! The error messages call a chunk a part, and a prepare record a list.
-//!
-//! A reader in *commit order* delivers each transaction whole, at its commit marker. In the code, a chunk is an
-//! `Item::Data` and a prepare record is an `Item::Prepared`. A `Place` is an item's location: the position of its frame
-//! (`at`) and its index in that frame (`item`).
 
 use std::collections::VecDeque;
 

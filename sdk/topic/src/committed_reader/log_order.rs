@@ -1,21 +1,22 @@
-//! Decides which messages a reader in log order may deliver, by reading ahead for commit and abort markers.
+//! Decides which messages a reader in *log order* may deliver. Like a `read_committed` Kafka consumer, such a reader
+//! delivers each committed message at its own position, so it must know the outcome before it reaches the marker.
 //!
-//! A transaction's messages are stored in numbered chunks, within frames (the log's batches of items). Its prepare
-//! record, which lists those frames, and its marker come later in the log. For each chunk that the reader reaches:
+//! The log consists of *frames*, each a batch of items. A transaction's items are numbered *chunks* of messages
+//! (`Data`), then a *prepare record* that lists their frames (`Prepared`), then a commit or abort *marker*
+//! (`Item::End`). An item's `Place` is the position of its frame and its index in that frame.
 //!
-//! 1. Find the transaction's first marker after the chunk. If none is known, request more frames and scan them. The
-//!    reader is blocked until the marker appears, as a Pulsar consumer is at the max read position.
+//! For each chunk that the reader reaches:
+//!
+//! 1. Find the transaction's first marker after the chunk. If none is known, request the following frames
+//!    (`Next::Read`) and scan them. The reader is blocked until the marker appears, as at Kafka's last stable offset or
+//!    Pulsar's max read position.
 //! 2. If the transaction was aborted, skip the chunk.
-//! 3. If it was committed, fetch its prepare record. Deliver the chunk only if the record lists the chunk's frame.
-//! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end.
+//! 3. If it was committed, fetch its prepare record (`Next::Get`). Deliver the chunk only if the record lists the
+//!    chunk's frame.
+//! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end. The error
+//!    messages call a chunk a part.
 //!
 //! The markers and prepare records in memory are limited. Those that were dropped are read again when needed.
-//!
-//! *Log order* means that each message is delivered at its own position, so transactions may interleave. In the code, a
-//! chunk is a `Data`, a prepare record is a `Prepared`, and a marker is an `Item::End`, whose field `first` is the
-//! position of the transaction's first frame. A `Place` is an item's location: the position of its frame (`at`) and its
-//! index in that frame (`item`). `Next::Read` requests consecutive frames, and `Next::Get` requests specific ones. The
-//! error messages call a chunk a part.
 
 use std::collections::BTreeMap;
 
@@ -130,6 +131,7 @@ impl ReadAhead {
 
     /// Returns whether the marker's transaction has messages, and began before the cutoff if there is one.
     fn should_keep(&self, marker: &TxnMarker) -> bool {
+        // `marker.first` is the position of the transaction's first frame.
         marker.first.is_some_and(|first| self.cutoff.is_none_or(|cutoff| first < cutoff))
     }
 
@@ -320,6 +322,7 @@ mod tests {
     fn at_the_limit_only_markers_of_transactions_before_the_cutoff_are_kept() {
         let first = Position::new(1);
         let mut ahead = ReadAhead::new(Place { at: first, item: 0 });
+        // The 100,000th marker, in frame 6, reaches the limit. The cutoff is the position after that frame.
         ahead.scan_for_markers(first, &[abort_markers(5, 0..99_999, 1)]).unwrap();
         assert_eq!((ahead.markers.len(), ahead.cutoff), (99_999, None));
         ahead.scan_for_markers(first, &[abort_markers(6, 99_999..100_000, 2)]).unwrap();
@@ -327,8 +330,10 @@ mod tests {
         ahead
             .scan_for_markers(first, &[abort_markers(9, 100_000..200_000, 7), abort_markers(10, 200_000..200_001, 6)])
             .unwrap();
+        // Frame 9's transactions began at the cutoff, so their markers were not kept. Frame 10's began before it.
         assert_eq!(ahead.markers.len(), 100_001);
         assert_eq!(visibility(&mut ahead, 6, 200_000), Visibility::Skip);
+        // An unknown transaction before the cutoff makes the scan continue after frame 10.
         assert_eq!(visibility(&mut ahead, 6, 300_000), Visibility::Needs(Next::Read(Position::new(11))));
         // This marker was scanned but not kept, so the scan starts again when the reader reaches its chunk.
         assert_eq!(visibility(&mut ahead, 7, 100_000), Visibility::Needs(Next::Read(Position::new(7))));
@@ -340,6 +345,7 @@ mod tests {
         let mut ahead = ReadAhead::new(Place { at: Position::new(1), item: 0 });
         ahead.max_markers = 4;
         ahead.scan_for_markers(Position::new(1), &[abort_markers(2, 0..3, 1)]).unwrap();
+        // Two more markers exceed the limit. The cursor has passed frame 2, so its three markers are dropped.
         ahead.scan_for_markers(Position::new(3), &[abort_markers(3, 3..5, 1)]).unwrap();
         assert_eq!((ahead.markers.len(), ahead.cutoff), (2, None));
     }
@@ -361,6 +367,7 @@ mod tests {
         let lane = LaneName::Client("a".parse().unwrap());
         let frame = |items| Frame { id: frame_id(1), after: None, checkpoint: None, items }.encode();
         ahead.scan_for_markers(Position::new(1), &[(Position::new(6), lane, frame(vec![Item::End(marker)]))]).unwrap();
+        // The first check requests the record's frame. Once that is cached, the listed chunks are delivered.
         let get = Visibility::Needs(Next::Get(vec![Position::new(5)]));
         assert_eq!(ahead.check_visibility(place(1, 0), &data(0), &cache), Ok(get));
         cache.put(Position::new(5), frame(vec![Item::Data(data(1)), Item::Prepared(record.clone())]));
@@ -368,6 +375,7 @@ mod tests {
         assert_eq!(ahead.check_visibility(place(3, 0), &data(0), &cache), Ok(Visibility::Skip));
         assert_eq!(ahead.check_visibility(place(5, 0), &data(1), &cache), Ok(Visibility::Deliver));
         assert_eq!(ahead.check_complete(place(5, 1), &record), Ok(()));
+        // A chunk after the prepare record is skipped, even in a listed frame.
         assert_eq!(ahead.check_visibility(place(5, 2), &data(2), &cache), Ok(Visibility::Skip));
     }
 

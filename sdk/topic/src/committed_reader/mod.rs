@@ -1,20 +1,20 @@
 //! The committed reader: it turns a log's frames into the messages of committed transactions.
 //!
-//! A frame is a batch of items. A transaction's items are its chunks of messages, a prepare record that lists their
-//! frames, and a commit or abort marker. The reader does no I/O: [`Reader::next`] returns either messages or the frames
-//! that the caller must supply. It delivers in one of two orders:
+//! A *frame* is a batch of items from one writer, which the frame's *lane* names. A transaction's items are its chunks
+//! of messages (`Item::Data`), a prepare record that lists their frames, and a commit or abort marker (`Item::End`).
+//! `Item::Plain` holds messages without a transaction.
+//!
+//! The reader does no I/O: [`Reader::next`] returns either messages or the frames that the caller must supply. It
+//! delivers in one of two orders:
 //!
 //! - In commit order, it delivers a whole transaction when it reaches the commit marker (`commit_order.rs`). An ongoing
 //!   transaction costs the reader nothing and blocks nothing.
-//! - In log order, it delivers each message at its own position, and reads ahead to find the markers (`log_order.rs`).
-//!   It stops before the first message of an ongoing transaction, which Pulsar calls the max read position.
+//! - In log order (`Order::Position`), it delivers each message at its own position, and reads ahead to find the
+//!   markers (`log_order.rs`). It stops before the first message of an ongoing transaction, which Pulsar calls the max
+//!   read position.
 //!
-//! `frame_cache.rs` keeps recently read frames, `gaps.rs` has the lost ranges that a reader may skip, and `backlog.rs`
-//! counts the unread messages.
-//!
-//! In the code, log order is `Order::Position`. A chunk is an `Item::Data`, a marker is an `Item::End`, and
-//! `Item::Plain` holds messages without a transaction. A *lane* is the frames of one writer (a *client*) or of one
-//! named consumer, so a frame's lane names the sender of its messages. A *trim* removes the beginning of the log.
+//! The reader fails if unread frames were *trimmed*, that is, removed from the beginning of the log. `gaps.rs` has the
+//! lost ranges that it may skip, `frame_cache.rs` keeps recently read frames, and `backlog.rs` counts unread messages.
 
 mod backlog;
 mod commit_order;
@@ -208,6 +208,8 @@ impl Reader {
     /// The log is damaged.
     pub fn next(&mut self, max_messages: usize) -> Result<Next, ReaderError> {
         loop {
+            // Return the messages that are ready. Without any, take more from the transaction that is being delivered,
+            // or else from the next item of the queued frames. Without frames, request some.
             if !self.ready.is_empty() {
                 let count = max_messages.min(self.ready.len());
                 let messages: Vec<_> = self.ready.drain(..count).collect();

@@ -2,7 +2,7 @@
 //!
 //! A *frame* is a batch of items that is appended to a topic's log atomically: a 45-byte header, the items, and a
 //! CRC-32. An item is a kind byte followed by its fields in postcard format. Integers in items are varints, so 300 is
-//! `ac02`.
+//! `ac02`. Lists and strings start with their length, and an `Option` with 00 for `None` or 01 for `Some`.
 
 use std::fmt::Write as _;
 
@@ -46,20 +46,28 @@ fn golden_items() -> Vec<(Item, &'static str)> {
     vec![
         (
             Item::Data(data),
+            // Kind, id, epoch, index, message count, and the message: key "k", one header "h" = "v", payload "b".
             concat!("01", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "01", "01", "01016b", "0101680176", "0162"),
         ),
+        // Kind, id, chunk count, message count, and the list `[300, 1]`.
         (Item::Prepared(prepared), concat!("02", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "05", "02ac0201")),
         (
             Item::End(marker(Outcome::Committed, Some(place(301, 1)), Some(Position::new(300)))),
+            // Kind, id, committed, prepare record at `Some((301, 1))`, first frame at `Some(300)`.
             concat!("03", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "00", "01ad0201", "01ac02"),
         ),
+        // Kind and id, then 01 for aborted, and 00 for each `None`.
         (Item::End(marker(Outcome::Aborted, None, None)), "030190f2c47a617c3e9d0a0d0f6b1c2e3f010000"),
+        // Kind, message count, a message with only the payload "b", and the message from above.
         (Item::Plain(vec![Message::new("b"), message]), concat!("04", "02", "00000162", "01016b01016801760162")),
         (Item::Fence(Epoch::new(300)), "05ac02"),
         (
             Item::Checkpoint(state),
+            // Kind, one ongoing transaction (id, epoch, first frame 300, prepare record at `Some((301, 0))`), the
+            // fence, the trim point, and no consumer progress.
             concat!("06", "01", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "ac02", "01ad0200", "03", "07", "00"),
         ),
+        // A consumer's progress, and then the item that unregisters a consumer.
         (Item::Seen(Position::new(300)), "07ac02"),
         (Item::Gone, "08"),
     ]

@@ -1,13 +1,15 @@
-//! The transaction buffer's in-memory view of its lane: the frames of one client or named consumer.
+//! The transaction buffer's cached state of the lane that it appends to.
 //!
-//! The view has the lane's state up to the newest frame that the buffer has read or appended. It may be stale, because
-//! other processes also append to the lane. It also has two things that no snapshot stores: the recent outcomes, and
-//! the *open* transactions, which were begun through this buffer and still accept messages.
+//! A *lane* is the frames (atomic batches of items) of one client or named consumer. A transaction's items are its
+//! *chunks* of messages, a *prepare record* that lists their frames, and a commit or abort *marker*. The transaction is
+//! *ongoing* from its first chunk until its marker.
 //!
-//! A *frame* is a batch of items that is appended atomically. A transaction's items are its *chunks* of messages, a
-//! *prepare record* that lists their frames, and a commit or abort *marker*. The transaction is *ongoing* from its
-//! first chunk until its marker. Unlike being open, that is recorded in the log. A *snapshot* is an item that stores
-//! the lane's state for recovery. Field names call it a checkpoint.
+//! The view has the lane's state, such as its ongoing transactions, up to the newest frame that the buffer has read or
+//! appended. It may be stale, because other processes also append to the lane. A *snapshot* item periodically stores
+//! that state in the log. The fields of `Frame` and `Limits` call a snapshot a checkpoint.
+//!
+//! Two things exist only in memory: the recent outcomes, and the *open* transactions, which were begun through this
+//! buffer and still accept messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -219,6 +221,8 @@ mod tests {
     #[test]
     fn each_frame_is_listed_once_as_a_distance() {
         let mut open_txn = OpenTxn::default();
+        // Three chunks in two frames, with 7 messages in all. As varints, the distance 300 takes two bytes, and 1 takes
+        // one.
         for (at, messages) in [(300, 1), (300, 2), (301, 4)] {
             open_txn.record_chunk(Position::new(at), messages);
         }
@@ -244,6 +248,7 @@ mod tests {
             frames: open_txn.frame_distances,
         };
         let bytes = crate::frame::Item::Prepared(prepared).encode().len();
+        // The record nearly fills an item, whose limit is 24,576 bytes here.
         assert!((24_000..=limits.max_item_bytes).contains(&bytes), "{bytes}");
     }
 }

@@ -57,6 +57,7 @@ mod tests {
     fn limits_scale_with_the_maximum_frame_size_of_the_log() {
         let large = Limits::of_log(8 << 20);
         assert_eq!((large.max_frame_bytes, large.max_item_bytes, large.max_ongoing), (524_288, 262_144, 10_000));
+        // 64 KiB less the log's overhead is 49,152 bytes. An item may take half, and (49,152 - 1,024) / 52 is 925.
         let smallest = Limits::of_log(Limits::MIN_LOG_FRAME_BYTES);
         assert_eq!((smallest.max_frame_bytes, smallest.max_item_bytes, smallest.max_ongoing), (49_152, 24_576, 925));
     }

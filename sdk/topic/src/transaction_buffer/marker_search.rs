@@ -1,13 +1,12 @@
-//! Searches the log for a transaction's commit or abort marker, to respond to a repeated commit.
+//! Finds out whether a repeated commit has already been applied, by searching the log for the transaction's marker.
 //!
-//! The buffer remembers only recent outcomes. For an older transaction, `validate.rs` starts this search at the prepare
-//! record. The commit request stays at the front of the queue while the buffer reads its lane (its client's frames). If
-//! the search reaches the lane's last frame without finding a marker, `validate.rs` handles the request again.
+//! A commit is repeated if its sender crashed or lost the response. The transaction buffer remembers only recent
+//! outcomes. For an older transaction, it reads its client's *frames* (atomic batches of items) and looks for the
+//! commit or abort marker, `Item::End`.
 //!
-//! A commit is repeated if its sender crashed or lost the response. A *frame* is a batch of items that is appended
-//! atomically. The *prepare record* is the item that follows a transaction's last message, so the marker (`Item::End`)
-//! can only come after it. A *refresh* reads the log's bounds and the lane's newest frames again, and `Phase::Stale`
-//! requests one. A *trim* removes the beginning of the log.
+//! `validate.rs` starts the search at the transaction's prepare record, because the marker can only come after that.
+//! The commit request stays at the front of the queue meanwhile. If the search reaches the client's last frame (the
+//! *head* of its *lane*) without finding a marker, `validate.rs` handles the request again.
 
 use bytes::Bytes;
 use ratified_protocol::{Outcome, TxnId};
@@ -30,7 +29,8 @@ impl Buffer {
         };
         let txn_id = *txn_id;
         let Some(&(last_read, _)) = frames.last() else {
-            // The replica lags, or a trim has removed the frames. A refresh detects the trim.
+            // The replica lags, or these frames were removed from the beginning of the log. In `Phase::Stale` the
+            // buffer reads the log's bounds again, which detects a removal.
             self.phase = Phase::Stale;
             return Ok(Resume::Later);
         };

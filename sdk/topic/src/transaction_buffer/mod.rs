@@ -1,22 +1,21 @@
 //! The transaction buffer of one lane: it validates requests and batches them into conditional appends.
 //!
-//! A frame is a batch of items that is appended atomically. A lane is the frames of one client or named consumer.
+//! A *frame* is a batch of items that is appended atomically. A *lane* is the frames of one named consumer, or of one
+//! client (like a `transactional.id` in Kafka). A transaction's items are its *chunks* of messages, a *prepare record*
+//! that lists their frames, and a commit or abort *marker*.
+//!
 //! The path of one request:
 //!
 //! 1. Queue. The caller submits it (`request.rs`). Messages arrive already encoded, in chunks (`chunk.rs`).
-//! 2. Refresh. If the buffer's view of the lane may be stale, it reads the lane's last frame and replays the frames
-//!    that it has missed (`recovery.rs`, `lane_view.rs`).
+//! 2. Refresh. The buffer caches a *view* of the lane's state (`lane_view.rs`). If that may be stale, it reads the
+//!    lane's last frame and replays the frames that it has missed (`recovery.rs`). A new buffer starts the replay at a
+//!    *snapshot*, an item that stores the lane's state.
 //! 3. Validate. The request is checked against that view (`validate.rs`). A repeated commit may first have to find its
 //!    marker in the log (`marker_search.rs`).
 //! 4. Batch. Its item joins those of other requests in the next frame (`next_frame.rs`, `limits.rs`).
 //! 5. Append. The caller appends the frame, on condition that the lane's last frame is unchanged (`log_command.rs`).
-//! 6. Respond. The buffer applies the frame to its view and returns the responses. After a conflict or a lost
-//!    response it continues at step 2 instead.
-//!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. A transaction's items are its
-//! chunks, a *prepare record* that lists their frames, and a commit or abort *marker*. A transaction is *open* while
-//! this buffer accepts its chunks. A *snapshot* is an item that stores the lane's state, so that a replay can start
-//! there. A *trim* removes the beginning of the log.
+//! 6. Respond. The buffer applies the frame to its view and returns the responses. After a conflict or a lost response
+//!    it continues at step 2 instead.
 
 mod chunk;
 mod lane_view;
@@ -215,7 +214,7 @@ impl Buffer {
         }
     }
 
-    /// Updates the open transactions for a request that ended without a write.
+    /// Updates the open transactions, whose chunks this buffer accepts, for a request that ended without a write.
     ///
     /// A successful `Begin` opens its transaction. An unwritten chunk or prepare closes it, so that a transaction with
     /// missing messages cannot continue.
@@ -289,9 +288,9 @@ impl Buffer {
                 LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,
-                    // The commit appended a snapshot instead of a marker, to confirm that the transaction is missing.
-                    // That conditional append succeeded, so the view was complete and no stale read had hidden the
-                    // transaction.
+                    // The transaction was not in the view, so this request appended a snapshot instead of a marker,
+                    // only to test the view. That conditional append succeeded, so the view was not stale, and the
+                    // transaction is really lost.
                     _ => LaneResponse::Refused(Rejection::Lost),
                 },
                 _ => LaneResponse::Done,

@@ -1,17 +1,19 @@
-//! Refreshes the buffer's view of its lane: at the start, after a conflict, after a lost response, or for a request.
+//! Brings a transaction buffer's *view*, its cached state of its lane, up to date with the log. This *refresh* runs at
+//! the start, after a conflict, after a lost response, or when a request needs it.
 //!
-//! A lane is the frames (atomically appended batches) of one client or named consumer. Its last frame is its *head*.
+//! A *lane* is the frames (atomically appended batches) of one client or named consumer, and its last frame is its
+//! *head*. Each frame points to the lane's previous frame (`after`), and to its newest *snapshot* (`checkpoint`), an
+//! item that stores the lane's state. An append succeeds only if the head is still the frame's `after`.
 //!
 //! 1. Read the log's bounds and the lane's head. Fail if the log has lost a frame that the buffer has seen.
 //! 2. Replay the frames up to the head. A new buffer starts at the lane's newest snapshot, and any other buffer at the
-//!    last frame that it has seen. If a trim has removed frames in between, discard the view and start again.
-//! 3. Resolve the frame in flight, if there is one. If the replay found it, it was appended. If another frame took its
-//!    place, its requests are validated again. Otherwise it is resent unchanged.
+//!    last frame that it has seen. If a *trim* (the removal of the log's beginning) has removed frames in between,
+//!    discard the view and start again.
+//! 3. Resolve the *frame in flight*: the buffer's own frame whose append is unconfirmed, if there is one. If the replay
+//!    found it, it was appended. If another frame took its place, its requests are validated again. Otherwise it is
+//!    resent unchanged.
 //!
-//! The *view* is the buffer's cached state of the lane. Each frame points to the lane's previous frame (`after`) and to
-//! its newest *snapshot* (`checkpoint`), an item that stores the lane's state. The *frame in flight* is the buffer's
-//! own frame whose append is unconfirmed. That append succeeds only if the lane's head is still the frame's `after`. A
-//! *trim* removes the beginning of the log. `Resume::Later` makes the caller back off before the next command.
+//! `Resume::Later` makes the caller back off before the next command.
 
 use bytes::Bytes;
 

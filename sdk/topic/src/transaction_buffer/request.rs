@@ -1,14 +1,12 @@
 //! The requests that a transaction buffer accepts, and its responses. `validate.rs` has the rules for each request.
 //!
-//! A request goes to one lane: the frames (atomically appended batches) of one client or named consumer. A writer sends
-//! `Begin`, `Data` for each chunk of messages, and `Prepare`. After the coordinator's decision, any process sends
-//! `Commit` or `Abort`. A client's *owner* is the process with its newest epoch.
+//! A request goes to one *lane*: the frames (atomically appended batches) of one named consumer, or of one client. A
+//! *client* is like a `transactional.id` in Kafka. Each process that takes it over becomes its *owner*, gets a higher
+//! epoch, and fences the older ones.
 //!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Each process that takes it over
-//! gets a higher *epoch*, and *fences* the older ones. A *prepare record* lists the frames of a transaction, and a
-//! *marker* records its commit or abort. A *trim* removes the beginning of the log. A *snapshot* is an item that stores
-//! the lane's state. A transaction's *handle* is the data that its writer saves in order to commit it later, and
-//! contains its `StagedAt`.
+//! A writer sends `Begin`, then `Data` for each chunk of messages. `Prepare` appends a *prepare record*, which lists
+//! the transaction's frames, and returns a `StagedAt`. The writer saves that in the transaction's *handle*. After the
+//! coordinator's decision, any process can send `Commit` or `Abort`, which appends a *marker*.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -65,7 +63,8 @@ pub enum LaneRequest {
     Seen(Position),
     /// Unregister the consumer.
     Gone,
-    /// Check that the lane needs no frame before this position, and record the coming trim in a snapshot.
+    /// Prepare a *trim*, the removal of the frames before this position. Check that the lane needs none of them, and
+    /// append a snapshot of the lane's state that records the trim.
     Trim(Position),
 }
 

@@ -1,18 +1,14 @@
 //! Validates each request to a transaction buffer, and chooses whether to respond, append or read the log first.
 //!
-//! The validator uses the buffer's cached view of its lane (the frames of one client or named consumer), and the frame
-//! that is being filled. The view may be stale. That is safe for a request that appends: the append is conditional on
-//! the lane's last frame, and after a conflict the request is validated again. Some requests that append nothing, such
-//! as `List`, first wait for a *refresh*, which reads the frames that the view lacks.
+//! The buffer appends *frames* (atomic batches of items) to its *lane*: the frames of one client or named consumer. A
+//! transaction's items are its *chunks* of messages (`Data`), a *prepare record* that lists their frames, and a commit
+//! or abort *marker* (`Item::End`). The transaction is *open* while this buffer accepts its chunks, and *ongoing* from
+//! its first chunk until its marker.
 //!
-//! A *frame* is a batch of items that is appended atomically. A transaction's items are its *chunks* of messages
-//! (`Data`), a *prepare record* that lists their frames, and a commit or abort *marker* (`Item::End`). The transaction
-//! is *open* while this buffer accepts its chunks, and *ongoing* from its first chunk until its marker. A commit
-//! carries a `StagedAt`, the location of the prepare record.
-//!
-//! A client's *owner* is the process with its newest epoch. The lane's *fence* stores that epoch, and rejects older
-//! writers. A *snapshot* is an item that stores the lane's state. A *trim* removes the beginning of the log. A consumer
-//! records its progress with `Seen`, and unregisters with `Gone`.
+//! The validator uses the buffer's cached *view* of the lane, and the frame that is being filled. The view may be
+//! stale. That is safe for a request that appends: the append is conditional on the lane's last frame, and after a
+//! conflict the request is validated again. Some requests that append nothing, such as `List`, first wait for a
+//! *refresh*, which reads the frames that the view lacks.
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
@@ -34,7 +30,7 @@ pub(crate) enum Action {
     Respond(LaneResponse),
     /// Add this item, which has this effect on the lane, to the next frame.
     Append(EncodedItem, StateChange),
-    /// Start the next frame with a snapshot of this state.
+    /// Start the next frame with a snapshot: an item that stores this state of the lane.
     AppendSnapshot(Box<LaneState>),
     /// Append the frame that is being filled first, because the result may depend on it.
     WaitForNextFrame,
@@ -58,6 +54,7 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     pub(crate) fn validate(&self, queued: &QueuedRequest) -> Action {
         match &queued.request {
+            // The lane's fence stores the epoch of the client's newest process, its owner. Older writers are rejected.
             LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
             LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
             LaneRequest::CheckFence(epoch) => match self.check_fence(*epoch) {
@@ -74,6 +71,7 @@ impl Validator<'_> {
             LaneRequest::Abort(txn_id) => self.abort(*txn_id),
             LaneRequest::List => self.list(queued),
             LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
+            // A consumer records its progress with `Seen`, and unregisters with `Gone`.
             LaneRequest::Seen(position) => append(&Item::Seen(*position)),
             LaneRequest::Gone => append(&Item::Gone),
             LaneRequest::Trim(below) => self.trim(queued, *below),
@@ -173,7 +171,8 @@ impl Validator<'_> {
         append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: open_txn.frame_distances.clone() }))
     }
 
-    /// Validates a commit. Appends the marker if the transaction is ongoing and was prepared at `staged`.
+    /// Validates a commit. Appends the marker if the transaction is ongoing, and its prepare record is where `staged`
+    /// says.
     fn commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         if self.next_frame.is_closed_for(txn_id) {
             return Action::WaitForNextFrame;
@@ -187,7 +186,8 @@ impl Validator<'_> {
                     first: Some(txn.first),
                 }));
             }
-            // The mismatch counts only if the view reaches the position of the prepare record.
+            // The view has no prepare record at `staged`. That is an error only if the view extends to that position.
+            // Otherwise the view may just be stale.
             if self.lane.head_position().unwrap_or_default() >= staged.prepared.at {
                 return reject(Rejection::StagedElsewhere);
             }
@@ -204,8 +204,9 @@ impl Validator<'_> {
             None => {}
         }
         let prepared_at = staged.prepared.at;
-        // A trim never passes an ongoing transaction, so this one's decision was applied before the trim. The
-        // coordinator decides only once, and this request is a commit, so that marker was a commit marker.
+        // The prepare record is in the trimmed (removed) beginning of the log. A trim keeps all ongoing transactions,
+        // so this transaction already had its marker. The coordinator decides only once, and this request is a commit,
+        // so that marker was a commit marker.
         if prepared_at < self.lane.state.trimmed_below() {
             return Action::Respond(LaneResponse::CommittedBefore);
         }
@@ -221,6 +222,7 @@ impl Validator<'_> {
             // ends before the prepare record, that record is lost. Otherwise a later read may still return it.
             return if self.log_end <= prepared_at { reject(Rejection::Lost) } else { Action::Refresh };
         }
+        // The view extends past the prepare record, so search the lane from there for an older marker.
         match queued.searched_to {
             None => Action::SearchMarker(prepared_at),
             Some(searched_to) if searched_to < head => Action::SearchMarker(searched_to.next()),

@@ -1,11 +1,11 @@
 //! A deterministic simulation of one topic whose log responds late, with stale data or not at all.
 //!
-//! Writers, fenced zombie writers, consumers and trims share the log, and any writer may end any client's transactions.
-//! Each committed transaction must be delivered exactly once and completely, and no other message may be delivered.
-//! A seed determines the whole run.
+//! Writers, fenced zombie writers, consumers and trims (removals of old data) share the log, and any writer may end any
+//! client's transactions. Each committed transaction must be delivered exactly once and completely, and no other
+//! message may be delivered. A random seed determines the whole run.
 //!
 //! - `model/` has the simulated processes, the coordinator and the log.
-//! - `faults/` has the log's faults, and the seeded defects that the simulation must find within a number of seeds.
+//! - `faults/` has the log's faults, and planted defects: deliberate bugs that the simulation must detect.
 //! - `invariants.rs` has the checks.
 #![allow(
     clippy::unwrap_used,
@@ -23,7 +23,7 @@ mod rng;
 use faults::defects::Defect;
 use model::Simulation;
 
-/// The number of seeds to run without a seeded defect.
+/// The number of random seeds to run without a planted defect.
 const SEEDS: u64 = 400;
 
 /// Runs the seeds `0..seeds`, and returns the first that violates an invariant, with a description of the violation.

@@ -1,8 +1,8 @@
 //! The crash test of change data capture from PostgreSQL.
 //!
 //! 1. Start a source and a target database, and run pgbench against the source.
-//! 2. Mirror its tables, while the job, the coordinator and both databases are killed.
-//! 3. Check the balances in the target throughout, and compare the tables after each pass.
+//! 2. Run a job that mirrors the source's tables, while the job, the coordinator and both databases are killed.
+//! 3. Check pgbench's account balances in the target throughout, and compare the tables after each run of the job.
 //!
 //! This program only passes its options to the test in `tests/crash/tests/matrix/drills/capture.rs`.
 

@@ -1,11 +1,11 @@
-//! Detects a log that was restored or recreated under the same id, even after it has grown again.
+//! Lets a topic reader detect that its log was restored or recreated under the same id, even if it has grown again.
 //!
-//! An *anchor* is the position and checksum of a frame (one atomic batch of the log) that the reader has read. The
-//! reader stores one with its position, and checks that the log still has that frame before it trusts new frames.
+//! The log is a sequence of frames (atomically appended batches). The reader remembers the position and checksum of a
+//! frame that it has read, called an *anchor*. Before it trusts new frames, it checks that the log still has that
+//! frame.
 //!
-//! A *trim* removes the oldest part of the log. The log's `Bounds` run from `first`, after the trimmed part, to `next`,
-//! after the last frame. The reader's *cursor* is the position up to which it has delivered messages, and it reads
-//! ahead of that.
+//! The reader also stores an anchor with its *cursor*, the position up to which it has delivered messages. It reads
+//! ahead of the cursor, so `Anchors` keeps candidates until the cursor reaches them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,7 +35,8 @@ fn checksum(frame: &[u8]) -> u32 {
 }
 
 impl Anchor {
-    /// Fails if the log ends before this frame, and still does after [`RECHECK_AFTER`].
+    /// Fails if the log ends before this frame, and still does after [`RECHECK_AFTER`]. `bounds.next` is the position
+    /// after the log's last frame.
     pub(super) async fn check_within_bounds(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.next {
             return Ok(());
@@ -44,7 +45,8 @@ impl Anchor {
         if self.at < log.bounds().await?.next { Ok(()) } else { Err(SinkError::lost(rollback_message(self.at))) }
     }
 
-    /// Fails if the log has another frame at this position. A trimmed frame cannot be checked, and passes.
+    /// Fails if the log has another frame at this position. A frame before `bounds.first` was trimmed (deleted as old
+    /// data), so it cannot be checked, and passes.
     pub(super) async fn check_checksum(self, log: &dyn Log, bounds: Bounds) -> Result<(), SinkError> {
         if self.at < bounds.first {
             return Ok(());

@@ -1,10 +1,10 @@
-//! Converts a topic message to a dead letter, and back for the `redrive` command.
+//! Converts a topic message to a dead letter, and back.
+//!
+//! A *dead letter* is a rejected record, which a job stores with a reason instead of failing. The `redrive` command
+//! later feeds such letters to the job again, so a letter must hold the whole message.
 //!
 //! The letter's content is the message's payload. The sender, transaction, key and headers are appended to the letter's
 //! reason as JSON, for example `too long; message {"client":"shop","key":"order-1"}`.
-//!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `redrive` feeds such
-//! letters to the job again.
 
 use bytes::Bytes;
 use ratified_protocol::{ClientName, TxnId};

@@ -1,10 +1,8 @@
 //! Measures the lag of a topic reader: the number of committed messages after its job's last commit.
 //!
-//! The log does not count messages, so the probe reads the frames (the log's atomic batches) after that position.
-//!
-//! `Backlog` does the counting, and extrapolates if the probe stops early. The *cursor* is where it starts. *Gaps* are
-//! missing ranges of the log that the reader skips. A transaction's *prepare record* follows its messages in the log,
-//! and has their number.
+//! The log does not count messages. `TopicLag` therefore reads the frames (the log's atomic batches) after the job's
+//! position, and passes them to a `Backlog`, which counts their messages. If the reading stops at `SAMPLE_BYTES`, the
+//! `Backlog` extrapolates to the end of the log.
 
 use std::time::Duration;
 
@@ -30,6 +28,7 @@ impl TopicLag {
     async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
         let log = self.topic.log().as_ref();
         let bounds = log.bounds().await?;
+        // Start at the job's position, or at the oldest frame. Gaps are missing ranges that the reader skips.
         let gaps = committed.map(|position| position.gaps.clone()).unwrap_or_default();
         let cursor = committed.map(TopicPosition::cursor).unwrap_or(Cursor::before(bounds.first));
         let decode = |at: Position, bytes: &[u8]| Frame::decode(bytes).map_err(|damaged| damaged.at(at));
@@ -42,7 +41,8 @@ impl TopicLag {
             }
             for (at, _, bytes) in frames {
                 sampled_bytes += bytes.len();
-                // For a commit whose transaction began before the cursor, the count is in its prepare record.
+                // `count_frame` returns the committed transactions that began before the cursor. Instead of reading
+                // their messages, fetch each one's prepare record, which stores their number.
                 for (txn_id, prepare_record) in backlog.count_frame(at, &decode(at, &bytes)?) {
                     if gaps.end_of(prepare_record.at).is_none()
                         && let Some(bytes) = log.get(prepare_record.at).await?

@@ -1,18 +1,19 @@
 //! A topic as the source of a job: it delivers the messages of committed transactions, and skips aborted ones.
 //!
 //! [`Reader`] is the state machine that turns frames (the log's atomic batches) into messages. This file fetches the
-//! frames that it needs, and records a named consumer's progress in the log, so that trims keep its unread messages.
+//! frames that it needs. The state machine's *cursor* says how far it has delivered: a frame (`at`), an `item` in that
+//! frame, and the number of that item's messages to `skip`.
+//!
+//! A *trim* deletes the oldest frames. A reader with a consumer name records its progress in the log, like a Kafka
+//! consumer's committed offset, so that trims keep its unread messages. If a reader meets a missing range, a *gap*, it
+//! fails. It skips a gap only if that lies before its start, or if an operator has accepted the loss.
 //!
 //! - `position.rs`: the position that a job stores with each commit.
-//! - `anchor.rs`: detects a log that was restored or recreated.
-//! - `relocate.rs`: the positions for the commands `seek` and `accept`.
+//! - `anchor.rs`: detects a restored or recreated log by an *anchor*, the position and checksum of a frame read
+//!   earlier.
+//! - `relocate.rs`: the positions for the operator commands `seek` and `accept`.
 //! - `lag.rs`: counts the unread messages.
 //! - `dead_letter.rs`: converts a message to a dead letter and back.
-//!
-//! A *trim* removes the oldest part of the log. A *gap* is a missing range of the log, which the reader skips only if
-//! it lies before its start or an operator has accepted the loss. An *anchor* is the position and checksum of a frame
-//! that was read: if that frame changes, the log was replaced. The *cursor* is the point up to which messages were
-//! delivered: a frame (`at`), an `item` in it, and the number of that item's messages to `skip`.
 
 mod anchor;
 mod dead_letter;
@@ -56,9 +57,9 @@ const READ_BYTES: usize = 1024 * 1024;
 const MAX_SCAN_TIME: Duration = Duration::from_millis(500);
 /// The interval between warnings that an ongoing transaction blocks the reader.
 const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// A named consumer records its progress at most this often while it has a backlog.
+/// The minimum interval between a named consumer's progress records while it has a backlog.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// A named consumer records its progress at most this often when a read finds no messages.
+/// The minimum interval between a named consumer's progress records while its reads find no messages.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// A read within this time after a large read skips the check for a replaced log, which costs an additional fetch.
 const SKIP_CHECKSUM_WITHIN: Duration = Duration::from_millis(100);
@@ -348,8 +349,9 @@ impl Source for TopicReader {
         {
             return Err(cause);
         }
-        // A job that rereads input seeks between uncommitted positions, which must not allow a trim. The position is
-        // therefore recorded only at the first seek, when it moves back, or when a caught-up reader stays in place.
+        // Recording a position allows trims up to it. A job that rereads its input seeks to positions that it has not
+        // committed, so most seeks record nothing. The exceptions are the first seek, a seek to before the recorded
+        // position, and a caught-up reader's seek to its current position.
         let is_first_or_earlier = self.progress.recorded.is_none_or(|(recorded, _)| cursor.at < recorded);
         let stays_caught_up = self.progress.is_caught_up && cursor == self.reader.cursor();
         self.progress.is_caught_up = false;

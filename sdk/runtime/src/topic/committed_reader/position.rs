@@ -1,9 +1,7 @@
 //! The position that a topic reader stores with each commit.
 //!
 //! The log is a sequence of frames (atomic batches), a frame has items, and an item delivers messages. A position
-//! therefore has three numbers.
-//!
-//! They are `at`, `item` and `skip`, and together are called the *cursor*. A *trim* removes the oldest part of the log.
+//! therefore has three numbers: `at`, `item` and `skip`. Together they are called the *cursor*.
 
 use ratified_topic::{Cursor, Gaps, Order, Position};
 use serde::{Deserialize, Serialize};
@@ -30,7 +28,8 @@ pub struct TopicPosition {
     /// The checksum of a frame that was read, by which the reader detects a restored log.
     #[serde(default)]
     pub(super) anchor: Option<Anchor>,
-    /// The ranges to skip: the part that was trimmed before the reader began, and the losses that an operator accepted.
+    /// The ranges to skip: old frames that were trimmed (deleted) before the reader began, and the losses that an
+    /// operator accepted.
     #[serde(default)]
     pub(super) gaps: Gaps,
 }

@@ -1,13 +1,12 @@
 //! Computes a topic reader's new position for two operator commands of a job.
 //!
-//! - `seek` moves the reader to the start, the end or a given frame (one atomic batch of the log).
-//! - `accept` moves it past lost data: a recreated or restored log, or frames that were trimmed or purged unread. The
-//!   position stores the missing ranges as *gaps*, which the reader then skips without an error.
+//! The topic's log is a sequence of frames (atomic batches), from `bounds.first` to just before `bounds.next`. A
+//! position's *cursor* says which frame, and which message in it, the reader delivers next.
 //!
-//! A *trim* removes the oldest frames, whereas a *purge* has removed frames from the middle of the log. The log's
-//! `Bounds` run from `first` to just before `next`. The *cursor* is the part of a position that says which frame and
-//! which message come next. `Order::Commit` delivers a whole transaction when the reader reaches its commit marker, and
-//! the other order follows the log.
+//! - `seek` moves the cursor to the start, the end or a given frame.
+//! - `accept` continues after data loss. The log may have been recreated or restored from a backup. Or unread frames
+//!   were removed, from its start (*trimmed*) or from its middle (*purged*). The new position stores the missing ranges
+//!   as *gaps*, which the reader then skips without an error.
 
 use std::time::Duration;
 
@@ -50,6 +49,7 @@ pub(super) async fn relocate(
             return Err(SinkError::rejected("topic messages have no timestamp; seek to start, end or a frame number"));
         }
     };
+    // Build the new position. Within the same log, it inherits the gaps that were accepted earlier.
     let mut position = TopicPosition::at_log_start(log.id(), order, bounds.first).moved_to(at);
     let old_cursor = match committed.filter(|committed| committed.log_id == log.id()) {
         Some(committed) => {
@@ -63,7 +63,8 @@ pub(super) async fn relocate(
     if committed == Some(&position) {
         return Ok(None);
     }
-    // A position in the other order does not determine which transactions were delivered, so any of them may repeat.
+    // Report whether messages will repeat. A reader delivers either in commit order or in log order. A position in one
+    // order does not determine what was delivered in the other, so after a change any message may repeat.
     let changes_order = committed.is_some_and(|committed| committed.order != order);
     let relocation = if position.cursor() < old_cursor || changes_order {
         Relocation::back(position, format!("repeats the messages from frame {at} to frame {}", old_cursor.at))
@@ -181,8 +182,8 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
         if position.order != Order::Commit {
             continue;
         }
-        // In commit order, a commit marker after the cursor makes the reader fetch frames before the cursor. Those may
-        // be missing too.
+        // In commit order, the reader fetches a transaction's frames when it reaches the commit marker. Those frames
+        // may lie before the cursor, and may be missing too.
         for (at, _, bytes) in &frames {
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
             let delivered_items = if *at == cursor.at { cursor.item as usize } else { 0 };

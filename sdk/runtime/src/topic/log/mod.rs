@@ -6,7 +6,7 @@
 //!
 //! A *trim* removes the oldest frames. It first appends a *snapshot* of each lane's state, so that the lane can be
 //! recovered without them. A *named consumer* is a reader that appends its progress, so that trims keep its unread
-//! messages. A job's *claims* are small records by which it detects a second copy of itself, or lost commits.
+//! messages.
 
 // The two logs are `local/`, in a directory, and `nats/`, in a JetStream stream.
 
@@ -33,7 +33,8 @@ use crate::{connector::Claims, error::SinkError};
 /// A frame's position, lane and bytes.
 pub type ReadFrame = (Position, LaneName, Bytes);
 
-/// Builds a frame without messages, which moves readers past an accepted gap or another publisher's message.
+/// Builds a frame without messages. It stands in for a position that readers skip: a missing frame whose loss the user
+/// has accepted, or a message that another program published to the NATS stream.
 pub(super) fn placeholder_frame(at: Position) -> Result<ReadFrame, SinkError> {
     let lane = LaneName::Client("foreign".parse::<ClientName>().map_err(SinkError::rejected)?);
     let id = FrameId { writer: Uuid::nil(), counter: at.as_u64() };
@@ -94,7 +95,8 @@ pub trait Log: Send + Sync + 'static {
         None
     }
 
-    /// Returns the storage for a client's [claims](crate::SinkCommitter::claims). The default is none.
+    /// Returns the storage for a client's [claims](crate::SinkCommitter::claims): small records by which a job detects
+    /// a second copy of itself, or lost commits. The default is none.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         let _ = client;
         None

@@ -1,11 +1,12 @@
-//! The claim store of a topic. Claims are the records by which a job detects a second copy of itself, or lost commits.
+//! Wraps the log's key-value store for *claims*, the records by which a job detects a second copy of itself, or lost
+//! commits. The wrapper adds `forget_epoch`, and forwards all other calls.
 //!
-//! The log stores the records. But the client's fence (the epoch below which writers are rejected) is stored with the
-//! client's frames, in its lane. This wrapper therefore sends `forget_epoch` to the lane, and all else to the log.
+//! Like a Kafka producer epoch, a client's epoch rises each time a process opens that client at the coordinator. The
+//! topic stores a *fence* for the client, and rejects writers with a lower epoch. A fence that came from another
+//! coordinator would reject the new coordinator's lower epochs, so `forget_epoch` resets it.
 //!
-//! A *frame* is a batch in the topic's log, and a *lane* is the frames of one client. A client's *epoch* rises each
-//! time a process opens it at the coordinator. `forget_epoch` resets the fence when its epoch came from another
-//! coordinator, since it would otherwise reject the new coordinator's lower epochs.
+//! The fence is not among the claims. It is stored in the client's *lane*, its own sequence of appends to the log, so
+//! the reset is a request to that lane.
 
 use std::sync::Arc;
 

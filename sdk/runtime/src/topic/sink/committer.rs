@@ -1,13 +1,12 @@
-//! Appends commit and abort markers, fences old owners, and verifies that an earlier commit is still in the log.
+//! Appends commit and abort markers to a topic, fences a client's older epochs, and verifies that an earlier commit is
+//! still in the log.
 //!
-//! The runtime calls the committer after the coordinator has decided. The handle, which the writer has filled in, names
-//! the log and the position of the transaction's prepare record. Each request goes to the transaction buffer of the
-//! client's lane: the frames that this client has appended.
+//! The topic's log consists of *frames* (atomic batches), and one client's frames form its *lane*. The writer has
+//! appended a transaction's messages to that lane, followed by a *prepare record* that shows that they are complete. It
+//! has stored the log's id and that record's position in a `TopicHandle`.
 //!
-//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* is the task that writes a
-//! lane. A *prepare record* follows a transaction's messages and shows that they are complete. To *fence* is to reject
-//! writers with an older epoch, that is, the client's earlier processes. *Claims* are small records by which a job
-//! detects a second copy of itself, or lost commits.
+//! After the coordinator has decided, the runtime passes the handle to the committer. The committer sends each request
+//! to the lane's *transaction buffer*: the task that appends to the lane.
 
 use async_trait::async_trait;
 use ratified_protocol::{ClientName, Epoch, TxnId};
@@ -115,6 +114,7 @@ impl SinkCommitter for TopicCommitter {
         self.send(client, LaneRequest::CheckFence(epoch)).await.map(drop)
     }
 
+    /// Claims are small records by which a job detects a second copy of itself, or lost commits.
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         match self.topic.log().claims(client) {
             Some(records) => vec![with_fence(records, &self.topic, client)],

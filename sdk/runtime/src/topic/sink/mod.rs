@@ -1,13 +1,10 @@
-//! A topic as a two-phase sink.
+//! A topic as a two-phase sink. The topic's log consists of *frames*: batches of items that are appended atomically.
 //!
-//! `writer.rs` stages and prepares a transaction, and `committer.rs` appends its commit or abort marker. The handle
-//! carries the position of the prepare record from one to the other, also across processes. `claims.rs` adds the
-//! client's fence to the claims that the log stores.
+//! 1. `writer.rs` appends a transaction's messages, and then a *prepare record*, which shows that they are complete. It
+//!    stores their positions in a `TopicHandle`.
+//! 2. `committer.rs` receives that handle, possibly in another process, and appends the commit or abort marker.
 //!
-//! The log consists of *frames*: batches of items that are appended atomically. A *prepare record* is the item that
-//! follows a transaction's messages and shows that they are complete. The *handle* is `TopicHandle`. The *fence* is the
-//! epoch below which a client's older processes may not write. *Claims* are small records by which a job detects a
-//! second copy of itself, or lost commits.
+//! `claims.rs` wraps the log's store for the records by which a job detects a second copy of itself, or lost commits.
 
 mod claims;
 mod committer;

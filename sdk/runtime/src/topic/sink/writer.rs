@@ -1,13 +1,13 @@
-//! Stages and prepares a transaction in its client's lane: the frames that this client has appended to the log.
+//! Stages and prepares a transaction in a topic.
 //!
-//! 1. `begin` registers the transaction with the lane's transaction buffer.
+//! The topic's log consists of *frames* (atomic batches), and one client's frames form its *lane*. The writer does not
+//! append by itself. It sends requests to the lane's *transaction buffer*, a task that packs them into frames.
+//!
+//! 1. `begin` registers the transaction with the transaction buffer.
 //! 2. `write` collects messages into chunks, and submits each full chunk. Several chunks are in flight at once.
 //! 3. `pre_commit` submits the last chunk and the prepare record, which lists the frames that hold the chunks. It waits
-//!    until all are durable, and stores the record's position in the handle, from which any process can commit.
-//!
-//! A *frame* is a batch that is appended to the log atomically. The *transaction buffer* is the task that packs a
-//! lane's requests into frames and appends them. The *handle* (`TopicHandle`) is the transaction's description that the
-//! runtime stores and later passes to the committer.
+//!    until all are durable, and stores the record's position in the `TopicHandle`. With that handle, any process can
+//!    commit.
 
 use std::collections::VecDeque;
 

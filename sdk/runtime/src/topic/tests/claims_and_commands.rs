@@ -1,10 +1,13 @@
-//! Tests a topic's claims (the records by which a job detects a second copy of itself), its lag, and its support for a
-//! job's operator commands: `accept` after data loss, `seek`, `redrive` and `reset`.
+//! Tests what a topic provides to a job besides messages:
 //!
-//! `Source::relocate` computes the new position for `seek`, and for `accept` (`Relocate::PastLoss`). `parse_letter`
-//! serves `redrive`, which replays rejected records, and `release` serves `reset`. A *trim* removes the log's oldest
-//! part. A client's *fence* is the epoch below which its writers are rejected. `stage` writes and prepares a
-//! transaction, and `publish(topic, text, count)` writes messages without one.
+//! - *Claims*: a small key-value store, by which a job detects a second copy of itself.
+//! - The reader's lag.
+//! - The operator commands. `seek` moves a reader, and `accept` continues after data loss; both call `relocate`.
+//!   `redrive` replays dead letters with `parse_letter`, and `reset` unregisters a reader with `release`.
+//!
+//! The helpers are in `mod.rs` and `recovery.rs`. `stage` writes and prepares a transaction, `publish(topic, text,
+//! count)` writes messages without one, and `reader_after(topic, count)` returns a reader that has read `count`
+//! messages.
 
 use std::fs;
 
@@ -22,7 +25,8 @@ pub(super) async fn log_end(topic: &Topic) -> Position {
     topic.log().bounds().await.unwrap().next
 }
 
-/// Asserts that two instances of a topic share their claims, that readers never see them, and that a trim keeps them.
+/// Asserts that two instances of a topic share their claims, that readers never see them, and that a trim (the removal
+/// of the log's oldest part) keeps them.
 pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     let our_claims = claims(topic).await;
     let their_claims = claims(other).await;
@@ -77,11 +81,13 @@ async fn a_local_log_keeps_claims() {
 async fn the_epoch_of_another_coordinator_fences_until_the_fence_is_reset() {
     let dir = TempDir::new().unwrap();
     let fence = async |epoch| open(&dir).await.sink().committer().await?.fence(&client(), Epoch::new(epoch)).await;
+    // Fencing at an epoch rejects all lower ones. Epoch 7 is from the old coordinator, and the new one starts at 1.
     fence(7).await.unwrap();
     assert!(fence(1).await.unwrap_err().to_string().contains("epoch 7"));
     let topic = open(&dir).await;
     claims(&topic).await.store().forget_epoch().await.unwrap();
     fence(1).await.unwrap();
+    // After the reset, writing and fencing work as usual, and the new fence survives a trim.
     stage(&topic, &txn(1), &["x"]).await;
     fence(2).await.unwrap();
     topic.trim(Some(log_end(&topic).await)).await.unwrap();
@@ -97,7 +103,9 @@ async fn a_recreated_topic_is_a_loss_and_another_topic_is_a_move() {
     assert_eq!(commit(&old, &txn(1), &handle).await, Committed::Now);
     let position = reader_after(&old, 1).await.position();
     let verify = async |topic: &Topic| topic.sink().committer().await?.verify_committed(&txn(1), Some(&handle)).await;
+    // A topic in another directory means that the job was moved, so the commit is not expected there.
     verify(&open(&other_dir).await).await.unwrap();
+    // A new topic in the same directory means that the commit was lost.
     fs::remove_dir_all(dir.path().join("topic")).unwrap();
     let new = open(&dir).await;
     assert!(verify(&old).await.unwrap_err().is_lost() && verify(&new).await.unwrap_err().is_lost());
@@ -135,6 +143,7 @@ async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
     let second = reader_after(&topic, 2).await.position();
     let mut reader = topic.reader().until_end();
     let after_first = Relocate::At(first.at().to_string());
+    // Each case starts after "b". It lists the seek, whether messages repeat, and the messages that are then read.
     for (request, repeats, rest) in
         [(Relocate::Start, true, "abc"), (after_first, true, "bc"), (Relocate::End, false, "")]
     {
@@ -162,6 +171,7 @@ async fn lag_counts_the_committed_messages_after_a_position() {
         let mut reader = topic.reader().order(order);
         let probe = reader.lag_probe().unwrap();
         reader.seek(None).await.unwrap();
+        // Five messages count: the three committed and the two plain ones. Each read lowers the lag by one.
         for remaining in (0..5).rev() {
             while reader.read(1).await.unwrap() == Read::Idle {}
             assert_eq!(probe.lag(Some(&reader.position())).await.unwrap().lag_records, Some(remaining), "{order:?}");
@@ -189,10 +199,12 @@ async fn a_dead_letter_keeps_the_whole_message() {
 async fn a_released_reader_no_longer_holds_back_trims() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
+    // Releasing a reader that was never registered appends nothing.
     let mut reader = topic.reader().named("billing".parse().unwrap());
     reader.release(None).await.unwrap();
     assert_eq!(log_end(&topic).await, Position::new(1));
     reader.seek(None).await.unwrap();
+    // The seek has registered the reader at position 1. `trim` returns the first position that it keeps.
     let end = log_end(&topic).await;
     assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
     reader.release(None).await.unwrap();

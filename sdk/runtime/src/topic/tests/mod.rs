@@ -1,11 +1,6 @@
 //! Tests a topic over a local log, and has the helpers of the other topic tests.
 //!
 //! Each `open` returns an instance that shares only the directory with the others, as a separate process would.
-//!
-//! A *handle* is the sink's description of a prepared transaction, from which any instance can commit it.
-//! `Committed::Now` is a new commit, and `Committed::Already` a repeated one. A *trim* removes the oldest part of the
-//! log. It returns the first position that it keeps. A *named consumer* is a reader that records its progress in the
-//! log, so that trims keep its unread messages.
 
 mod claims_and_commands;
 #[cfg(feature = "testkit")]
@@ -36,7 +31,7 @@ fn txn(number: u8) -> TxnContext {
     TxnContext::new(client(), id, Epoch::FIRST)
 }
 
-/// Writes and prepares a transaction, and leaves it ongoing.
+/// Writes and prepares a transaction, and leaves it ongoing. Returns the handle from which any instance can commit it.
 async fn stage(topic: &Topic, txn: &TxnContext, texts: &[&'static str]) -> TopicHandle {
     let mut writer = topic.sink().writer().await.unwrap();
     let mut handle = writer.begin(txn).await.unwrap();
@@ -46,6 +41,7 @@ async fn stage(topic: &Topic, txn: &TxnContext, texts: &[&'static str]) -> Topic
     handle
 }
 
+/// Returns `Committed::Now` for a new commit, and `Committed::Already` for a repeated one.
 async fn commit(topic: &Topic, txn: &TxnContext, handle: &TopicHandle) -> Committed {
     topic.sink().committer().await.unwrap().commit(txn, handle).await.unwrap()
 }
@@ -132,6 +128,7 @@ async fn an_oversized_message_fails_only_its_own_transaction() {
     let mut handle = writer.begin(&txn(1)).await.unwrap();
     let error = writer.write(&txn(1), &mut handle, vec![Message::new(vec![0; 300_000])]).await.unwrap_err();
     let error_text = error.to_string();
+    // The encoding adds 11 bytes to the payload. The limit is 256 KiB, less 64 bytes of overhead.
     assert!(error_text.contains("300011 bytes") && error_text.contains("limit of 262080"), "{error_text}");
     assert_eq!((error.scope(), error.record_index()), (crate::ErrorScope::Record, Some(0)));
     assert!(writer.check_record(&Message::new(vec![0; 300_000])).is_err());
@@ -145,7 +142,8 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let other = open(&dir).await;
-    // Without a named consumer or a position to keep, nothing would limit the trim.
+    // A trim removes the oldest part of the log, and returns the first position that it keeps. It is limited by its
+    // argument, and by named consumers: readers that record their progress in the log. With neither, it fails.
     let error = topic.trim(None).await.unwrap_err().to_string();
     assert!(error.contains("pass keep_from"), "{error}");
     let old = stage(&topic, &txn(1), &["old"]).await;
@@ -162,6 +160,7 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
     let kept = other.trim(None).await.unwrap();
+    // The caught-up reader's seek has recorded its progress, so the trim advances to there.
     assert_eq!(kept, position.at());
 
     // An unregistered consumer no longer limits the trim, but an ongoing transaction does.

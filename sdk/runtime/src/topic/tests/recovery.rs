@@ -1,9 +1,8 @@
-//! Tests a topic with recreated, restored and full logs, repeated commits, and the progress of named consumers.
-//! The tests of the local log and of NATS share the helpers.
+//! Tests a topic with recreated, restored and full logs, repeated commits, and the progress of named consumers. The
+//! tests of the local log and of NATS share the helpers.
 //!
-//! A *trim* removes the oldest part of the log. It returns the first position that it keeps. A *named consumer* is a
-//! reader that records its progress in the log, so that trims keep its unread messages. `stage` writes and prepares a
-//! transaction, and `verify_committed` checks that an earlier commit is still in the log.
+//! `Topic::trim` removes the oldest part of the log, and returns the first position that it keeps. A *named consumer*
+//! is a reader that records its progress in the log, so that trims keep its unread messages.
 
 use std::fs;
 
@@ -23,7 +22,7 @@ pub(super) async fn read_all(topic: &Topic) -> Vec<String> {
     read(&mut reader).await
 }
 
-/// Returns an unbounded reader that has read this many messages.
+/// Returns a reader that has read `count` messages, and does not stop at the end of the log.
 pub(super) async fn reader_after(topic: &Topic, count: usize) -> TopicReader {
     let mut reader = topic.reader();
     reader.seek(None).await.unwrap();
@@ -58,7 +57,8 @@ pub(super) async fn fill(topic: &Topic) -> usize {
 pub(in crate::topic) async fn fill_consume_and_trim(topic: &Topic) {
     let count = fill(topic).await;
     let mut reader = topic.reader().named("billing.consumer.number.0".parse().unwrap()).until_end();
-    // A NATS cluster may drop a request to a store that it has just created. A job retries that too.
+    // In a full NATS stream, the seek stores the reader's progress in a new JetStream consumer. A cluster may drop a
+    // request to a consumer that it has just created, so retry, as a job does.
     let mut retries = 0;
     while let Err(error) = reader.seek(None).await {
         assert!(error.is_temporary() && retries < 5, "{error}");
@@ -94,6 +94,8 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     let old = open(&dir).await;
     let files = ["topic/END", "topic/00000000000000000000.log"].map(|name| dir.path().join(name));
     let backup = files.map(|file| (fs::read(&file).unwrap(), file));
+    // After the backup of the empty log, prepare (`stage`) and commit a transaction. `verify` checks that this commit
+    // is still in the log.
     let lost = stage(&old, &txn(1), &["old"]).await;
     assert_eq!(commit(&old, &txn(1), &lost).await, Committed::Now);
     let verify = async || open(&dir).await.sink().committer().await?.verify_committed(&txn(1), Some(&lost)).await;
@@ -107,8 +109,8 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     for number in 2..5 {
         assert!(verify().await.unwrap_err().to_string().contains(&txn(1).txn_id.to_string()));
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
-        // In this round the log has exactly its old length. The reader finds no new frame, so it does not check the
-        // log, and cannot skip anything either.
+        // In round 3 the log has exactly its old length. The open reader finds no new frame, so it does not notice the
+        // restore yet. It cannot skip a message either.
         if number != 3 {
             assert_stops(&mut reader, "restored or recreated").await;
         }

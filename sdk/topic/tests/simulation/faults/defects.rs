@@ -1,4 +1,4 @@
-//! Seeded defects: deliberate bugs in a writer, a reader or a trim, which the simulation must detect.
+//! Planted defects: deliberate bugs in a writer, a reader or a trim, which the simulation must detect.
 //!
 //! Each defect breaks one rule of the protocol, and so shows why that rule exists. The model injects them around the
 //! code under test, mostly by changing or misplacing frames (the log's batches of items).
@@ -41,7 +41,8 @@ pub(crate) enum Defect {
 }
 
 impl Defect {
-    /// Every defect, with the number of seeds within which it must be detected: at least three times the number needed.
+    /// Every defect, with the number of random seeds within which it must be detected. That number is at least three
+    /// times the number of seeds that the detection takes.
     pub(crate) const ALL: [(Self, u64); 11] = [
         (Self::AppendsUnconditionally, 20),
         (Self::RetriesBlindly, 20),

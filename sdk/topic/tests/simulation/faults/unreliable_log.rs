@@ -1,12 +1,13 @@
 //! Executes a transaction buffer's commands on the simulated log, and injects faults.
 //!
-//! A read may be stale or fail. An append may be lost, delayed or rejected, or may lose its response. This file also
-//! injects the seeded defects that concern appends (`defects.rs`).
+//! A buffer reads and appends *frames* (atomic batches of items) in its *lane*: the frames of one client or consumer.
 //!
-//! A *frame* is a batch of items that is appended atomically, and a *lane* is the frames of one client or consumer. An
-//! append succeeds only if the lane's last frame is at `after`. `Command::Look` reads the log's bounds and the lane's
-//! last frame. `LogResponse::Unread` is a failed read, and `LogResponse::Unknown` is an append without a response. A
-//! read sees only the frames before `replica_end`.
+//! - A read may fail (`LogResponse::Unread`). It may also come from a lagging replica, which has only the frames before
+//!   `replica_end`. `Command::Look` is the read of the log's bounds and the lane's last frame.
+//! - An append succeeds only if the lane's last frame is at `after`. It may be rejected. It may also be lost, be
+//!   delayed or lose its response, all of which the buffer sees as `LogResponse::Unknown`.
+//!
+//! This file also injects the planted defects that concern appends (`defects.rs`).
 
 use bytes::Bytes;
 use ratified_topic::{Command, Frame, LaneName, LogResponse, Position, frame::Item};

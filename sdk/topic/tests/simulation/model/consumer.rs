@@ -1,12 +1,11 @@
 //! A simulated named consumer, which reads committed messages and may crash.
 //!
 //! It saves its cursor atomically with the messages that it has received, and a crash rolls back to that save. It also
-//! records the saved position in the log, so that trims keep the messages that it still needs.
+//! records the saved position in the log (`LaneRequest::Seen`), so that *trims*, which remove the log's beginning, keep
+//! the messages that it still needs.
 //!
-//! The log consists of *frames* (batches of items), and a *trim* removes its beginning. The consumer records its
-//! position by sending `LaneRequest::Seen` to its *lane*, its own sequence of frames. In log order (`Order::Position`),
-//! the reader must stop at the first message of an undecided transaction: the *max read position*. A `Defect` is a
-//! deliberate bug that the simulation must detect.
+//! The code under test is the `Reader`. It requests *frames* (the log's batches of items), and this file supplies them
+//! from a replica that may lag. A `Defect` is a deliberate bug that the simulation must detect.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Cursor, LaneName, LaneRequest, LaneResponse, Next, Order, Position, Reader, RequestId};
@@ -32,7 +31,8 @@ pub(crate) struct Consumer {
     saved_count: usize,
     /// The request to record progress that awaits its response.
     pending_request: Option<RequestId>,
-    /// The check of the max read position has found no undecided transaction before this position.
+    /// A reader in log order (`Order::Position`) must stop at the first message of an undecided transaction, the *max
+    /// read position*. This has been checked for the frames before `checked_to`.
     pub(crate) checked_to: Position,
     /// The log has recorded this consumer's progress at least once.
     pub(crate) is_registered: bool,
@@ -56,6 +56,7 @@ impl Consumer {
         }
     }
 
+    /// Returns the name of the sequence of frames in which this consumer records its progress.
     fn lane(&self) -> LaneName {
         let name = if self.order == Order::Commit { "reader.commit" } else { "reader.position" };
         LaneName::Consumer(name.parse().unwrap())

@@ -1,9 +1,9 @@
-//! The simulated system, and the loop that draws its events one at a time.
+//! The simulated system, and the loop that runs its random events one at a time.
 //!
-//! 1. An owner (a process that writes for one client) writes and prepares a transaction (`owner.rs`). Its transaction
-//!    buffers (`buffers.rs`) append to the shared log (`log.rs`).
+//! 1. A client is a named writer, and its newest process is its *owner*. An owner writes and prepares a transaction
+//!    (`owner.rs`). Its transaction buffers (`buffers.rs`) append to the shared log (`log.rs`).
 //! 2. The coordinator decides the transaction (`coordinator.rs`). Its records are the reference model for the checks.
-//! 3. Any owner appends the commit or abort marker (`owner.rs`).
+//! 3. Any owner *applies* the decision: it appends the commit or abort marker (`owner.rs`).
 //! 4. Consumers read the log (`consumer.rs`), and a trimmer removes its beginning (`trimmer.rs`).
 //!
 //! A run has a phase with faults, and then one without, in which all work must finish.
@@ -46,7 +46,7 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    /// Runs the simulation for one seed, optionally with a seeded defect.
+    /// Runs the simulation for one random seed, optionally with a planted defect: a deliberate bug that it must detect.
     ///
     /// # Errors
     /// A description of the violated invariant.
@@ -171,6 +171,7 @@ impl Simulation {
         let index = self.rng.below(unapplied.len());
         let Some(txn_id) = unapplied.get(index) else { return Ok(()) };
         let owner = &mut self.owners[client][process];
+        // With this planted defect, the process reports a loss as soon as its cached state lacks the transaction.
         if self.defect == Some(Defect::TrustsStaleRead)
             && owner.is_commit_missing_from_view(txn_id, &self.coordinator, &mut self.rng)
         {

@@ -1,14 +1,15 @@
-//! A simulated process that writes for one client. It is the client's owner until a newer process fences it.
+//! A simulated process that writes for one client. It is the client's *owner* until a newer process fences it.
 //!
-//! 1. At its start, it fences older processes in the client's lane (the client's frames in the log), and lists the
-//!    lane's ongoing transactions.
-//! 2. It writes and prepares one transaction after another. It stops if a write fails or is rejected.
-//! 3. At any time, it may append the commit or abort marker for a decided transaction of any client.
+//! The process sends its requests to *transaction buffers*, the code under test. These append *frames* (atomic batches
+//! of items) to the log, and one client's frames form its *lane*.
 //!
-//! A *frame* is a batch of items that is appended atomically. The process sends its requests to *transaction buffers*,
-//! the code under test, which append the frames. A transaction is *ongoing* while the lane has its messages but no
-//! marker. A `StagedAt` is the location of a prepared transaction. A `Defect` is a deliberate bug that the simulation
-//! must detect.
+//! 1. At its start, the process fences older processes in the client's lane. It then lists the lane's *ongoing*
+//!    transactions, which have messages but no commit or abort marker.
+//! 2. It writes and prepares one transaction after another, and passes each one's location (`StagedAt`) to the
+//!    coordinator. It stops if a write fails or is rejected.
+//! 3. At any time, it may append the marker for a decided transaction of any client.
+//!
+//! A `Defect` is a deliberate bug that the simulation must detect.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
-//! A simulated process that trims the log once, as far as the consumers and the ongoing transactions allow.
+//! A simulated process that *trims* the log once: it removes the oldest frames (batches of items), as far as the
+//! consumers and the ongoing transactions allow. It executes the steps of a [`Trim`]:
 //!
-//! It executes the steps of a [`Trim`], and injects the seeded defects that concern trimming.
+//! 1. `Ask` proposes a position to each *lane*, the frames of one client or consumer. The lane accepts it and records
+//!    it in a snapshot (`Trimmable`), or names an earlier position that it needs (`NeededFrom`).
+//! 2. `Read` scans for commit markers that a consumer has not read, because their messages must stay.
+//! 3. `Cut` gives the final position.
 //!
-//! A *trim* removes the log's oldest *frames* (batches of items). It first proposes a position to each *lane*, the
-//! frames of one client or consumer (`TrimStep::Ask`). The lane accepts and records it in a snapshot (`Trimmable`), or
-//! names an earlier position that it needs (`NeededFrom`). The trim then scans for unread commit markers
-//! (`TrimStep::Read`), and returns the final position (`TrimStep::Cut`). A *seeded defect* is a deliberate bug that the
-//! simulation must detect.
+//! It also injects the planted defects, deliberate bugs that the simulation must detect, that concern trimming.
 
 use ratified_topic::{
     Frame, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep, frame::Item,
@@ -46,7 +46,7 @@ impl Trimmer {
                 let replica_end = log.draw_replica_end(rng, is_fault_free);
                 let mut frames = log.read(from, replica_end, 5);
                 if self.defect == Some(Defect::TrimsUnread) {
-                    // Hide the commit markers from the trim, by replacing each frame's items.
+                    // Hide the commit markers from the trim, by replacing each frame's items with one that it ignores.
                     for (_, _, bytes) in &mut frames {
                         let frame = Frame::decode(bytes).unwrap();
                         *bytes = Frame { items: vec![Item::Gone], ..frame }.encode();
@@ -63,7 +63,7 @@ impl Trimmer {
     }
 
     /// Returns the response that a defective trim assumes instead of sending its request to the lane. Returns `None` if
-    /// no seeded defect applies.
+    /// no planted defect applies.
     fn defective_response(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
         let last_frame = log.frames.last()?.at;
         match (self.defect, lane) {

@@ -1,16 +1,14 @@
 //! Crash test of a cluster: three coordinators on three etcd members must keep committing while faults are injected.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
 //!
 //! 1. Start etcd and the coordinators (`model/cluster.rs`). Each coordinator's connections pass through proxies.
-//! 2. Start jobs that write consecutive numbers (`model/job.rs`), and a prober that commits to each partition in a
-//!    loop (`model/prober.rs`).
-//! 3. Inject one fault and undo it. Wait until the cluster has recovered and each partition commits again. Record
-//!    the slowest commit, and repeat (`faults/`).
+//! 2. Start jobs that write consecutive numbers (`model/job.rs`), and a prober that commits to each partition in a loop
+//!    (`model/prober.rs`).
+//! 3. Inject one fault and undo it. Wait until the cluster has recovered and each partition commits again. Record the
+//!    slowest commit, and repeat (`faults/`).
 //! 4. Stop the jobs, check the invariants and print the report (`invariants/`).
 //!
 //! Ctrl-C skips to step 4 after the current fault (`interrupt.rs`).
-//!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. `SeededRng`
-//! is a seeded random number generator. `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod faults;
 mod interrupt;
@@ -91,6 +89,7 @@ async fn main() -> ExitCode {
     match cli.child.take() {
         Some(ChildProcess::Node(node)) => cli::exit_code(node.run().await),
         None => {
+            // This text describes the length of the run, for the first line of the output.
             let kills = match (cli.max_faults(), cli.minutes) {
                 (Some(faults), _) => faults.to_string(),
                 (None, minutes) => format!("{} minutes of", minutes.unwrap_or_default()),
@@ -114,7 +113,8 @@ impl Cli {
         recreate_work_dir(&self.dir)?;
         // The coordinators run in this directory, so the paths below it must be absolute.
         let dir = self.dir.canonicalize().map_err(|source| CrashTestError::Io { path: self.dir.clone(), source })?;
-        // The order of the faults uses the seed itself. The inverted seed gives the victims an independent sequence.
+        // The order of the faults uses the random seed itself. The choice of the process that each fault hits uses the
+        // inverted seed, which gives an independent sequence.
         let victim_rng = SeededRng::new(!self.seed);
         let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, victim_rng)?;
         let urls = cluster.nodes.urls();

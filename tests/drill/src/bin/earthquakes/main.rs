@@ -7,8 +7,7 @@
 //! 4. After each pass, compare the output and the dead letters with the expected bytes (`invariants.rs`).
 //!
 //! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The example calls
-//! them `rejects`. `Plan` has the options of the run, and runs its kill loop. `other_error` wraps any error or message
-//! in a `CrashTestError`, which ends the test.
+//! them `rejects`.
 
 mod faults;
 mod invariants;
@@ -58,6 +57,8 @@ impl Cli {
         let input = plan.dir.join(INPUT);
         let catalogue = fs::read(&self.input).map_err(CrashTestError::for_file(&self.input))?;
         fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(CrashTestError::for_file(&input))?;
+        // Step 2. `Written` is the content of the output files, and the tally counts the kept, filtered and rejected
+        // lines.
         let (mut expected, expected_tally) = Written::without_sink(&input).map_err(other_error)?;
         expected.rejects = dead_letters::expected_lines(&input).map_err(other_error)?;
         let findings = EarthquakesFindings::new(expected_tally);
@@ -66,6 +67,7 @@ impl Cli {
         let uninterrupted = plan.dir.join("uninterrupted");
         plan.run_uninterrupted(&mut test, &uninterrupted)?;
         test.findings.is_uninterrupted_exact = read_output(&uninterrupted)? == test.expected;
+        // Steps 3 and 4. `Plan` runs the passes and kills, and calls the `CrashTest` methods below.
         let stats = plan.run(&mut test)?;
         Ok(Report { plan, stats, servers: Vec::new(), findings: test.findings })
     }

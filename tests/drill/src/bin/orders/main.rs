@@ -10,8 +10,7 @@
 //! 4. After each pass, check that each basket, item and rejected row is stored exactly once, and that all amounts add
 //!    up (`invariants/`).
 //!
-//! `Lake` is the object store's side of the output, and `Place` is its location. `Plan` has the options of the run, and
-//! runs its kill loop. `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
+//! `Tables` reads the output in PostgreSQL, and `Lake` reads the output in the object store.
 
 mod faults;
 mod invariants;
@@ -78,6 +77,7 @@ impl Cli {
         // The full data set is large, so free both copies before the passes.
         drop((original, malformed));
         let mut test = OrdersTest::start(&self, input, expected, runtime);
+        // Steps 3 and 4. `Plan` runs the passes and kills, and calls the `CrashTest` methods below.
         let stats = plan.run(&mut test)?;
         let OrdersTest { expected, comparison, rows_read, postgres, .. } = test;
         let mut servers = vec![postgres.version()];

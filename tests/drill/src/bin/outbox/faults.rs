@@ -1,10 +1,8 @@
-//! Kills of the shop, its coordinator and PostgreSQL.
+//! Chooses where the crash test kills the example service `outbox`, its coordinator and PostgreSQL.
 //!
-//! The *shop* is the example service under test. For each order it prepares a *half message*, commits the order in
-//! PostgreSQL (`LOCALLY_COMMITTED`), and then commits the message. A *kill point* is a named step of a commit, at which
-//! the test holds the process and then injects a kill. In order, the standard points are: transaction begun, records
-//! staged in the sink (`PRE_COMMITTED`), transaction prepared at the coordinator, commit recorded there (`DECIDED`),
-//! commit applied to the sink, and commit acknowledged to the coordinator (`ACKED`).
+//! For each order, the service prepares a *half message*, which stays invisible until it is committed. It then commits
+//! the order in PostgreSQL, and then commits the message. The test holds the service at a *kill point*, one of these
+//! steps, and then injects a kill.
 
 use std::time::Duration;
 
@@ -12,11 +10,17 @@ use ratified_drill::{KillPoint, KillTargets};
 
 const POINTS: [KillPoint; 7] = [
     KillPoint::BEGUN,
+    // The message is staged in the sink.
     KillPoint::PRE_COMMITTED,
+    // The coordinator has recorded the message as prepared.
     KillPoint::PREPARED,
+    // The order is committed in PostgreSQL.
     KillPoint::LOCALLY_COMMITTED,
+    // The coordinator has recorded the message's commit.
     KillPoint::DECIDED,
+    // The sink has published the message.
     KillPoint::APPLIED,
+    // The service has acknowledged that to the coordinator.
     KillPoint::ACKED,
 ];
 
@@ -26,6 +30,7 @@ pub(crate) fn kill_targets() -> KillTargets {
         points: &POINTS,
         faults: KillTargets::WITH_SERVERS,
         servers: vec!["PostgreSQL"],
+        // The longest random delay of a kill: about the time from the service's start to its first commits.
         longest_delay: Duration::from_millis(300),
         // An error suggests lowering this flag if a run has too few commits for its kills. Each order is one
         // transaction, so there is no checkpoint size to lower.

@@ -7,9 +7,8 @@
 //! 3. Meanwhile, kill and restart the shop, its coordinator and PostgreSQL (`faults.rs`).
 //! 4. After each pass, check that each order has exactly one message, and each message an order (`invariants.rs`).
 //!
-//! A *decision row* records the local transaction's outcome in PostgreSQL, so that the shop can look it up after a
-//! crash. `Plan` has the options of the run, and runs its kill loop. `other_error` wraps any error or message in a
-//! `CrashTestError`, which ends the test.
+//! The shop records each local transaction's outcome in a *decision row* in PostgreSQL, so that it can look it up after
+//! a crash.
 
 mod faults;
 mod invariants;
@@ -54,6 +53,7 @@ impl Cli {
         require(Postgres::is_installed(), NO_POSTGRES)?;
         let postgres = Postgres::start();
         let mut test = OutboxTest { cli: self, runtime, postgres, starts: 0, found: Comparison::default() };
+        // Steps 2 to 4. `Plan` runs the passes and kills, and calls the `CrashTest` methods below.
         let stats = plan.run(&mut test)?;
         let OutboxTest { cli, postgres, found, .. } = test;
         let findings = OutboxFindings { orders: cli.orders, found };

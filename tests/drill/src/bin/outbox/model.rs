@@ -1,9 +1,10 @@
-//! The `outbox` shop in a child process. The example is unmodified: the test wraps its sink and shortens its timers.
+//! The example service `outbox`, a shop, in a child process. The example is unmodified: the test wraps its sink and
+//! shortens its timers.
 //!
-//! The shop prepares a half message, commits the order in a local PostgreSQL transaction, and then commits the message.
-//! If a message stays undecided, the coordinator sends a check-back, and the shop looks up the local outcome.
+//! For each order, the shop prepares a *half message*, which stays invisible until it is committed. It commits the
+//! order and a *decision row* in a local PostgreSQL transaction, and then commits the message. If a message stays
+//! undecided, the coordinator sends a *check-back*, as in RocketMQ, and the shop looks up the decision row.
 //!
-//! A *half message* stays invisible until it is committed. The local outcome is stored in a *decision row*.
 //! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
 //! hold it at a *kill point*, a named step of a commit, and kill it there.
 
@@ -20,7 +21,8 @@ use ratified_drill::CommonArgs;
 /// The delay before the first check-back. It exceeds a local transaction's duration, even on a busy machine. A local
 /// transaction that begins after its message's check-back can never commit, so its order has to be retried.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
-/// The same delay for the self-test. Its bug only loses a message if a check-back meets a running local transaction.
+/// The same delay for the self-test, which plants the bug `absent_is_aborted`. That bug loses a message only if a
+/// check-back arrives while the local transaction is running.
 const EARLY_FIRST_CHECK: Duration = Duration::from_millis(5);
 /// The interval between later check-backs.
 const NEXT_CHECK: Duration = Duration::from_millis(20);

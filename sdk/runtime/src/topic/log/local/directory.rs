@@ -1,9 +1,8 @@
 //! Creates the files of a new local log, and checks the format version of an existing one.
 //!
-//! A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique id).
-//!
-//! The log's records are stored in *segment* files, each named after its *base offset*: the offset of its first byte.
-//! `at(action, path)` adds the failed action and the path to an I/O error.
+//! As in Kafka, the log's records are stored in *segment* files, each named after its *base offset*: the offset of its
+//! first byte. A log starts with three files: an empty first segment, `END` (the log's bounds) and `ID` (its unique
+//! id).
 
 use std::{
     fs::{self, File},
@@ -29,6 +28,7 @@ pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
     let path = dir.join("FORMAT");
     let text = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        // `at` adds the failed action and the path to an I/O error.
         text => text.map_err(at("read", &path))?,
     };
     match text.lines().next().unwrap_or_default().trim() {

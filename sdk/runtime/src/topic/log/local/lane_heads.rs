@@ -1,11 +1,12 @@
-//! Stores the *head* of each lane: the position of the last frame that a client or named consumer has appended.
+//! Caches the position of each writer's last append to a local log.
 //!
-//! Each new segment gets a `.heads` file with the heads as of its start, so that opening a log needs to scan only the
-//! active segment. The first line is a CRC-32 in hex, and each further line is `<position> <lane>`.
+//! The batches that one client or named consumer has appended form its *lane*, and the position of the last one is the
+//! lane's *head*. Appends are conditional: each must name its lane's current head, which rejects delayed and repeated
+//! appends. A process that opens the log therefore needs all heads.
 //!
-//! A *frame* is a batch that is appended to the log atomically. A *lane* is the frames of one writer. An append must
-//! name its lane's current head, which rejects delayed and repeated appends. The log is split into *segment* files, and
-//! the *active* one receives the appends.
+//! The log is split into segment files. Each new segment gets a `.heads` file with the heads as of its start, so that
+//! opening the log scans only the newest segment. The file's first line is a CRC-32 in hex, and each further line is
+//! `<position> <lane>`.
 
 use std::{
     collections::BTreeMap,

@@ -1,16 +1,15 @@
-//! A log in a directory, for the processes of one machine.
+//! A topic's log in a directory, for the processes of one machine.
 //!
-//! The log stores frames: batches that are appended atomically. An append (`store.rs`) has these steps:
+//! The log stores *frames*: batches that are appended atomically. The frames of one writer form its *lane*. An append
+//! (`store.rs`) is conditional, and has these steps:
 //!
 //! 1. Take the directory's file lock, and read the records that other processes have appended.
-//! 2. Check that the last frame of the lane, that is of this client or consumer, is the expected one (`lane_heads.rs`).
-//! 3. Write the frame as a record (`record.rs`) to the active segment file (`segment.rs`), and sync it.
+//! 2. Check that the lane's last frame is the one that the writer expects (`lane_heads.rs`).
+//! 3. Write the frame as a record (`record.rs`) to the newest segment file (`segment.rs`), and sync it.
 //! 4. Publish the new end in the file `END` (`end_file.rs`). Readers take no file lock, and never read beyond that end.
 //!
-//! `directory.rs` creates the log, and `reserve.rs` keeps disk space for trimming a full disk.
-//!
-//! A *trim* removes the oldest part of the log. A *named consumer* is a reader that appends its progress to the log.
-//! *Claims* are small records by which a job detects a second copy of itself, or lost commits.
+//! A *trim* deletes the oldest segments. `reserve.rs` keeps disk space so that a trim can run on a full disk, and
+//! `directory.rs` creates the log.
 
 mod directory;
 mod end_file;
@@ -108,6 +107,7 @@ impl Log for LocalLog {
         Some(&self.dir)
     }
 
+    /// Claims are small records by which a job detects a second copy of itself, or lost commits.
     fn claims(&self, client: &ClientName) -> Option<Claims> {
         Some(claims_in_directory(&self.dir, client))
     }

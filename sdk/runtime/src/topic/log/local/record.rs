@@ -88,6 +88,7 @@ mod tests {
         let bytes = Bytes::from(encode(&lane, b"frame", Some(Position::new(258))));
         // The length (30), the lane's length (3), the lane `l.a`, the frame, and `after` (258). The checksum follows.
         let golden = b"\0\0\0\x1e\0\x03l.aframe\0\0\0\0\0\0\x01\x02";
+        // The checksum takes bytes 22 to 25, and the length is repeated from byte 26. The trailer starts at byte 14.
         assert_eq!((&bytes[..golden.len()], &bytes[26..]), (&golden[..], &b"\0\0\0\x1e"[..]));
         assert_eq!(decode(&bytes), Some(Record { lane, frame: Bytes::from_static(b"frame"), encoded_len: 30 }));
         assert_eq!(decode_trailer(bytes[14..].try_into().unwrap()), Some((30, Some(Position::new(258)))));

@@ -1,10 +1,9 @@
-//! Reserves disk space in a filler file, so that a local log can be trimmed when the disk is full.
+//! Reserves disk space in a filler file, so that a local log's oldest segment files can be deleted (*trimmed*) when the
+//! disk is full.
 //!
-//! Before a trim can delete anything, consumers must append their progress, and the trim must append snapshots. If such
-//! an append fails, the store shrinks the file `RESERVE` and retries.
-//!
-//! A *trim* deletes the log's oldest segment files. A *snapshot* saves one writer's state, so that it can recover
-//! without the deleted data. A *frame* is a batch that is appended to the log atomically. It consists of items.
+//! A trim needs appends before it can delete anything. Consumers must append their progress. The trim must append a
+//! *snapshot* of each writer's state, so that the writer can recover without the deleted data. If such an append fails,
+//! the log shrinks the file `RESERVE` and retries.
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
@@ -29,7 +28,8 @@ pub(super) fn fill(dir: &Path, segment_bytes: u64) {
     }
 }
 
-/// Frees space for a frame that holds only snapshots or consumer progress. Returns whether it freed any.
+/// Frees space for a frame (the batch of items in one append) if it holds only snapshots or consumer progress. Returns
+/// whether it freed any.
 ///
 /// Progress may use only half of the reserve, so that the rest remains for the trim's snapshots.
 pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool {

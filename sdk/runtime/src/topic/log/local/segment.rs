@@ -3,9 +3,8 @@
 //! The log is one sequence of records (`record.rs`), split across files. Offsets count bytes from the start of that
 //! sequence. As in Kafka, each file is named after its *base offset*: the offset of its first byte.
 //!
-//! `END` is the file that publishes the log's bounds (`LogOffsets`), including which segment is *active*, that is,
-//! receives the appends. A *trim* deletes the oldest segments. `at(action, path)` adds the action and the path to an
-//! I/O error.
+//! The file `END` publishes the log's bounds (`LogOffsets`). It also names the *active* segment, which receives the
+//! appends.
 
 use std::{
     fs::{self, File},
@@ -32,6 +31,7 @@ pub(super) fn segment_path(dir: &Path, base: u64) -> PathBuf {
 /// Returns the base offsets of the segment files in ascending order. Other files are ignored.
 pub(super) fn list_base_offsets(dir: &Path) -> Result<Vec<u64>, FileError> {
     let mut bases = Vec::new();
+    // `at` adds the failed action and the path to an I/O error.
     for entry in fs::read_dir(dir).map_err(at("list", dir))? {
         let path = entry.map_err(at("list", dir))?.path();
         let stem = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| stem.len() == 20);
@@ -55,7 +55,8 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// Opens the segment that contains this offset. Returns `None` if its file is gone, normally because of a trim.
+    /// Opens the segment that contains this offset. Returns `None` if its file is gone, normally because old segments
+    /// were trimmed (deleted).
     pub(super) fn open_containing(dir: &Path, offset: u64, log: LogOffsets) -> Result<Option<Self>, FileError> {
         let mut bases = list_base_offsets(dir)?;
         // Ignore a segment after the active one: a process may have created it, and died before it updated `END`.

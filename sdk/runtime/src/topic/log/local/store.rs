@@ -1,15 +1,15 @@
 //! The blocking file operations of a local log, which several processes may have open at once.
 //!
-//! The log is a sequence of records in segment files. Each record holds one frame, whose position is the offset of the
-//! record's end. A *lane* is the frames of one client or named consumer, and its *head* is the position of the last.
+//! As in Kafka, the log is a sequence of records in segment files. Offsets count bytes across all segments, and a
+//! segment's *base* is the offset of its first byte. The *active* segment receives the appends, and a *trim* deletes
+//! the oldest segments.
+//!
+//! Each record holds one *frame*: a batch that is appended atomically. A frame's position is the offset of its record's
+//! end. The frames of one writer form its *lane*, and the position of the last one is the lane's *head*. An append is
+//! conditional on that head.
 //!
 //! A process that appends or trims holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
 //! publishes the new end in the file `END`. Readers take no file lock, and never read beyond that end.
-//!
-//! A *frame* is a batch that is appended to the log atomically. Offsets count bytes across all segments, and a
-//! segment's *base* is the offset of its first byte. The *active* segment receives the appends, and a *trim* deletes
-//! the oldest ones. The *reserve* is a filler file that is shrunk so that a trim can run on a full disk. `at(action,
-//! path)` adds the action and the path to an I/O error.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -95,7 +95,7 @@ pub(super) fn open_or_create(path: &Path) -> Result<File, FileError> {
 
 /// Returns whether the directory has entries that a new topic's directory may not have.
 fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
-    // A job that was running when the directory was deleted may have written a claim since.
+    // A job that was running when the directory was deleted may have recreated `.claims`, its ownership records.
     let is_allowed = |entry: fs::DirEntry| ["lost+found", ".claims"].iter().any(|name| entry.file_name() == *name);
     Ok(fs::read_dir(dir).map_err(at("list", dir))?.any(|entry| !entry.is_ok_and(is_allowed)))
 }
@@ -103,6 +103,7 @@ fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
 impl Store {
     /// Opens or creates the log, and recovers the records that a crash has left after its published end.
     pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, SinkError> {
+        // `at` adds the failed action and the path to an I/O error.
         check_local(dir).map_err(at("create", dir)).map_err(SinkError::unusable)?;
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         check_format(dir)?;
@@ -123,7 +124,8 @@ impl Store {
         }
         let end_path = dir.join("END");
         let end_file = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
-        // A log with only one segment has nothing that a trim could delete, and so needs no reserve.
+        // The reserve is a filler file that is shrunk so that a trim can run on a full disk. A log with only one
+        // segment has nothing that a trim could delete, and so needs no reserve.
         if list_base_offsets(dir)?.len() > 1 {
             reserve::fill(dir, segment_bytes);
         }
@@ -434,6 +436,7 @@ impl Store {
             self.refresh(&mut view)?;
             (view.heads.get(lane).copied(), view.offsets)
         };
+        // First collect the positions, walking backwards from the head to `from`.
         let mut positions = Vec::new();
         let mut segment: Option<Segment> = None;
         while let Some(position) = cursor.filter(|at| *at >= from && at.as_u64() > offsets.first_base) {
@@ -448,6 +451,7 @@ impl Store {
             };
             cursor = previous;
         }
+        // Then read the frames, oldest first, up to `max_bytes`.
         let mut frames = Vec::new();
         let mut total_bytes = 0;
         for position in positions.into_iter().rev() {

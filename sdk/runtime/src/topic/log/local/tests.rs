@@ -1,7 +1,8 @@
 //! Tests the local log on a real disk. Each `LocalLog` has its own file handles and cached state, so several instances
 //! on one directory behave like separate processes.
 //!
-//! A frame is one appended batch (here just text), and a lane is the frames of one client.
+//! A *frame* is one appended batch (here just text), and a *lane* is the frames of one client. An append is
+//! conditional: it names the position of its lane's last frame, and conflicts if the lane has grown since.
 //!
 //! The log is split into *segment* files, and a *trim* deletes the oldest. The file `END` publishes where the log ends.
 //! A `.heads` file caches the position of each lane's last frame.
@@ -81,6 +82,7 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
         assert_eq!(read_texts(&other, *at, None).await[0], *text);
     }
 
+    // Trim the first half. Only whole segments are deleted, so a few frames before frame 20 may remain.
     let below = positions[20];
     log.trim(below).await.unwrap();
     let first = other.bounds().await.unwrap().first;
@@ -92,6 +94,7 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
     // The log starts directly after the last trimmed frame, so a reader that has read that frame sees no gap.
     let trimmed = positions[40 - remaining.len() - 1];
     assert_eq!(first, trimmed.next());
+    // The log still accepts appends, and even a trim up to its end keeps the newest segment.
     append(&other, &lane("a"), "more").await;
     assert_eq!(log.last(&lane("b")).await.unwrap().unwrap().0, positions[39]);
     log.trim(log.bounds().await.unwrap().next).await.unwrap();
@@ -110,6 +113,7 @@ async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     let heads: Vec<_> = heads.filter(|path| path.extension().is_some_and(|e| e == "heads")).collect();
     assert!(heads.len() >= 2, "{heads:?}");
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
+    // Overwrite each file with a wrong checksum, and a wrong position (1) for the lane `once`.
     for path in &heads {
         fs::write(path, "00000000\n1 l.once\n").unwrap();
     }
@@ -153,6 +157,7 @@ async fn damage_is_reported_with_its_file_and_offset() {
     file.write_all_at(b"x", first.as_u64() + 10).unwrap();
     let opened = LocalLog::open(&log_dir).await;
     assert_eq!(error_text(opened), format!("/00000000000000000000.log is damaged: no record begins at {first}"));
+    // Truncate the segment. It had two records of 27 bytes: 22 of overhead, the lane name `l.a` and the text.
     file.set_len(5).unwrap();
     let late = log.append(&lane("b"), None, Bytes::from_static(b"b")).await;
     let Err(AppendError::Failed(error)) = late else { panic!("{late:?}") };
@@ -162,6 +167,7 @@ async fn damage_is_reported_with_its_file_and_offset() {
     fs::remove_file(log_dir.join("ID")).unwrap();
     assert_eq!(error_text(LocalLog::open(&log_dir).await), "/ID is damaged: it is missing, and the topic is not empty");
 
+    // A directory with unrelated files is not turned into a log.
     let foreign = dir.path().join("strange");
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("letter.txt"), "x").unwrap();
@@ -176,6 +182,7 @@ async fn an_open_log_fails_if_its_end_moves_back() {
     let log = open(&dir).await;
     append(&log, &lane("a"), "a1").await;
     let end = fs::OpenOptions::new().write(true).open(dir.path().join("log/END")).unwrap();
+    // Reset `END` to an empty log. The end was at 27, the size of the one record.
     LogOffsets::default().write(&end).unwrap();
     let error = log.last(&lane("a")).await.unwrap_err();
     assert!(error.to_string().contains("its end moved back from 27 to 0"), "{error}");
@@ -198,6 +205,7 @@ async fn unknown_files_are_tolerated_and_a_newer_format_is_rejected() {
 
 #[tokio::test]
 async fn a_deleted_segment_is_a_permanent_error() {
+    // Each of the three frames fills a segment. Delete the first, the middle or the last segment.
     for deleted in 0..3 {
         let dir = TempDir::new().unwrap();
         let log = open(&dir).await;

@@ -1,15 +1,16 @@
-//! Stores a client's *claims*: the key-value records by which a job detects a second copy of itself, or lost commits.
+//! A small key-value store inside a topic's NATS stream. It holds a client's *claims*: the records by which a job
+//! detects a second copy of itself, or lost commits. Because they are in the stream, they need no other permission than
+//! messages do, and a restored stream has the claims that belong to its data.
 //!
-//! They are kept in the topic's stream, in a separate lane (subject) for each client. They therefore need no other
-//! permission than messages do, and a restored stream has the claims that belong to its data.
+//! Each client's claims have their own *lane* (NATS subject). Every change appends one *frame* (NATS message) to it.
+//! The frame holds the new value and the whole *index*, which maps every key to the frame with its value. For example,
+//! after `put(a)` at position 5 and `put(b)` at 9, the frame at 9 has the value of `b` and the index `{a: 5, b:
+//! THIS_FRAME}`. The append is conditional, and is retried after a conflict.
 //!
-//! Every change appends a frame that holds one topic message. The message's headers are the *index*, which maps every
-//! key to the frame with its value, and its payload is the new value. The append is conditional, and is retried after a
-//! conflict. The same frame aborts the message's transaction, so readers of all releases skip it.
+//! Topic readers of all releases must skip these frames. Each frame is therefore encoded as an aborted transaction with
+//! one topic message, whose headers are the index and whose payload is the value.
 //!
-//! A *frame* is one NATS message, and holds a list of items, such as topic messages. A *trim* purges the stream's
-//! oldest frames, so it first copies the current values forward. For example, after `put(a)` at position 5 and `put(b)`
-//! at 9, the frame at 9 has the value of `b` and the index `{a: 5, b: THIS_FRAME}`.
+//! A *trim* purges the stream's oldest frames, so it first copies the current values to the end of the stream.
 
 use std::collections::BTreeMap;
 
@@ -119,6 +120,7 @@ impl ClaimLane {
             found = self.log.last_frame(&self.lane, Some(foreign.at)).await?;
         }
         let head = found.as_ref().map(|message| message.at);
+        // Walk back to the newest frame that has a topic message, and decode that message's headers.
         while let Some(StoredMessage { at, payload, .. }) = found {
             let frame = Frame::decode(&payload).map_err(|damaged| damaged.at(at))?;
             let previous = frame.after;

@@ -1,18 +1,18 @@
-//! A log in NATS JetStream: a stream for each topic, and a subject for each lane (one client's or consumer's frames).
+//! A topic's log in a NATS JetStream stream.
 //!
-//! Each frame (a batch that is appended atomically) is one NATS message, and its position is the stream sequence.
+//! Each *frame* (a batch that is appended atomically) is one NATS message, and its position is the stream sequence. The
+//! frames of one client or consumer form its *lane*, which is one subject.
 //!
 //! 1. Connect (`connect.rs`), then create the stream or validate its settings (`stream_config.rs`).
-//! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`), on condition that the subject's last
-//!    sequence is the expected one (`api.rs`).
-//! 3. Read from any replica. Skip the messages of other publishers, and report purged ranges (`read.rs`).
-//! 4. Trim by purging the stream. A full stream first needs space for the trim's own frames (`reclaim.rs`, `notes.rs`).
+//! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`). The publish is conditional on the
+//!    subject's last sequence (`api.rs`).
+//! 3. Read from any replica (`read.rs`). Messages of other publishers are skipped. A purged range is an error, unless
+//!    the user has *accepted* that gap. Reads then return an empty *placeholder* frame for it.
+//! 4. Trim, that is, purge the oldest frames. A trim must append before it purges, so a full stream needs extra steps
+//!    (`reclaim.rs`). These keep their state in *notes*, which are stored outside the stream's messages (`notes.rs`).
 //!
-//! `claims.rs` stores the records by which a job detects a second copy of itself, in a separate lane for each client.
-//!
-//! A *trim* removes the oldest part of the log. *Notes* are small records that are stored outside the stream's
-//! messages, for use while it is full. An *accepted gap* is a purged range that the user has chosen to skip, and reads
-//! return a *placeholder*, an empty frame, for it.
+//! Separate lanes hold each client's *claims*: the records by which a job detects a second copy of itself
+//! (`claims.rs`).
 
 mod api;
 mod claims;
@@ -59,7 +59,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const WRONG_LAST_SEQUENCE: [u64; 2] = [10_071, 10_164];
 /// JetStream's error codes for exhausted memory, disk space or stream limits. The message was not stored.
 const STORAGE_FULL: [u64; 4] = [10_002, 10_023, 10_047, 10_077];
-/// A writer checks this often that the stream was not recreated.
+/// The interval at which a writer checks that the stream was not recreated.
 const ID_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How acknowledged writes survive a power failure. By default NATS acknowledges before it syncs, and clients cannot

@@ -1,12 +1,11 @@
-//! Stores *notes*: small records that a trim needs while the stream or its account is too full to accept messages.
+//! Stores *notes*: small records that can be written even when a topic's NATS stream, or its account, is full.
 //!
-//! JetStream still creates consumers then, so each note is the metadata of a JetStream consumer that is never read.
-//! `reclaim.rs` explains how a trim uses them. A *lane* is the frames (messages) of one client or named topic consumer.
+//! Each writer of a topic appends *frames* (NATS messages) to its own *lane* (subject). Before the oldest frames can be
+//! purged, the topic's named readers must append their progress, and each lane needs a *snapshot* of its state. A full
+//! stream rejects those appends, so notes take their place (`reclaim.rs`).
 //!
-//! A *trim* purges the topic's oldest frames. It normally first appends a *snapshot* of each lane's state. That
-//! includes the lane's *fence*: the epoch below which the client's older processes may not write. "Consumer" has two
-//! meanings here: a *topic consumer* is a reader of the topic whose progress limits trims, and a *JetStream consumer*
-//! is only the container of a note.
+//! A full JetStream still creates consumers. Each note is therefore stored as the metadata of a JetStream consumer that
+//! is never read. Such a consumer is only a container, and is unrelated to the topic's readers.
 
 use ratified_protocol::{ClientName, Epoch};
 use ratified_topic::{Consumed, Position};
@@ -23,9 +22,11 @@ const CONSUMER_NOT_FOUND: u64 = 10_014;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Note {
-    /// The progress of a named topic consumer. It is valid only while the last frame of its lane is at `head`.
+    /// The progress of the named topic reader `consumer`. It is valid only while the last frame of its lane is at
+    /// `head`.
     Progress { consumer: ClientName, head: Option<Position>, consumed: Consumed },
-    /// A client's lane was purged up to its frame at `at`. The note replaces the lane's snapshot, and keeps its fence.
+    /// A client's lane was purged up to its frame at `at`. The note replaces the lane's snapshot. It keeps the lane's
+    /// `fence`: the epoch below which the client's writers are rejected.
     Base { at: Position, fence: Epoch },
 }
 

@@ -1,13 +1,12 @@
 //! Reads a topic's frames from its stream, which other NATS clients can publish to, purge or recreate.
 //!
-//! Each frame is one message on the subject of its *lane*: the client or named consumer that appended it.
+//! A *frame* is a batch that is appended atomically. It is one NATS message on the subject of its writer (its *lane*),
+//! and its position is the stream sequence.
 //!
 //! - A *foreign* message, which another publisher wrote, is skipped or replaced by a placeholder: an empty frame.
-//! - A purged range inside the stream is an error, unless the user has accepted that gap.
+//! - A purged range inside the stream is an error, unless the user has accepted that gap. A *trim*, which removes the
+//!   start of the stream, leaves no gap.
 //! - A deleted or recreated stream is an error. The topic's id in the stream's metadata reveals it.
-//!
-//! A frame is a batch that is appended atomically, and its position is the stream sequence. A *trim* removes the start
-//! of the stream, and is not a gap.
 
 use std::{
     sync::PoisonError,

@@ -1,20 +1,18 @@
-//! Frees space in a stream that is too full to be trimmed.
+//! Frees space in a topic's NATS stream that is too full to be trimmed.
 //!
-//! Before a trim purges, it appends a snapshot to every lane (the frames of one client or named consumer). A full
-//! stream rejects those appends, and also the consumers' progress. The trim then takes these steps:
+//! Each client or named consumer appends *frames* (NATS messages) to its own *lane* (subject). A *trim* purges all
+//! frames before a position, the *cut*. It first appends a *snapshot* of each lane's state (`Item::Checkpoint`), so
+//! that the lane can be loaded without the purged frames.
 //!
-//! 1. Load each lane, and apply the progress that consumers have stored outside the stream, in notes (`notes.rs`).
+//! A full stream rejects those appends, and also the consumers' progress. But it still accepts *notes*: small records
+//! in JetStream consumer metadata (`notes.rs`). The trim then takes these steps:
+//!
+//! 1. Load each lane, and apply the progress that consumers have stored in notes.
 //! 2. Compute the cut as an ordinary trim does, but without appending.
 //! 3. For each client's lane, store a [`Note::Base`], and then purge the lane up to its last frame before the cut. That
-//!    frame keeps conditional appends safe. The note replaces the snapshot, so the lane can be loaded even if the
-//!    process dies now.
+//!    frame stays, because conditional appends compare against a lane's last frame (its *head*). The note replaces the
+//!    snapshot, so the lane can be loaded even if the process dies now.
 //! 4. Retry the ordinary trim, which first appends the progress from the notes to the consumers' lanes.
-//!
-//! A *frame* is one NATS message, and a *trim* purges all frames before a position, the *cut*. A *snapshot*
-//! (`Item::Checkpoint`) saves a lane's state, so that the lane can be loaded without its earlier frames. That state
-//! includes the *fence*: the epoch below which the client's older processes may not write. A lane's *head* is its last
-//! frame. *Notes* are kept in JetStream consumer metadata, which a full stream still accepts. *Claims* are a job's
-//! key-value records, in lanes of their own (`claims.rs`).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -48,6 +46,7 @@ fn stream_changed_error() -> SinkError {
 
 /// Builds a frame with a consumer's progress. `after` and `snapshot` locate the lane's last frame and newest snapshot.
 fn progress_frame(after: Option<Position>, snapshot: Option<Position>, consumed: Consumed) -> Frame {
+    // `Seen` records a position, and `Gone` unregisters the consumer.
     let item = if let Consumed::UpTo(position) = consumed { Item::Seen(position) } else { Item::Gone };
     Frame { id: FrameId { writer: Uuid::new_v4(), counter: 0 }, after, checkpoint: snapshot, items: vec![item] }
 }
@@ -76,15 +75,17 @@ impl NatsLog {
         if keep_from.is_none() && !has_named_consumer {
             return Err(crate::topic::trim::no_retention_limit_error());
         }
-        // The slowest reader checks the frame before the cut to detect a replaced log. That frame survives, because
-        // each lane keeps its last frame before the cut.
+        // Step 2. The slowest reader checks the frame before the cut to detect a replaced log. That frame survives,
+        // because each lane keeps its last frame before the cut.
         let cut = self.find_cut(&lanes, keep_from.unwrap_or(end).min(end)).await?;
+        // Step 3. The note keeps the lane's fence: the epoch below which the client's writers are rejected.
         for (name, lane) in &lanes {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
             self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
         }
+        // Also purge superseded values from the lanes that hold the jobs' key-value records (`claims.rs`).
         for claims in ClaimLane::list_all(self).await? {
             claims.purge_unused(cut).await?;
         }

@@ -1,7 +1,7 @@
 //! Tests a topic on real NATS servers: the sink contract, servers that are killed during commits, and delayed appends.
 //!
-//! `stage` writes and prepares a transaction, and returns the *handle* from which any instance can commit it. `Cutter`
-//! is a TCP proxy that can hold back traffic. `tally` only counts the injected faults for the test report.
+//! The helper `stage` writes and prepares a transaction, and returns the *handle* from which any instance can commit
+//! it.
 
 mod shared_servers;
 
@@ -115,6 +115,7 @@ async fn survives_kills(members: usize, durability: Durability, kills: u8) {
         });
         let member = usize::from(number) % members;
         nats.kill(member);
+        // This only counts the fault for the test report.
         tally::fault("SIGKILL NATS");
         nats.start_again(member);
         commit_until_done(&ours, &txn, &handle).await;
@@ -135,7 +136,8 @@ async fn commits_during_kills_of_cluster_members_are_read_once() {
     survives_kills(3, Durability::Replicated, 3).await;
 }
 
-/// Connects through a proxy that holds back the topic's first append, and all that follows, until `deliver` is called.
+/// Connects through a TCP proxy (`Cutter`). It holds back the topic's first append, and all later traffic, until its
+/// `deliver` is called.
 async fn delayed_topic(nats: &Nats) -> (Topic, Cutter) {
     let urls = nats.urls();
     let proxy = Cutter::start(urls.trim_start_matches("nats://").parse().unwrap());

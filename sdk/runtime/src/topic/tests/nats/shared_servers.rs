@@ -1,10 +1,12 @@
-//! Tests a topic on NATS servers that it shares with others. They have authentication and quotas, and other clients
-//! publish to, purge or recreate the topic's stream.
+//! Tests a topic on NATS servers that it shares with others. They have authentication and quotas, and other NATS
+//! clients publish to, purge or recreate the topic's stream.
 //!
-//! Each client writes to its own subject, `ratified.<topic>.l.<client>`, and a *foreign* message is one that the SDK
-//! did not write. A *trim* is the SDK's removal of the oldest messages, whereas a *purge* here bypasses the SDK and
-//! leaves a *gap*. A *fence* rejects a client's older epochs. *Claims* are a job's key-value records in the stream.
-//! `stage` writes and prepares a transaction, and `publish(topic, text, count)` writes messages without one.
+//! The topic is named `t`, and each of its writers has the subject `ratified.t.l.<client>`. A *trim* is the SDK's own
+//! removal of the oldest messages. A *purge* here bypasses the SDK, and leaves a *gap* in the stream's sequences.
+//!
+//! The helpers are in the parent modules and their siblings. `stage` writes and prepares a transaction, `publish(topic,
+//! text, count)` writes messages without one, and `reader_after(topic, count)` returns a reader that has read `count`
+//! messages.
 
 use ratified_servers::Authority;
 use serde_json::{Value, json};
@@ -94,6 +96,7 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     assert_rejected(topic.publish(&other, [Message::new("x")]).await, "are missing");
     let accepting = Topic::new(builder(&nats.urls()).accept_gap(3..=3).connect().await.unwrap()).unwrap();
     assert_eq!(read_all(&accepting).await, ["a", "a", "b", "b"]);
+    // Purging all but the last message removes data that a new writer needs to recover its state.
     call_stream(&nats, "PURGE", &json!({"keep": 1})).await;
     assert_rejected(connect(&nats).await.publish(&client(), [Message::new("x")]).await, "without Topic::trim");
 }
@@ -103,6 +106,8 @@ async fn foreign_messages_on_any_subject_stop_no_reader_writer_or_trim() {
     let nats = Nats::start(1);
     let topic = connect(&nats).await;
     let publish_foreign_messages = async || {
+        // Foreign messages come from an ordinary NATS client. `l.shop=2Esink=2E0` is the test client's own subject
+        // (`=2E` is an escaped dot), and `c.billing` is the named reader's. The SDK never uses the other two.
         for subject in ["l.shop=2Esink=2E0", "test", "l.shop.sink.0", "c.billing", "l.shop=2Esink=2E0"] {
             request(&nats, &format!("ratified.t.{subject}"), &json!({"hello": 1})).await;
         }
@@ -135,9 +140,11 @@ async fn a_trim_frees_a_full_account_or_stream() {
         let nats = start_with_limits(members, limits);
         let topic = topic(&nats, "t", durability).await;
         let claims = claims(&topic).await;
+        // Claims are a job's key-value records in the stream. They must survive the trim.
         claims.store().put("kept", b"1").await.unwrap();
         fill_consume_and_trim(&topic).await;
         assert_eq!(claims.store().get("kept").await.unwrap().unwrap(), b"1");
+        // Little remains besides the message of 200,000 bytes that the helper publishes after its trim.
         assert!(call_stream(&nats, "INFO", &json!({})).await["state"]["bytes"].as_u64().unwrap() < 210_000);
     }
 }
@@ -161,6 +168,7 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     nats.start_again(0);
 
     let topic = connect(&nats).await;
+    // `txn(3)` has epoch 1, so the fence at epoch 2 must still reject it.
     assert_rejected(topic.sink().writer().await.unwrap().begin(&txn(3)).await, "fenced");
     assert_eq!(commit(&topic, &txn(1), &done).await, Committed::Already);
     assert_eq!(commit(&topic, &undecided, &handle).await, Committed::Now);
@@ -168,6 +176,7 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     let mut reader = topic.reader().until_end();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["undecided"]);
+    // The interrupted trim kept its state in JetStream consumers. The complete trim has deleted them.
     assert_eq!(call_stream(&nats, "INFO", &json!({})).await["state"]["consumer_count"], 0);
 }
 
@@ -232,6 +241,7 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     let nats = Nats::start(1);
     let topic = connect(&nats).await;
     let other = "other".parse().unwrap();
+    // The operator command `accept` continues after data loss. `accept_and_read` runs it from this position.
     let start = topic.reader().position();
     let cut = stage(&topic, &txn(1), &["trimmed"]).await;
     let keep_from = log_end(&topic).await;

@@ -1,10 +1,10 @@
 //! Faults of a coordinator: kills, pauses, restarts, a revoked lease and clock jumps.
 //!
-//! A coordinator owns its partitions under an etcd lease. When the lease ends, the other coordinators take them over.
-//! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
+//! The coordinators divide their clients into *partitions*. Each coordinator owns some partitions under an etcd lease,
+//! and when that lease ends, the others take them over.
 //!
-//! A *partition* is a share of the coordinators' clients. The *prober* is the test's workload. `other_error` wraps any
-//! error or message in a `CrashTestError`, which ends the test.
+//! The test's workload, the *prober*, has a client in each partition that commits in a loop. Most faults here last
+//! until all of those clients have committed.
 
 use std::time::{Duration, Instant};
 

@@ -1,9 +1,10 @@
 //! Faults of etcd, which stores the coordinators' state: a failed leader, a lost disk, a full database and compaction.
 //!
-//! Most faults here last until the prober, which has a client in each partition, has committed in all of them.
+//! The coordinators divide their clients into *partitions*. A coordinator that takes over a partition *loads* its state
+//! from etcd.
 //!
-//! A *partition* is a share of the coordinators' clients. The coordinator that owns it *loads* its state from etcd when
-//! it takes over. The *prober* is the test's workload, and `wake_callers` makes its clients commit at once.
+//! The test's workload, the *prober*, has a client in each partition that commits in a loop. `wake_callers` makes those
+//! clients commit at once. Most faults here last until all of them have committed.
 
 use ratified_drill::CrashTestError;
 

@@ -1,14 +1,14 @@
-//! The kinds of fault, and their order for a seed.
+//! The kinds of fault in the cluster test, and their order for a random seed.
+//!
+//! The cluster has three coordinators (*nodes*) and three etcd members, one of which is the *leader*. The coordinators
+//! divide their clients into *partitions*, each with one owner. The test's workload, the *prober*, has a client in each
+//! partition that commits in a loop.
 //!
 //! * `coordinators.rs`: kills, pauses and restarts of coordinators, revoked leases and clock jumps.
 //! * `etcd.rs`: kills and pauses of etcd's leader, a lost disk, an exhausted quota and compaction.
 //! * `network.rs`: delayed and lost messages between coordinators, and between a coordinator and etcd.
 //! * `tokens.rs`: expired and revoked etcd authentication tokens.
 //! * `progress.rs`: the progress bar.
-//!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. A
-//! *node* is a coordinator, and a *leader* is etcd's. The *prober* has a client in each partition, which commits in a
-//! loop. `SeededRng` is a seeded random number generator.
 
 mod coordinators;
 mod etcd;
@@ -41,6 +41,7 @@ pub(crate) enum Fault {
     DiskLost,
     EtcdFull,
     EtcdCompacted,
+    // In the command-line names, a "deaf" coordinator receives nothing, and an "unheard" one's messages do not arrive.
     #[value(name = "deaf-to-etcd")]
     EtcdResponsesDelayed,
     #[value(name = "unheard-by-etcd")]
@@ -95,7 +96,7 @@ impl Fault {
         }
     }
 
-    /// Returns how often the fault occurs in one round of the schedule. Slow or expensive faults occur once.
+    /// Returns how many times the fault occurs in one round of the schedule. Slow or expensive faults occur once.
     const fn weight(self) -> usize {
         match self {
             Self::NodeKilled | Self::LeaderKilled | Self::LeaderPaused => 3,

@@ -1,11 +1,10 @@
 //! Network faults between coordinators, and between a coordinator and etcd.
 //!
-//! Each connection passes through a [`Cutter`], a TCP proxy that can hold back or drop traffic. The prober has a client
-//! in each partition, which commits in a loop and so provides the traffic.
+//! Each connection passes through a [`Cutter`], a TCP proxy. `Cutter::hold` holds back traffic, `deliver` releases it
+//! and ends the fault, and `stopped` counts the pieces of data that were held or dropped.
 //!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
-//! `Cutter::hold` holds back traffic, `deliver` releases it and ends the fault, and `stopped` counts the chunks that
-//! were held or dropped.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. The
+//! traffic comes from the *prober*, which has a client in each partition that commits in a loop.
 
 use ratified::protocol::HOPS_HEADER;
 use ratified_drill::CrashTestError;
@@ -68,7 +67,8 @@ pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Res
     Ok(())
 }
 
-/// TLS hides which requests write, so the next response is dropped whatever it is, while all callers commit.
+/// Drops responses on encrypted links. TLS hides which requests write, so this drops whichever response comes next
+/// while the prober's clients commit.
 fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), CrashTestError> {
     for _ in 0..LOST_RESPONSES {
         // Cut the connection as soon as etcd has sent one more byte.

@@ -1,9 +1,9 @@
 //! The report at the end of the cluster test: the commit latencies for each kind of fault, and the results of the
-//! checks. The "callers" in it are the prober's clients, one in each partition.
+//! checks.
 //!
-//! The *prober* commits empty transactions in a loop, and a *partition* is a share of the coordinators' clients. A
-//! commit is *contradicted* if a coordinator later reports another state for it. The *jobs* are a second workload,
-//! whose output is checked for lost and duplicated records.
+//! The test has two workloads. The *prober's* clients, called callers, commit empty transactions in a loop and measure
+//! their latency. Such a commit is *contradicted* if a coordinator later reports another state for it. The *jobs* write
+//! records, and their output is checked for losses and duplicates.
 
 use std::{collections::BTreeMap, fmt, path::PathBuf, time::Duration};
 
@@ -126,6 +126,7 @@ mod tests {
         }
         assert_eq!(latencies.count(), 3);
         assert_eq!(latencies.failovers(), [2, 4].map(Duration::from_secs));
+        // The columns are the label, the count, and the p50, p99 and maximum in seconds.
         let rows: Vec<_> =
             latencies.to_string().lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(

@@ -1,12 +1,8 @@
 //! The cluster under test: three etcd members and three coordinators. All six run before and after each fault.
 //!
-//! The coordinators divide the partitions among them, and each partition has one owner. The cluster has converged when
-//! all coordinators are members, each partition has an owner, and all coordinators report the same state.
-//!
-//! A *partition* is a share of the coordinators' clients. Its *load count* (`loads`) is the number of times that a
-//! coordinator has taken it over and loaded its state. A *view* is one coordinator's report of the members and owners.
-//! `SeededRng` is a seeded random number generator. `other_error` wraps any error or message in a `CrashTestError`, which ends
-//! the test.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. Each
+//! coordinator reports its own *view* of the members and owners. The cluster has *converged* when all coordinators are
+//! members, each partition has an owner, and all views agree.
 
 use std::{
     collections::BTreeSet,
@@ -158,7 +154,8 @@ fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
         let all_owned = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
         view.members.len() == urls.len() && urls.iter().all(is_member) && all_owned
     };
-    // Each takeover increments a partition's load count, so a coordinator with a stale view reports other counts.
+    // A partition's load count (`loads`) is like an owner epoch: each takeover increments it. A coordinator with a
+    // stale view therefore reports other counts.
     let load_counts = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
     let distinct_counts: BTreeSet<_> = views.iter().map(load_counts).collect();
     views.iter().all(is_complete) && distinct_counts.len() <= 1
@@ -174,6 +171,7 @@ mod tests {
     fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterAnswer {
         let member = |url: &&str| Member::new(uuid::Uuid::nil(), (*url).to_owned(), String::new());
         let owner = |(url, loads): &(&str, u64)| {
+            // `is_converged` ignores the partition number (0) here, and the first two arguments of `ClusterAnswer`.
             let mut owner = PartitionOwner::new(0, PartitionState::Held, *loads);
             owner.url = Some((*url).to_owned()).filter(|url| !url.is_empty());
             owner

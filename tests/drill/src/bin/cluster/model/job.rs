@@ -1,10 +1,8 @@
 //! The workload that checks exactly-once output: a job that writes the numbers 0, 1, 2 and so on to files.
 //!
-//! The job runs inside the test's process and is never killed. It rejects one number in a hundred, which becomes a dead
-//! letter. At the end, each number that it has read must be in its output or in its dead letters, exactly once.
-//!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `other_error` wraps
-//! any error or message in a `CrashTestError`, which ends the test.
+//! The job runs inside the test's process and is never killed. It rejects one number in a hundred, and stores that as a
+//! *dead letter* in a second sink. At the end, each number that it has read must be in its output or in its dead
+//! letters, exactly once.
 
 use std::{
     path::{Path, PathBuf},

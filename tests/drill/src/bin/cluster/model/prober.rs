@@ -1,14 +1,14 @@
-//! Measures availability. The prober has one client in each partition, called a caller. Each caller loops:
+//! Measures the availability of a cluster of coordinators.
+//!
+//! The coordinators divide their clients into *partitions*, each with one owner. The prober has one client in each
+//! partition, called a *caller*. Each caller loops:
 //!
 //! 1. Begin and commit an empty transaction, and record how long that took.
 //! 2. Read the transaction's state from any coordinator, and count a response other than "committed".
 //! 3. Pause, until the interval has passed or the test wakes the callers.
 //!
-//! Wake-ups are numbered. A caller publishes the number that it saw before its last committed transaction began, so
-//! the test can wait for a commit that began after a fault.
-//!
-//! A *partition* is a share of the coordinators' clients, and has one coordinator as its owner. `other_error` wraps any
-//! error or message in a `CrashTestError`, which ends the test.
+//! After a fault, the test must wait for commits that began after it. Wake-ups are therefore numbered. A caller notes
+//! the current number before each transaction, and publishes it after the commit.
 
 use std::{
     sync::{

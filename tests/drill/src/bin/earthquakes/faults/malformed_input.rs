@@ -1,7 +1,5 @@
-//! Adds malformed lines to an earthquake catalogue, so that the test also covers the job's dead letters.
-//!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. `SeededRng` is a seeded
-//! random number generator.
+//! Adds malformed lines to the test's input, a CSV catalogue of earthquakes. The job must reject these lines, and store
+//! them with a reason as *dead letters*.
 
 use ratified_drill::SeededRng;
 
@@ -81,6 +79,8 @@ mod tests {
                 }
             }
             let tally = catalogue.position().tally;
+            // The file has 1,707 events, of which 711 are filtered out for their low magnitude. On average, a malformed
+            // line follows every 10.5 lines, which gives about 160 of them.
             assert_eq!((tally.kept, tally.filtered), (996, 711));
             assert!((120..=240).contains(&tally.rejected), "{tally:?}");
         }

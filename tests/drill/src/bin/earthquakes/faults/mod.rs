@@ -1,10 +1,8 @@
-//! Kills of the job and its coordinator. `malformed_input.rs` adds lines that must become dead letters.
+//! Chooses where the crash test kills the `earthquakes` job and its coordinator. The test holds the job at a *kill
+//! point*, a named step of a commit, and then injects a kill.
 //!
-//! A *kill point* is a named step of a commit, at which the test holds the process and then injects a kill. In order,
-//! the standard points are: transaction begun, records staged in the sink (`PRE_COMMITTED`), transaction prepared at
-//! the coordinator, commit recorded there (`DECIDED`), commit applied to the sink, and commit acknowledged to the
-//! coordinator (`ACKED`). A *dead letter* is a rejected record, which the job stores with its reason instead of
-//! failing.
+//! The job publishes its events and its *dead letters* (rejected input lines) in one transaction, by renaming files.
+//! `malformed_input.rs` adds the lines that it must reject.
 
 pub(crate) mod malformed_input;
 
@@ -17,10 +15,14 @@ pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", 
 
 const POINTS: [KillPoint; 6] = [
     KillPoint::BEGUN,
+    // The records are staged in the sink.
     KillPoint::PRE_COMMITTED,
+    // The coordinator has recorded the commit.
     KillPoint::DECIDED,
     BETWEEN_RENAMES,
+    // The sink has applied the commit.
     KillPoint::APPLIED,
+    // The job has acknowledged that to the coordinator.
     KillPoint::ACKED,
 ];
 
@@ -30,7 +32,9 @@ pub(crate) fn kill_targets() -> KillTargets {
         points: &POINTS,
         faults: KillTargets::JOB_AND_COORDINATOR,
         servers: Vec::new(),
+        // The longest random delay of a kill: about the time from the job's start to its first commits.
         longest_delay: Duration::from_millis(150),
+        // An error suggests lowering this flag if a run has too few commits for its kills.
         checkpoint_flag: "--checkpoint-records",
     }
 }

@@ -1,8 +1,8 @@
 //! The `earthquakes` job in a child process. The example is unmodified: the test only wraps its sinks.
 //!
-//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
-//! hold it at a *kill point*, a named step of a commit, and kill it there. A *dead letter* is a rejected record, which
-//! the job stores with its reason instead of failing.
+//! The job writes valid events to one sink, and rejected lines, its *dead letters*, to another. `InstrumentedJob`,
+//! which `common.start()` returns, connects this process to the parent test. The parent can then hold it at a *kill
+//! point*, a named step of a commit, and kill it there.
 
 pub(crate) mod dead_letters;
 
@@ -52,6 +52,7 @@ impl JobArgs {
         let dead_letter_sink =
             FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
                 if matches!(step, FileStep::Rename { .. }) {
+                    // Reports that the job has reached this kill point, and blocks if the test has chosen it.
                     control.pass(BETWEEN_RENAMES);
                 }
                 Ok(())

@@ -1,11 +1,11 @@
 //! Adds bad rows to the CSV file of purchases, so that the test also covers rejected rows.
 //!
-//! The job itself rejects the malformed rows. PostgreSQL rejects the well-formed baskets with an impossible week, which
-//! then become dead letters. A basket is a run of rows with the same `basket_id`.
+//! Each row is a purchased item, and consecutive rows with the same `basket_id` form a shopping *basket*. There are two
+//! kinds of bad row. The job itself rejects the malformed rows. PostgreSQL rejects the well-formed baskets with an
+//! impossible week, which the job then stores as dead letters instead of failing.
 //!
 //! The columns that this file uses are 0 (household), 2 (basket id), 3 (product), 4 (quantity), 5 (sales amount), 9
-//! (week) and 10 (timestamp). A *dead letter* is a rejected record, which the job stores with its reason instead of
-//! failing. `SeededRng` is a seeded random number generator.
+//! (week) and 10 (timestamp).
 
 use std::collections::BTreeSet;
 
@@ -35,6 +35,7 @@ pub(crate) fn insert_malformed_rows(file: &[u8], seed: u64) -> MalformedInput {
     let mut current_basket = None;
     let mut baskets = 0;
     for row in file.split_inclusive(|byte| *byte == b'\n') {
+        // At every 15th basket, first insert a basket that PostgreSQL rejects.
         let basket_id = row.split(|byte| *byte == b',').nth(2);
         if current_basket != Some(basket_id) {
             current_basket = Some(basket_id);
@@ -45,6 +46,7 @@ pub(crate) fn insert_malformed_rows(file: &[u8], seed: u64) -> MalformedInput {
                 output.malformed_lines.insert(line_number);
             }
         }
+        // Copy the row. After a random number of rows, add a malformed one.
         output.bytes.extend_from_slice(row);
         line_number += 1;
         until_next -= 1;

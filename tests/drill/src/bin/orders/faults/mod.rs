@@ -1,12 +1,9 @@
-//! Kills of the job, its coordinator and both servers, also between the steps of the two sinks.
+//! Chooses where the crash test kills the `orders` job, its coordinator, PostgreSQL and the object store.
+//!
+//! The job commits to PostgreSQL and to an object store (SeaweedFS or a directory) in one transaction. The test holds
+//! the job at a *kill point*, a named step of a commit, and then injects a kill.
 //!
 //! `malformed_input.rs` adds rows that the job must reject.
-//!
-//! The job commits to PostgreSQL and to an object store (SeaweedFS or a directory) in one transaction. A *kill point*
-//! is a named step of a commit, at which the test holds the process and then injects a kill. In order, the standard
-//! points are: transaction begun, records staged in the sink (`PRE_COMMITTED`), transaction prepared at the
-//! coordinator, commit recorded there (`DECIDED`), commit applied to the sink, and commit acknowledged to the
-//! coordinator (`ACKED`).
 
 pub(crate) mod malformed_input;
 
@@ -22,10 +19,14 @@ const HALF_VISIBLE: &str = "half-visible";
 const POINTS: [KillPoint; 7] = [
     KillPoint::BEGUN,
     KillPoint::new(HALF_STAGED, "prepared in PostgreSQL, not in the store"),
+    // The records are staged in both sinks.
     KillPoint::PRE_COMMITTED,
+    // The coordinator has recorded the commit.
     KillPoint::DECIDED,
     KillPoint::new(HALF_VISIBLE, "visible in PostgreSQL, not in the store"),
+    // Both sinks have applied the commit.
     KillPoint::APPLIED,
+    // The job has acknowledged that to the coordinator.
     KillPoint::ACKED,
 ];
 
@@ -46,7 +47,9 @@ pub(crate) fn kill_targets(has_seaweedfs: bool) -> KillTargets {
         points: &POINTS,
         faults: &FAULTS,
         servers: if has_seaweedfs { vec!["PostgreSQL", "SeaweedFS"] } else { vec!["PostgreSQL"] },
+        // The longest random delay of a kill: about the time from the job's start to its first commits.
         longest_delay: Duration::from_millis(400),
+        // An error suggests lowering this flag if a run has too few commits for its kills.
         checkpoint_flag: "--checkpoint-baskets",
     }
 }

@@ -1,10 +1,9 @@
-//! Reads both destinations after a pass, and counts the rows that are lost, duplicated or wrong.
+//! Compares the output of the `orders` job with the expected output, and counts lost, duplicated and wrong rows. This
+//! runs after each *pass*: one run of the job through its whole input.
 //!
-//! PostgreSQL must have each shopping basket and each rejected row exactly once. The object store must have each item
-//! exactly once. In both, each basket's amounts must equal the expected sums.
-//!
-//! A *pass* is one run of the job through its whole input. An *item* is one input row, and a *basket* is the items of
-//! one purchase. `Tables` reads PostgreSQL. `Lake` reads the object store, which is called "the store" here.
+//! Each input row is an *item*, and a *basket* is the items of one purchase. PostgreSQL (`Tables`) must have each
+//! basket and each rejected row exactly once. The object store (`Lake`, or "the store") must have each item exactly
+//! once. In both, each basket's amounts must equal the expected sums.
 
 use std::{collections::HashMap, hash::Hash};
 
@@ -154,6 +153,7 @@ mod tests {
 
     fn expected() -> Expected {
         let mut expected = Expected::default();
+        // Lines 2 and 3 form basket 1, line 4 is rejected, and line 5 is basket 2. Only the first amount is used.
         for (line, basket, cents) in [(2, 1, 50), (3, 1, 25), (5, 2, 99)] {
             expected.basket_of_line.insert(line, basket);
             expected.baskets.entry(basket).or_default().add_item([cents, 0, 0, 0]);

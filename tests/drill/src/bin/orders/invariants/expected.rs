@@ -89,6 +89,7 @@ mod tests {
             let input = insert_malformed_rows(file, seed);
             let expected = Expected::from_input(&input).unwrap();
             assert_eq!(expected.rows, ROWS + input.malformed_lines.len() as u64);
+            // On average, one bad row is added per 10.5 rows and one per 15 baskets, which gives about 200.
             assert!((140..=280).contains(&input.malformed_lines.len()), "{}", input.malformed_lines.len());
             assert_eq!((expected.baskets.len(), expected.basket_of_line.len()), (BASKETS, 2000));
             assert_eq!(expected.totals, Totals { items: 2000, cents: CENTS });

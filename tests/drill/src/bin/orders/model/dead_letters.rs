@@ -1,10 +1,9 @@
-//! Turns the shopping baskets that PostgreSQL rejects into dead letters.
+//! Turns the shopping baskets that PostgreSQL rejects into *dead letters*: records that the job stores with a reason
+//! instead of failing.
 //!
-//! Malformed rows are not dead letters. The source delivers them in one `Unit` with their basket, and the job writes
-//! them to the table of rejects as ordinary output.
-//!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. A `Unit` is one
-//! record of the source.
+//! The job reads a CSV file of purchased items. Each record of its source is a `Unit`: the rows of one basket, together
+//! with malformed rows. Malformed rows do not become dead letters, because the job writes them to its table of rejects
+//! as ordinary output. The dead letters go to that same table.
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};

@@ -58,6 +58,7 @@ impl JobArgs {
             .map_err(|error| format!("PostgreSQL: {error}"))?;
         let postgres_sink = tables.sink()?.on_step(postgres_step_hook(&instrumented));
         let sink = job::sink(postgres_sink.build()?, lake.sink()?.build()?)?;
+        // The source's observer does nothing. A second PostgreSQL sink stores the baskets that the first one rejects.
         let job = Job::named(CLIENT)
             .source(BasketSource(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
