@@ -1,9 +1,9 @@
-//! Notifies a supervisor (`sd_notify(3)`) that the service is ready, that its writer is responsive, and that it stops.
+//! Notifies a supervisor such as systemd (`sd_notify(3)`) that the service is ready, is still alive, or is stopping.
+//! Any supervisor that sets `NOTIFY_SOCKET` receives these messages.
 //!
-//! Any supervisor that sets `NOTIFY_SOCKET` receives these messages. The example unit's 30-second watchdog restarts a
-//! stalled writer. A slow disk is governed by `storage_timeout_ms` instead.
-//!
-//! The *writer* is the thread that runs the coordinator's state machine. If it stalls, no request completes.
+//! The coordinator counts as alive while its *writer*, the thread that runs the state machine, responds. If the writer
+//! stalls, no request completes. The heartbeats then stop, and the supervisor's watchdog restarts the service (after 30
+//! seconds with the example unit file). A slow disk does not stop the heartbeats: `storage_timeout_ms` covers it.
 
 use std::{
     env,
@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::notify";
 
 /// How many heartbeats are sent within one watchdog timeout.
@@ -145,6 +145,7 @@ mod tests {
         let is_usable = |name| supervisor(&[("NOTIFY_SOCKET", name)]).address.is_some();
         assert_eq!(["/run/notify", "@notify"].map(is_usable), [true; 2]);
         assert_eq!(["", "notify", "vsock:2:1234"].map(is_usable), [false; 3]);
+        // This path exceeds the length limit of a Unix socket's address.
         assert!(!is_usable(&format!("/{}", "long".repeat(50))));
     }
 

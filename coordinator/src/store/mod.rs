@@ -4,15 +4,14 @@
 //! A store holds bytes, which [`codec`] interprets. One thread uses a store at a time. Stores in the same process fail
 //! independently.
 //!
-//! A *load* is one start of a coordinator on a store. Each load has a number and a random nonce, which together form
-//! its [`Claim`]. The claim is a fencing token: a store accepts writes only from its newest load. The nonce
-//! distinguishes two loads with the same number, as after a restore from an older copy. The method `Store::load` is the
-//! step of a load that reads the records.
+//! Each start of a coordinator on a store is called a *load*, and gets the next *load number*, which is like a Raft
+//! term. It also gets a random nonce, because a number can repeat after a restore from an older copy. Together they
+//! form a fencing token, the [`Claim`]: a store accepts writes only with the claim of its newest load.
 //!
 //! Errors distinguish lost ownership, a definite rejection and an unknown result.
 
-// The writer uses a store in this order: `claim` fences earlier owners, `load` reads every record, and then `write`
-// and `sync` make one batch durable at a time. `confirm` checks ownership when there is nothing to write.
+// The coordinator uses a store in this order: `claim` fences earlier owners, `load` reads every record, and then
+// `write` and `sync` make one batch durable at a time. `confirm` checks ownership when there is nothing to write.
 //
 //   log/          The embedded store: a log in the data directory
 //   etcd/         One partition in etcd, and the etcd client
@@ -157,13 +156,13 @@ pub trait Store: Send {
         None
     }
 
-    /// Fences other writers before the load, which could otherwise miss their writes. A store that is protected by a
-    /// lock needs no claim.
+    /// Fences other coordinators. This precedes `load`, which could otherwise miss their last writes. A store that is
+    /// protected by a lock needs no claim.
     ///
     /// Returns the load number if the engine assigns it. With `None`, the caller increments the stored number.
     ///
     /// # Errors
-    /// The caller must not load.
+    /// After an error, the caller must not call `load`.
     fn claim(&mut self, nonce: LoadNonce) -> Result<Option<u64>, StoreError> {
         let _ = nonce;
         Ok(None)
@@ -172,7 +171,7 @@ pub trait Store: Send {
     /// Visits every entry in key order. On success, every visited entry must be durable.
     ///
     /// # Errors
-    /// The caller must not start. The stored data, or a copy, is kept unchanged.
+    /// After an error, the coordinator must not start. The stored data, or a copy of it, is kept unchanged.
     fn load(&mut self, visit: &mut Visit<'_>) -> Result<(), StoreError>;
 
     /// Writes a batch atomically if the claim still owns the store. It is durable after the next [`Store::sync`].
@@ -198,11 +197,11 @@ pub trait Store: Send {
         Err(StoreError::rejected("a backup", "this store has no built-in backup; use the storage engine's tools"))
     }
 
-    /// Proves that the claim owned the store at some instant after the call began, so that earlier reads may be
-    /// returned.
+    /// Proves that the claim owned the store at some instant after the call began, like Raft's ReadIndex. Responses
+    /// that were computed from memory before the call are then not stale, and may be sent.
     ///
     /// # Errors
-    /// The waiting reads must not be returned. The caller must stop unless the error is [`ErrorKind::Indeterminate`].
+    /// Those responses must not be sent. The caller must stop unless the error is [`ErrorKind::Indeterminate`].
     fn confirm(&mut self, claim: Claim) -> Result<(), StoreError> {
         let _ = claim;
         Ok(())

@@ -1,4 +1,4 @@
-//! A consistent view of a store, which a backup reads while the writer continues.
+//! A consistent view of a store, which a backup reads while the coordinator keeps writing.
 
 use super::{StoreError, Visit};
 

@@ -5,8 +5,8 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-/// Statistics that a store updates. The writer uses them to schedule compaction and to reject requests when space is
-/// low.
+/// Statistics that a store updates. The coordinator uses them to schedule compaction of the store's log, and to reject
+/// requests when space is low.
 #[derive(Debug, Default)]
 pub struct StoreStatus {
     is_low_on_space: AtomicBool,
@@ -42,8 +42,8 @@ impl StoreStatus {
         self.log_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the log's *slack*. The writer compacts the log to keep it below four times the live data plus this many
-    /// bytes. 0 means that the writer need not compact it.
+    /// Returns the extra space that the log may use. Compaction keeps the log below four times the live data plus this
+    /// many bytes. 0 means that the coordinator does not compact this store.
     pub fn slack_bytes(&self) -> u64 {
         self.slack_bytes.load(Ordering::Relaxed)
     }

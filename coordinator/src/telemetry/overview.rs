@@ -1,10 +1,8 @@
 //! Builds the response of `/v1/overview`: the coordinator's current totals, and a time series of the last hour.
 //!
-//! The numbers come from the *writer*, the thread that runs a partition's state machine. A background task
-//! (`http/frontend/overview_sampler.rs`) samples them, and each sample becomes one point of the series.
-//!
-//! A `Point` describes one sampling interval. `Gauges::live` counts the unfinished transactions by state, and
-//! `Gauges::preserved` the retained outcomes of finished ones. A *tombstone* is what remains of a deleted client.
+//! The numbers come from the *writers*. Each is a thread that runs the state machine for one partition of the clients.
+//! A background task (`http/frontend/overview_sampler.rs`) samples them, and each sample becomes one `Point` of the
+//! series.
 
 use std::{
     collections::VecDeque,
@@ -120,12 +118,14 @@ fn point_between(time: WallTime, previous: &WriterStats, current: &WriterStats) 
 
 fn totals(sample: &WriterStats) -> Totals {
     let gauges = &sample.gauges;
-    // In the order of `Gauges::live`.
+    // `gauges.live` counts the unfinished transactions in this order of states.
     let unfinished_states = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
     let mut totals = Totals::default();
     totals.clients = gauges.clients;
+    // A tombstone is what remains of a deleted client.
     totals.tombstones = gauges.tombstones;
     totals.transactions = unfinished_states.into_iter().map(Into::into).zip(gauges.live).collect();
+    // `gauges.preserved` counts the retained outcomes of finished transactions.
     totals.outcomes = Outcome::ALL.into_iter().map(Into::into).zip(gauges.preserved).collect();
     totals.pending_acks = gauges.pending_acks;
     totals.queued = sample.queued as u64;
@@ -153,6 +153,7 @@ mod tests {
     #[test]
     fn points_hold_the_increase_per_interval_and_one_hour_is_kept() {
         let overview = Overview::new();
+        // Sample `n` is taken after `n` intervals of ten seconds, when `n * n` transactions have begun in total.
         for n in 1..=400 {
             overview.add_sample(WallTime::from_unix_millis(n * 10_000), sample_with_begun(n * n));
         }

@@ -18,7 +18,7 @@ use crate::{
     tls::{TlsFiles, client_config},
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::spans";
 
 /// The interval between exports.

@@ -26,7 +26,8 @@ impl CertificateNames {
         self.uris.is_empty() && self.dns.is_empty()
     }
 
-    /// Encodes the names for the header that identifies the caller of a forwarded request.
+    /// Encodes the names as HTTP header values. A coordinator that forwards a request to another one passes on the
+    /// names in the caller's certificate this way.
     pub(crate) fn to_header_values(&self) -> impl Iterator<Item = String> {
         let uris = self.uris.iter().map(|uri| format!("uri:{uri}"));
         uris.chain(self.dns.iter().map(|name| format!("dns:{name}")))

@@ -1,4 +1,4 @@
-//! TLS for outgoing connections: to etcd, to other coordinators and to the span collector.
+//! TLS for outgoing connections: to etcd, to other coordinators and to the OpenTelemetry collector.
 
 use std::path::{Path, PathBuf};
 

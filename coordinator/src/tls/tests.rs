@@ -19,6 +19,7 @@ impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let authority = Authority::new("ca");
+        // "own" is the common name, and the list has the subject alternative names.
         let server = authority.issue(directory.path(), "own", &["127.0.0.1", "ratifyd.example"]);
         let config =
             Config { tls_certificate: Some(server.certificate), tls_key: Some(server.key), ..Config::default() };
@@ -51,6 +52,7 @@ fn load_errors_name_the_config_key_and_hide_the_private_key() {
     assert!(invalid_key.contains("tls_key: FILE: "), "{invalid_key}");
     let mismatched_key = fixture.load_error(&key, |c| &mut c.tls_key);
     assert!(mismatched_key.contains("tls_key: FILE: "), "{mismatched_key}");
+    // The second line of a PEM file is the start of the key itself.
     let secret = key.lines().nth(1).unwrap();
     assert!(!mismatched_key.contains(secret) && !invalid_key.contains(secret));
     fs::set_permissions(&other.key, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
@@ -75,6 +77,7 @@ fn reload_applies_a_certificate_only_with_its_key() {
     let next = fixture.authority.issue(fixture.directory.path(), "next", &["next.example"]);
     let certificate = fixture.config.tls_certificate.as_ref().unwrap();
     let key = fixture.config.tls_key.as_ref().unwrap();
+    // With only the certificate replaced, the old key does not match it, so the old pair stays in use.
     fs::copy(&next.certificate, certificate).unwrap();
     assert!(tls.reload().unwrap_err().starts_with("tls_key: "));
     assert!(tls.has_name("ratifyd.example"));

@@ -18,14 +18,15 @@
 //! The page shows each job's position, last commit, owner and pending transactions. A job commits under one or more
 //! names, called clients, which the page groups into jobs:
 //!
-//! - `<job>.<topic>-<partition>` is a partition of a Kafka consumer group. An instance of the job commits all its
-//!   partitions under its first one, so the others may show no current position. The job's `status` command shows each
-//!   position.
-//! - `<job>.<number>` and `<job>~<instance>` are workers of an engine or of a half message group.
+//! - `<job>.<topic>-<partition>` is a partition of a Kafka consumer group. A process that reads several partitions
+//!   commits them all under the first one's client, so the other clients may show no current position. The job's
+//!   `status` command shows each position.
+//! - `<job>.<number>` and `<job>~<instance>` are parallel workers, such as Flink subtasks or the producers of a group.
 //! - `<job>.<topic>-start` and `<job>.redrive` are helper clients, which do not count for the job's last commit.
 //!
-//! A search for a whole transaction id finds unfinished and retained transactions. Eight or more of its characters find
-//! a last commit. The page lists up to 20,000 clients. On a larger coordinator, search by the beginning of a name.
+//! A search for a whole transaction id finds unfinished and retained transactions. A part of an id, of eight or more
+//! characters, is compared only with each client's last commit. The page lists up to 20,000 clients. On a larger
+//! coordinator, search by the beginning of a name.
 
 use axum::{
     body::Body,

@@ -1,12 +1,13 @@
-//! Schedules log compaction. Live records are copied to the end of the log a page at a time, within ordinary batches.
+//! Schedules compaction of the store's log. Live records are copied to the end of the log a page at a time, within
+//! ordinary write batches, so that the older part of the log can be deleted.
 //!
-//! One pass over all live records is a *round*. The store's *slack* is extra space that the log may use: one segment
-//! for the local log.
+//! The log must stay below four times the live data plus a fixed allowance, the store's *slack*. For the log on local
+//! disk, the slack is one segment file. One pass over all live records is a *round*:
 //!
 //! 1. A round starts when the log exceeds three times the live data plus half the slack.
-//! 2. Each batch then copies live records in proportion to its own size. The round therefore ends before the log
-//!    reaches four times the live data plus the slack.
-//! 3. Once its last batch is synced, the store deletes the segments that were closed before the round, oldest first.
+//! 2. Each batch then copies live records in proportion to its own size, so that the round ends before the log reaches
+//!    its limit.
+//! 3. Once the round's last batch is synced, the store deletes the segments that precede the round, oldest first.
 //!
 //! At most a third of all written bytes are copies, and an idle store copies nothing.
 
@@ -23,13 +24,13 @@ struct Round {
     copied_bytes: u64,
 }
 
-/// Decides how many bytes of live records each batch copies. The pipeline does the copying.
+/// Decides how many bytes of live records each batch copies. `pipeline.rs` does the copying.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
     status: Arc<StoreStatus>,
     /// The size of the live keys and values, as measured at startup or by the last round.
     live_bytes: u64,
-    /// The records about the store itself, such as its id, that only the first batch after a start writes. The state
+    /// The *meta records* that describe the store itself, such as its id. They are written once per start and the state
     /// machine does not hold them, so each round copies them from here.
     load_meta: Vec<Meta>,
     round: Option<Round>,
@@ -128,13 +129,17 @@ mod tests {
         assert_eq!(compaction(3_500, 1000).bytes_to_copy(10), None, "the threshold is 3 * live + slack / 2");
         let mut compaction = compaction(3_501, 1000);
         assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        // The second `Loads` record replaces the first. `Batch` is not kept, because every batch writes it.
         compaction.remember_meta(&[Meta::Loads(1), Meta::Batch(3)]);
         compaction.remember_meta(&[Meta::Loads(2)]);
         assert_eq!(compaction.begin_round(7), [Meta::Loads(2)]);
         assert_eq!(compaction.begin_round(8), []);
+        // The log's limit is 4 * 1000 + 1000, so the headroom is 5000 - 3501 - 1000. The share is 10 * 1000 / 499.
         assert_eq!(compaction.bytes_to_copy(10), Some(20), "1000 bytes to copy, with 499 of headroom");
+        // With 100 bytes left to copy, the share is 10 * 100 / 1399, which rounds down to 0.
         compaction.record_copied(900);
         assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        // With only 1 byte of headroom, the share is 10 * 100 / 1.
         compaction.status.set_log_bytes(4_899, 0);
         assert_eq!(compaction.bytes_to_copy(10), Some(1000));
         compaction.record_copied(300);
@@ -146,6 +151,7 @@ mod tests {
     fn no_round_begins_if_it_would_free_less_than_it_copies() {
         let compaction = compaction(9_000, 1000);
         assert_eq!(compaction.bytes_to_copy(10), Some(0));
+        // The second argument is the number of bytes that a round would free.
         compaction.status.set_log_bytes(9_000, 1000);
         assert_eq!(compaction.bytes_to_copy(10), None);
     }

@@ -1,16 +1,16 @@
-//! Connects the inbox, the group commit [`Pipeline`] and the store.
+//! The writer's main loop. It connects the request queue (the inbox), the group commit [`Pipeline`] and the store.
 //!
 //! Two threads share one [`Writer`] under a mutex (`threads.rs`). A thread that holds the lock runs a *turn*:
 //!
 //! 1. It takes requests from the inbox, and runs the due sweeps (the periodic scans for timeouts and expired outcomes).
-//! 2. It applies the requests to the state machine.
-//! 3. If no write is in flight, it seals the batch and gets a [`StoreJob`], which it runs without the lock.
+//! 2. It applies the requests to the state machine. Their changes collect in a batch.
+//! 3. If no write is in flight, it *seals* (closes and encodes) the batch, and gets a [`StoreJob`] that writes it. It
+//!    runs that job without the lock.
 //! 4. It locks the writer again, and sends the responses that waited for the job ([`Writer::on_job_done`]).
 //!
-//! To *seal* a batch is to close it and encode its changes. A *shared* store (etcd or PostgreSQL) can be taken over by
-//! another coordinator, so reads wait for a write or an *ownership check* to prove that it has not been. There, a batch
-//! may also *linger*: wait briefly for more requests. The *uptime* is the store's own clock, by which timeouts are
-//! measured.
+//! etcd and PostgreSQL are *shared* stores, which another coordinator can take over. A read must then wait for proof
+//! that this has not happened. A successful write is such proof. If there is nothing to write, the job is an *ownership
+//! check* instead.
 
 use std::{
     collections::HashMap,
@@ -38,7 +38,7 @@ use crate::{
     telemetry::{log, metrics::Metrics},
 };
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::writer::thread";
 
 /// Why the writer ended.
@@ -90,7 +90,7 @@ enum Phase {
     Serving,
     /// The inbox is closed. The writer makes the requests that it has already applied durable.
     Draining,
-    /// The last batch, which records the uptime, is in flight.
+    /// The last batch is in flight. It records the uptime, the clock for timeouts, which the next start resumes.
     WritingUptime,
     Ended,
 }
@@ -117,9 +117,11 @@ pub(crate) struct Writer {
     job_started: Option<Instant>,
     /// Whether the job in flight is an ownership check.
     is_checking_ownership: bool,
-    /// Set only for a shared store (etcd or PostgreSQL), where a write costs enough to wait for a fuller batch.
+    /// Delays a batch briefly for more requests, like Kafka's `linger.ms`. Set only for a shared store, where each
+    /// write is expensive.
     linger: Option<Linger>,
     storage_timeout: Duration,
+    /// Whether routine changes are logged at `debug` instead of `info`.
     is_quiet: bool,
     phase: Phase,
 }
@@ -206,8 +208,8 @@ impl Writer {
     /// logs the previous one. Otherwise runs an ordinary turn.
     fn continue_after_job(&mut self) -> Result<NextAction, StoreError> {
         let is_serving = self.phase == Phase::Serving;
-        // If the queue is at least as long as the batch, the other thread is getting no CPU time. This thread then
-        // applies the queued requests itself instead of waiting for it.
+        // The other thread should have filled the next batch during the job. If at least as many requests are still
+        // queued as it has applied, it is idle or short of CPU time. This thread then applies them itself.
         if is_serving && self.inbox.len() >= self.pipeline.staged_steps() {
             return self.serve();
         }
@@ -238,6 +240,7 @@ impl Writer {
             self.phase = Phase::Draining;
             return self.drain();
         }
+        // Fill the batch: first with the due sweeps, and then with requests.
         if capacity.requests > 0 {
             self.run_due_sweeps(turn.sweep_at)?;
         }
@@ -249,6 +252,7 @@ impl Writer {
         // `capacity` was computed before this turn applied anything, so the batch may have filled up early.
         self.inbox.requeue(requests);
         self.respond_and_log();
+        // Write the batch, unless it should wait for more requests or another job is in flight.
         if let Some(delay) = self.linger_delay() {
             return Ok(NextAction::Sleep(self.pipeline.remaining_capacity(), delay));
         }

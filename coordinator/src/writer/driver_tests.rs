@@ -1,7 +1,9 @@
-//! Tests of the writer's turns. Each test plays both writer threads by calling the [`Writer`] in a fixed order.
+//! Tests of how the writer's two threads share their work. Each test plays both threads, by calling the [`Writer`] in a
+//! fixed order.
 //!
-//! In a *turn*, a thread applies the queued requests. It may get a `StoreJob`, which writes one batch, and it passes
-//! the job's result to `on_job_done`. A batch *lingers* if it waits briefly for callers that have just got a response.
+//! A thread calls `run_turn` to apply the queued requests. If no write is in flight, it gets a `StoreJob` that writes
+//! them as one batch. This *syncing thread* runs the job, and passes the result to `on_job_done`. Meanwhile the other
+//! thread calls `run_turn`, which fills the next batch but cannot write it yet.
 
 use ratified_core::{Limits, Request};
 use ratified_protocol::{Incarnation, OpenRequest};
@@ -19,6 +21,7 @@ type Response = oneshot::Receiver<Result<Answer, Code>>;
 /// Returns a writer with one batch in flight, the job that writes it, and the channel of its only request.
 fn writer_with_batch_in_flight() -> (Writer, StoreJob, Response) {
     let (clock, config) = (Arc::new(SystemClock::new()), Config::default());
+    // The request queue holds 100 requests or 1 MiB.
     let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
     let mut store = Box::new(MemoryStore::new());
     let capacity = BatchCapacity { requests: 100, bytes: 1 << 20 };
@@ -31,7 +34,7 @@ fn writer_with_batch_in_flight() -> (Writer, StoreJob, Response) {
     }
 }
 
-/// Queues a request that opens this client.
+/// Queues a request of 10 bytes that opens (registers) this client. It serves as any request that needs a write.
 fn open(writer: &Writer, client: &str) -> Response {
     let body = OpenRequest { create: true, ..OpenRequest::new(Incarnation::new(Uuid::from_bytes([7; 16]))) };
     writer.inbox.submit(Request::Open { client: client.parse().unwrap(), body, by: None }, 10).unwrap()
@@ -58,15 +61,19 @@ fn syncing_thread_responds_and_leaves_logging_to_the_other_thread() {
     assert!(matches!(writer.on_job_done(job.run()), NextAction::WakeOtherAndSync(_)));
     assert!(matches!(first.try_recv(), Ok(Ok(Answer::Open(_)))));
     assert!(second.try_recv().is_err(), "the second batch is not synced yet");
+    // The first batch's changes are not logged until the other thread runs its next turn.
     assert!(!writer.unlogged.is_empty());
     writer.run_turn();
     assert!(writer.unlogged.is_empty());
 }
 
+/// To *linger* is to delay a batch briefly. After responding to 16 or more callers, the writer expects most of them to
+/// send another request at once, and waits for those requests.
 #[test]
 fn batch_lingers_for_callers_that_just_got_a_response() {
     let (mut writer, job, _first) = writer_with_batch_in_flight();
     writer.linger = Some(Linger::default());
+    // Write a second batch, with 16 callers.
     let _many: Vec<_> = (0..16).map(|n| open(&writer, &format!("many-{n}"))).collect();
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)), "another batch is being written");
     let NextAction::WakeOtherAndSync(job) = writer.on_job_done(job.run()) else {
@@ -77,10 +84,12 @@ fn batch_lingers_for_callers_that_just_got_a_response() {
     let linger = writer.linger.as_mut().unwrap();
     // The next batch waits for three fifths of the 16 callers.
     assert_eq!(linger.expected_callers, 9);
-    // Repeat that delay with a deadline an hour away, so that a slow test cannot reach it.
+    // The delay also has a deadline. Report the same batch again, as if it ended an hour from now, so that a slow test
+    // cannot reach the deadline.
     linger.on_request_staged(16);
     linger.on_batch_sent();
     linger.on_batch_synced(hour, Instant::now() + hour);
+    // One request is not enough to start a write, but nine are.
     let _one = open(&writer, "one");
     assert!(matches!(writer.run_turn(), NextAction::Sleep(..)));
     let _others: Vec<_> = (0..8).map(|n| open(&writer, &format!("other-{n}"))).collect();

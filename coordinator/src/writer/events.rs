@@ -1,8 +1,11 @@
 //! The event feed: the most recent durable state changes of a partition's transactions, which callers can long-poll.
 //!
-//! The writer adds each change after its batch is synced. The feed is only in memory, so changes are numbered from 1 at
-//! each load (each start on the store). A cursor is `<load>.<number>`. A response reports a *gap* if its cursor is from
-//! another load, or if changes after the cursor have been evicted.
+//! The feed is a ring buffer in memory, to which each change is added after its batch is synced. Changes are numbered
+//! from 1 after every start of the coordinator. A cursor therefore also has the *load number*, which counts those
+//! starts: `7.3` is change 3 of start 7.
+//!
+//! A response reports a *gap* if the caller may have missed changes. That happens if its cursor is from another start,
+//! or if changes after the cursor have been evicted.
 
 use std::{
     collections::VecDeque,
@@ -173,6 +176,7 @@ mod tests {
     /// Returns the state changes of `count` new transactions.
     fn changes(client: &str, count: u8) -> Vec<Transition> {
         let client: ClientName = client.parse().unwrap();
+        // 0x70 and 0x80 are the version and variant bits of a UUIDv7.
         let id = |n| TxnId::from_bytes([1, 1, 1, 1, 1, 1, 0x70, 1, 0x80, 1, 1, 1, 1, 1, 1, n]).unwrap();
         let begun =
             |n| Transition { client: client.clone(), txn_id: id(n), from: None, to: TxnState::Open, reason: None };
@@ -212,6 +216,7 @@ mod tests {
         let events = Events::default();
         events.push(WallTime::default(), changes("a", 4));
         events.push(WallTime::default(), changes("b", 4));
+        // The changes of client "b" have the numbers 5 to 8.
         let only_b = |after, size| EventFilter { client_prefix: "b".to_owned(), size, ..unfiltered(after) };
         assert_eq!(summary(&events.read(1, &only_b(Some((1, 0)), 3)).0), (3, "1.7", false));
         assert_eq!(summary(&events.read(1, &only_b(Some((1, 7)), 3)).0), (1, "1.8", false));
@@ -247,6 +252,7 @@ mod tests {
             events.push(WallTime::default(), changes("a", 100));
         }
         assert_eq!(events.lock().changes.len(), MAX_EVENTS);
+        // Of 10,100 changes, 1 to 100 were evicted. A caller that has seen only 99 has missed one.
         assert!(!events.read(1, &unfiltered(Some((1, 100)))).0.gap);
         assert!(events.read(1, &unfiltered(Some((1, 99)))).0.gap);
     }

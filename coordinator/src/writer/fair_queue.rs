@@ -1,4 +1,4 @@
-//! The order of the requests in the inbox: start-time fair queuing, so that a busy client cannot delay the others.
+//! Orders the coordinator's queued requests by start-time fair queuing, so that a busy client cannot delay the others.
 //!
 //! Each client's requests form a *flow*, and keep their order. A request gets a virtual start time: the time at which
 //! the flow's previous request finishes, or the current virtual time if that is later. It finishes at its start plus
@@ -14,7 +14,7 @@ use ratified_protocol::{ClientName, ParticipantName};
 
 use super::inbox::QueuedRequest;
 
-/// A request costs 1, plus 1 for each this many bytes of its body.
+/// The cost of a request is `1 + body size / BYTES_PER_COST`.
 const BYTES_PER_COST: usize = 16 * 1024;
 
 /// Identifies the requests that together get one fair share.
@@ -32,12 +32,13 @@ impl Flow {
             return Self::Client(client.clone());
         }
         match request {
-            // A batch for several clients comes from one process. Its first valid item's client is charged for all.
+            // One process has combined operations of several clients. The first valid one's client is charged for all.
             Request::Many { items } => {
                 let first = items.iter().find_map(|item| item.as_ref().ok());
                 first.map_or(Self::Other, |item| Self::Client(item.client_name.clone()))
             }
-            // These poll for a participant's decided transactions, or for those that a producer group must resolve.
+            // `Decisions` polls for the outcomes that a participant, such as a sink, must apply. `Checks` polls for the
+            // transactions whose outcome a group of producers must report. Groups use participant names.
             Request::Decisions { participant, .. } | Request::Checks { group: participant, .. } => {
                 Self::Participant(participant.clone())
             }
@@ -71,7 +72,7 @@ pub(super) struct FairQueue {
     flows: HashMap<Flow, FlowState>,
     /// The arrival time of each request in `waiting`, by its sequence number.
     arrival_times: BTreeMap<u64, Now>,
-    /// Requests that were popped but did not fit in the batch. They come before all others.
+    /// Requests that were popped but did not fit in the current write batch. They come before all others.
     requeued: VecDeque<QueuedRequest>,
     /// The start time of the request that was last popped from `waiting`.
     virtual_time: u64,

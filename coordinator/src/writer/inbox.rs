@@ -1,14 +1,11 @@
-//! The bounded queue between the HTTP handlers and a partition's writer.
+//! The bounded queue between the HTTP handlers and the *writer*, which runs a partition's state machine.
 //!
-//! A handler submits a request and awaits the response on a channel. The writer takes many requests at once, in the
-//! order of `fair_queue.rs`. The inbox also carries requests for statistics and snapshots, and the signal to stop.
+//! A handler submits a request and awaits the response on a channel. The writer takes many requests at once, as one
+//! `Turn`, in the order of `fair_queue.rs`. The inbox also carries requests for statistics (`probe`), requests for a
+//! backup's snapshot (`freeze`), and the signal to stop.
 //!
-//! The writer's two threads sleep on the inbox. Waking one costs a system call, so a new request wakes a thread only if
-//! no thread is about to check the queue anyway.
-//!
-//! One pass of a writer thread over the inbox is a *turn*. A *sweep* is a periodic scan of the state machine, for
-//! example for timeouts. In names, a *probe* requests statistics and a *freeze* requests a snapshot for a backup. A
-//! *client* is a named writer of transactions, whereas a *caller* is the authenticated identity that sent a request.
+//! The writer has two threads, which sleep on the inbox. Waking one costs a system call, so a new request wakes a
+//! thread only if no thread is about to check the queue anyway.
 
 use std::{
     collections::HashMap,
@@ -40,7 +37,7 @@ const OPERATOR_SLOTS: usize = 64;
 /// The sender of a request, for the queue's limits and for tracing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sender {
-    /// The authenticated caller. A named caller may fill at most half of the queue.
+    /// The *caller*: the authenticated identity that sent the request. One caller may fill at most half of the queue.
     pub name: Option<CallerName>,
     /// Whether this is an operator's request, which may exceed the queue's limits.
     pub is_operator: bool,
@@ -84,8 +81,8 @@ pub struct Turn {
     pub probes: Vec<oneshot::Sender<(Stats, Gauges)>>,
     /// Requests for a snapshot of the store. See [`Inbox::freeze`].
     pub freezes: Vec<FreezeReply>,
-    /// The time at which to evaluate sweeps: the arrival of the oldest queued request, or now if there is none. Time in
-    /// the queue therefore cannot make a transaction time out.
+    /// The time at which to evaluate the periodic scans for timeouts (*sweeps*). It is the arrival of the oldest queued
+    /// request, or now if there is none. Time in the queue therefore cannot make a transaction time out.
     pub sweep_at: Now,
     /// Whether the writer must stop. It is set in one turn after [`Inbox::close`].
     pub stop: bool,
@@ -108,8 +105,8 @@ struct State {
     writer_will_check: bool,
     /// Whether the batch was full at the last call of `sleep`. Waking a thread for a request is then useless.
     is_batch_full: bool,
-    /// Whether a wake-up awaits a thread. It prevents lost wake-ups, and repeated ones, which each cost a system call
-    /// even if no thread sleeps.
+    /// Whether a wake-up was requested that no thread has consumed yet. A thread that is about to sleep sees the flag,
+    /// so the wake-up is not lost. Further wake-ups see it too, and skip their system call.
     wake_pending: bool,
     sleeping_threads: usize,
 }
@@ -272,7 +269,7 @@ impl Inbox {
         self.request_outside_queue(|state| &mut state.snapshot_requests)
     }
 
-    /// Makes the writer check that it still owns the store. This uses no slot in the queue.
+    /// Makes the writer check that no other coordinator has taken over the store. This uses no slot in the queue.
     pub fn request_ownership_check(&self) {
         self.lock().ownership_check_requested = true;
         self.wake_writer();
@@ -389,7 +386,7 @@ impl Inbox {
     pub fn hand_off(&self) {
         let mut state = self.lock();
         state.writer_will_check = false;
-        // The caller has just sealed the batch, so the next one is empty.
+        // The calling thread has just closed a batch for writing, so the next batch is empty.
         state.is_batch_full = false;
         if state.has_work() {
             state.writer_will_check = true;

@@ -1,11 +1,8 @@
-//! Tests of the inbox's limits, its fair order, and when it wakes a writer thread.
+//! Tests of the inbox, which is the coordinator's request queue: its limits, its fair order, and when it wakes one of
+//! the two writer threads that consume it.
 //!
-//! The inbox is the request queue of a partition's writer, whose two threads sleep on it. `Inbox::new` takes a clock,
-//! the maximum number of requests and their maximum total bytes. A thread calls `hand_off` before it blocks on the
-//! store. A *probe* is a request for statistics. `sweep_at` is the time at which timeouts are evaluated.
-//!
-//! No request is ever applied, so their kinds are arbitrary: `Txns` is a listing that names no client, and `Preserver`
-//! is a listing for one client.
+//! `Inbox::new` takes a clock, the maximum number of requests, and their maximum total bytes. No request is ever
+//! applied, so the tests use two arbitrary kinds: `Txns`, which names no client, and `Preserver`, which names one.
 
 use ratified_core::Page;
 
@@ -49,11 +46,14 @@ fn inboxes_with_shared_usage_share_their_limits() {
         visible: ratified_protocol::NameSet::all(),
         page: Page::default(),
     };
+    // Together, the two inboxes may hold 3 requests and 100 bytes.
     let [one, other] =
         [(); 2].map(|()| Inbox::new(Arc::new(SystemClock::new()), 3, 100).with_shared_usage(total.clone()));
+    // This submits a request of `bytes` bytes, which stays queued unless the result is `true`.
     let is_full = |inbox: &Inbox, bytes| matches!(inbox.submit(request(), bytes), Err(SubmitError::Full));
     assert!(!is_full(&one, 60) && is_full(&other, 41) && !is_full(&other, 40));
     assert!(!is_full(&other, 0) && is_full(&one, 0), "three requests are queued in total");
+    // Taking the request of 60 bytes frees its space for the other inbox. So does closing or dropping an inbox.
     one.take(CAPACITY);
     assert!(!is_full(&other, 60) && is_full(&one, 0));
     other.close(Code::ShuttingDown);
@@ -83,6 +83,7 @@ fn requests_queued_before_or_after_a_hand_off_wake_the_other_thread() {
     let inbox = inbox();
     // A sleep that ends at once leaves the inbox believing that a thread is awake.
     inbox.sleep(CAPACITY, Duration::ZERO);
+    // That thread is about to block on the store, so it hands the queue over to the other thread.
     inbox.hand_off();
     assert!(!wake_pending(&inbox), "the queue is empty");
     submit(&inbox);
@@ -96,9 +97,11 @@ fn requests_queued_before_or_after_a_hand_off_wake_the_other_thread() {
 fn with_a_full_batch_probes_and_closing_wake_a_thread_but_requests_do_not() {
     let inbox = inbox();
     inbox.sleep(NO_CAPACITY, Duration::ZERO);
+    // Pretend that the thread is still asleep, so that only the full batch can prevent a wake-up.
     inbox.lock().writer_will_check = false;
     submit(&inbox);
     assert!(!wake_pending(&inbox));
+    // A probe is a request for statistics, which needs no space in the batch.
     let _probe = inbox.probe();
     assert!(wake_pending(&inbox));
     inbox.sleep(NO_CAPACITY, Duration::MAX);
@@ -117,6 +120,7 @@ fn wake_up_reaches_a_thread_that_sleeps_or_is_about_to() {
     }
     inbox.wake_writer();
     sleeping_thread.join().unwrap();
+    // A wake-up that comes before the sleep ends that sleep at once.
     inbox.wake_writer();
     inbox.sleep(CAPACITY, Duration::MAX);
     assert!(!wake_pending(&inbox));
@@ -161,6 +165,7 @@ fn flooding_client_delays_no_other_and_each_client_keeps_its_order() {
     let order = take_next(&inbox, 6);
     let of_others: Vec<_> = order.iter().filter(|(client, _)| client != "flood").cloned().collect();
     assert_eq!(of_others, [("a".to_owned(), 0), ("b".to_owned(), 0), ("a".to_owned(), 1)], "{order:?}");
+    // Those six included "flood" 2 to 4, so 5 to 499 remain.
     let rest = take_next(&inbox, 1000);
     assert_eq!(rest.first(), Some(&("flood".to_owned(), 5)));
     assert!(rest.iter().map(|(_, number)| *number).is_sorted() && rest.len() == 495);
@@ -169,6 +174,7 @@ fn flooding_client_delays_no_other_and_each_client_keeps_its_order() {
 #[test]
 fn large_bodies_use_more_of_the_fair_share() {
     let inbox = Inbox::new(Arc::new(SystemClock::new()), 1000, usize::MAX);
+    // A request costs 1, plus 1 per 16 KiB. So one large request costs as much as 11 small ones.
     for (client, bytes) in [("large", 160 * 1024), ("large", 160 * 1024), ("small", 0), ("small", 1), ("small", 2)] {
         let (request, bytes) = request_of(client, bytes);
         inbox.submit(request, bytes).unwrap();
@@ -186,11 +192,13 @@ fn requeued_requests_come_first_and_sweeps_use_the_oldest_arrival_time() {
     }
     let (request, bytes) = request_of("b", 9);
     inbox.submit(request, bytes).unwrap();
+    // The fair order starts with the first request of each client: 0 of "a", and 9 of "b".
     let taken = inbox.take(BatchCapacity { requests: 2, bytes: usize::MAX }).arrivals;
     assert_eq!(taken.iter().map(|queued| queued.bytes).collect::<Vec<_>>(), [0, 9]);
     let oldest = taken[0].now;
     inbox.requeue(taken.into_iter());
     let turn = inbox.take(BatchCapacity { requests: 4, bytes: usize::MAX });
+    // `sweep_at` is the time at which the scans for timeouts (sweeps) are evaluated.
     assert_eq!(turn.sweep_at, oldest);
     assert_eq!(turn.arrivals.iter().map(|queued| queued.bytes).collect::<Vec<_>>(), [0, 9, 1, 2]);
 }
@@ -203,6 +211,7 @@ fn caller_may_fill_half_of_the_queue_and_operators_have_extra_slots() {
         let sender = Sender { name: name.map(|name| name.parse().unwrap()), is_operator, trace: None };
         inbox.submit_as(sender, request, bytes).map(drop)
     };
+    // The queue has 10 slots, and 64 more for operators. "x" and "y" are authenticated callers.
     for _ in 0..5 {
         submit(Some("x"), false).unwrap();
     }

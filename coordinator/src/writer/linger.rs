@@ -1,8 +1,9 @@
-//! Delays a batch for callers that have just received a response, because most send their next request at once.
+//! Delays a write batch briefly so that more requests can join it, like Kafka's `linger.ms`.
 //!
-//! On a replicated store, each write has a high fixed cost, and the delay halves the number of writes. After responding
-//! to 16 or more callers, the writer waits for three fifths as many new requests. The delay is at most 10 ms, and no
-//! longer than the last write took.
+//! On a replicated store, each write has a high fixed cost. Most callers send their next request as soon as they get a
+//! response, and waiting for them halves the number of writes. So after responding to 16 or more callers, the
+//! coordinator holds the next (*staged*) batch until three fifths as many new calls have joined it. The delay is at
+//! most 10 ms, and no longer than the last write took.
 
 use std::time::{Duration, Instant};
 
@@ -41,9 +42,9 @@ impl Linger {
     pub(super) fn on_batch_synced(&mut self, took: Duration, now: Instant) {
         let responded = std::mem::take(&mut self.in_flight_callers);
         if responded >= MIN_CALLERS {
-            // Wait for more than half, because the SDK combines concurrent calls into shared requests, so its callers
-            // return in two groups, and both should join the batch. Do not wait for all, because some callers need
-            // another response before they send again.
+            // The SDK combines concurrent calls into shared requests, so its callers return in two groups. Waiting for
+            // more than half lets both groups join the batch. Waiting for all would take too long, because some callers
+            // need another response before they send again.
             self.expected_callers = responded * 3 / 5;
             self.deadline = now.checked_add(took.min(MAX_DELAY));
         }
@@ -82,6 +83,7 @@ mod tests {
         let now = Instant::now();
         let mut linger = after_responding_to(20, 4 * MS, now);
         assert_eq!([0, 3, 4, 5].map(|ms| linger.remaining_delay(now + ms * MS)), [Some(4 * MS), Some(MS), None, None]);
+        // Three fifths of 20 callers are 12.
         linger.on_request_staged(11);
         assert_eq!(linger.remaining_delay(now), Some(4 * MS));
         linger.on_request_staged(1);

@@ -1,14 +1,15 @@
-//! Rebuilds the state machine from the store, before the writer serves its first request.
+//! Rebuilds the state machine from the store, before the coordinator serves its first request.
 //!
-//! Each start on a store is a *load*, with an increasing number and a random nonce. The store keeps a history of its
-//! loads. Clients send the last pair that they saw, which reveals a store that was restored from an older copy. *Meta
-//! records* hold this history and other facts about the store as a whole. A `StoreId` is the store's UUID
-//! (`cluster_id`) and the current load number (`max_load_count`). The method `Store::load` only reads the records.
+//! Each such start is a *load*. It gets an increasing *load number*, which is like a Raft term, and a random nonce.
 //!
-//! 1. Claim the store, which fences earlier owners.
-//! 2. Read every record, and rebuild the state machine.
-//! 3. Write and sync one batch with the new load and the changes that recovery made.
+//! 1. Claim the store, which fences earlier coordinators.
+//! 2. Read every record (`Store::load`), and rebuild the state machine. *Meta records* are set aside: they describe the
+//!    store as a whole, such as its UUID (`cluster_id`) and the history of its loads.
+//! 3. Write and sync one batch, which adds this load to the history and has the changes that recovery made.
 //! 4. Confirm that no other coordinator has taken over meanwhile.
+//!
+//! The history reveals a store that was restored from an older copy: clients send the last load number and nonce that
+//! they saw, and such a store does not have them.
 
 use std::sync::mpsc;
 
@@ -48,7 +49,7 @@ impl LoadError {
 /// The result of [`load`].
 #[derive(Debug)]
 pub struct Loaded {
-    /// The pipeline, ready for requests.
+    /// The group commit pipeline with the recovered state machine, ready for requests.
     pub pipeline: Pipeline,
     /// The store's id, this load and the earlier loads.
     pub history: LoadHistory,
@@ -118,6 +119,7 @@ pub fn load(
     let assigned_load = store.claim(random_ids.nonce)?;
     let (mut stored, recovery) = read_store(store, limits, assigned_load)?;
 
+    // Add this load to the history. If the storage engine keeps its own UUID, the records must have the same one.
     let cluster_id = store.cluster_id().unwrap_or(random_ids.cluster_id);
     let history = stored.next_history(RandomIds { cluster_id, ..random_ids }, assigned_load)?;
     let history = history.restored_from(stored.lineage.clone()).of_partition(store.partition());
@@ -125,6 +127,7 @@ pub fn load(
         let problem = format!("the partition belongs to store {}, not {cluster_id}", history.store_id().cluster_id());
         return Err(StoreError::damaged("meta clusterId", problem).into());
     }
+    // `max_load_count` is the number of this load.
     let store_id = history.store_id();
     let claim = Claim { loads: store_id.max_load_count(), nonce: random_ids.nonce };
 
@@ -135,6 +138,7 @@ pub fn load(
     let pipeline = Pipeline::new(machine, stored.last_batch.unwrap_or_default(), effects, capacity, store.limits())?;
     let mut pipeline = pipeline.with_store_status(store.status(), stored.live_bytes).shared(store.is_shared());
 
+    // The meta records that this load writes.
     let mut load_meta = vec![
         Meta::Format(FORMAT),
         Meta::ClusterId(store_id.cluster_id()),

@@ -1,4 +1,5 @@
-//! The single writer, which owns a partition's state machine and orders all its requests.
+//! The single writer, which owns a partition's state machine and orders all its requests. A partition is a set of
+//! clients, and a client is a named producer of transactions, like a Kafka `transactional.id`.
 //!
 //! # Group commit
 //!
@@ -16,9 +17,9 @@
 //! # Loading
 //!
 //! Each start on a store is a *load*, identified by an increasing number and a random nonce. Requests get 503
-//! `COORDINATOR_LOADING` until the recovered state and the new load are durable. Decided transactions resume without
-//! their client. Every timeout restarts with a full period. A damaged, contradictory or unknown record fails the load,
-//! and the error gives its location.
+//! `COORDINATOR_LOADING` until the recovered state and the new load are durable. Transactions that were already
+//! decided finish without another request from their client. Every timeout restarts with a full period. A damaged,
+//! contradictory or unknown record fails the load, and the error gives its location.
 
 // The path of one request:
 //

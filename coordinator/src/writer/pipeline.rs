@@ -7,13 +7,13 @@
 //! 2. [`Pipeline::seal`] closes that batch, which is then *in flight* while the caller writes and syncs it.
 //! 3. [`Pipeline::synced`] releases what waited for the batch, and [`Pipeline::take_released`] returns it.
 //!
-//! Another coordinator can take over a *shared* store (etcd or PostgreSQL) unnoticed, which makes this one's memory
-//! stale. There, a response that can still change also waits for a later write or ownership check to succeed.
+//! A step's outputs are called *effects*: records to write, log events, and responses, each with the *ticket* (id) of
+//! its request. The state machine counts its changes as its *revision*. A response names the revision that it depends
+//! on, and is released once that revision is durable.
 //!
-//! The state machine's *revision* is a counter that grows with its changes. Comparing revisions shows whether the state
-//! that a response depends on is durable. A *ticket* links a request to its response. An *effect* is any output of the
-//! state machine: a write, a response or a log event. *Meta records* describe the store itself, such as its batch
-//! number and its clock.
+//! Another coordinator can take over a *shared* store (etcd or PostgreSQL) unnoticed, which makes this one's memory
+//! stale. There, a response also waits for proof that this has not happened: a later write, or an *ownership check* if
+//! there is nothing to write. Only a response that can never change, such as a final outcome, needs no proof.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -241,8 +241,8 @@ impl Pipeline {
         self.seal_with(&[])
     }
 
-    /// Like [`Pipeline::seal`], and adds the records `meta`. They override the pipeline's own meta records, and are
-    /// written even if nothing else has changed.
+    /// Like [`Pipeline::seal`], and adds `meta`: records that describe the store itself. They override the batch
+    /// number and uptime that every batch records, and are written even if nothing else has changed.
     ///
     /// # Errors
     /// A record cannot be encoded. That is a bug, and the caller must stop.
@@ -250,6 +250,7 @@ impl Pipeline {
         if self.in_flight.is_some() {
             return Ok(None);
         }
+        // Collect a write for each record that has changed since the last batch.
         self.effects.reserve(self.machine.dirty_key_count());
         self.staged.batch.changes.reserve(self.machine.dirty_key_count());
         self.machine.seal(&mut self.effects);
@@ -260,6 +261,7 @@ impl Pipeline {
         if !has_changes && !held_need_sync {
             return Ok(None);
         }
+        // Add this batch's share of a running compaction, and then number the batch and put it in flight.
         self.compaction.remember_meta(meta);
         self.copy_live_records()?;
         let mut sealed = std::mem::take(&mut self.staged);
@@ -329,7 +331,7 @@ impl Pipeline {
             // writes them again.
             self.machine.step(now, Input::Sweep(Sweep::Rewrite), &mut self.effects);
             let has_more_pages = self.effects.contains(&Effect::SweepAgain(Sweep::Rewrite));
-            // Batches drive the compaction, so its `SweepAgain` must not reach the timetable of the other sweeps.
+            // Discard that `SweepAgain`. The next batch continues the compaction, so it must not be scheduled as well.
             self.effects.clear();
             self.machine.seal(&mut self.effects);
             self.route_effects()?;
@@ -412,8 +414,8 @@ impl Pipeline {
     /// Returns the rejection of a request that alone exceeds the store's batch limits; `None` if it fits.
     fn too_large_problem(&self, request: &Request, bytes: usize) -> Option<Problem> {
         let BatchLimits { changes: max_changes, bytes: max_bytes } = self.store_limits;
-        // A `Request::Batch` is a client's list of operations, not a batch of the store. Only it makes more changes
-        // with each item. The state machine splits all other large work into several steps.
+        // A `Request::Batch` is a client's list of operations, not a batch of the store. It is the only request whose
+        // changes are counted here, because the state machine splits all other large work into several steps.
         let operations = if let Request::Batch { items, .. } = request { items.len() } else { 0 };
         let detail = if bytes > max_bytes {
             format!("body: {bytes} bytes exceed the store's limit of {max_bytes}; send a smaller request")
@@ -434,8 +436,8 @@ impl Pipeline {
             match effect {
                 Effect::Persist(write) => self.staged.batch.changes.push(codec::encode_write(&write)?),
                 Effect::SweepAgain(sweep) => self.unfinished_sweeps.push(sweep),
-                // The write in flight may have reached the store before this step, so only the next one proves that
-                // this coordinator still owned the store when it computed the response.
+                // This response needs proof that the coordinator still owned the store when it computed the response.
+                // The write in flight may have reached the store before then, so only the next write is proof.
                 Effect::Reply { ref answer, .. } if self.is_shared && !answer.is_final() => {
                     self.staged.held.push(HeldEffect { effect, trace });
                 }

@@ -1,9 +1,12 @@
 //! Tests of group commit: a batch's limits, and when each response is released. The tests play the store's part.
 //!
-//! `seal` closes a batch for writing, and `synced` reports that it is durable. A *ticket* is the number that links a
-//! request to its response: `apply(&mut pipeline, 3, commit(1, 0))` applies, under ticket 3, a commit of transaction 1
-//! that waits 0 ms for its participants. Another coordinator can take over a *shared* store, so reads there wait for a
-//! write or an *ownership check*.
+//! A test applies requests, calls `seal` to close their batch for writing, and calls `synced` to report that it is
+//! durable. Each request has a *ticket*, a number that identifies its response. For example:
+//!
+//! - `apply(&mut pipeline, 1, begin(7, &["p"]))` begins transaction 7 with the participant `p`, under ticket 1.
+//! - `apply(&mut pipeline, 2, commit(7, 30_000))` commits it under ticket 2. The response waits up to 30,000 ms for the
+//!   participants to acknowledge the commit.
+//! - `responses(&mut pipeline)` returns the tickets of the responses that were released since the last call.
 
 use ratified_core::{Limits, OwnershipEvent, Recovery, Uptime};
 use ratified_protocol::{
@@ -25,6 +28,7 @@ fn client() -> ClientName {
     "c".parse().unwrap()
 }
 
+/// Returns the id of transaction `n`: an arbitrary UUIDv7 whose last byte is `n`.
 fn txn(n: u8) -> TxnId {
     let mut bytes = *b"\x01\x90\xf2\xc4\x7a\x61\x7c\x3e\x9d\x0a\x0d\x0f\x6b\x1c\x2e\x00";
     bytes[15] = n;
@@ -36,7 +40,7 @@ fn pipeline(capacity: BatchCapacity, limits: BatchLimits) -> Pipeline {
     Pipeline::new(machine, 0, effects, capacity, limits).unwrap()
 }
 
-/// Returns a pipeline in which client `c` is open at epoch 1, and everything is synced.
+/// Returns a pipeline in which client `c` is open at epoch 1. The open request had ticket 0, and is synced as batch 1.
 fn opened(capacity: BatchCapacity) -> Pipeline {
     opened_with_limits(capacity, BatchLimits::NONE)
 }
@@ -48,17 +52,19 @@ fn opened_with_limits(capacity: BatchCapacity, limits: BatchLimits) -> Pipeline 
     pipeline
 }
 
-/// Returns a request that opens the client for the process with this number.
+/// Returns a request that opens the client for the process with this number. A new process raises the epoch.
 fn open(process: u8) -> Request {
     let incarnation = Incarnation::new(uuid::Uuid::from_bytes([process; 16]));
     let body = OpenRequest { incarnation, owner: None, create: true, generation: None };
     Request::Open { client: client(), body, by: None }
 }
 
+/// Applies a request, whose body counts as 10 bytes.
 fn apply(pipeline: &mut Pipeline, ticket: u64, request: Request) {
     pipeline.step(now(), Input::Request { ticket: Ticket(ticket), request }, 10).unwrap();
 }
 
+/// Returns a request on transaction `n`, whose response may wait up to `wait_ms` for the transaction to finish.
 fn call(n: u8, call: TxnCall, wait_ms: u64) -> Request {
     Request::Txn { client: client(), txn_id: txn(n), call, wait_ms }
 }
@@ -243,6 +249,7 @@ fn request_above_the_store_limits_is_rejected_and_not_applied() {
             || ratified_protocol::BatchItem::parse(serde_json::json!({"op": "get", "txnId": txn(1).to_string()}));
         Request::Batch { client: client(), items: (0..count).map(|_| item()).collect(), ordered: false }
     };
+    // Applies a request with a body of `bytes`, and returns the code and message if it is rejected.
     let mut apply = |ticket, request, bytes| {
         pipeline.step(now(), Input::Request { ticket: Ticket(ticket), request }, bytes).unwrap();
         match pipeline.take_released().pop() {
@@ -274,9 +281,11 @@ fn store_failure_distinguishes_a_durable_decision_from_an_unknown_result() {
     apply(&mut pipeline, 1, begin(1, &["p"]));
     apply(&mut pipeline, 2, begin(2, &["p"]));
     sync(&mut pipeline);
+    // Ticket 3 is a durable commit that waits for the participant.
     apply(&mut pipeline, 3, commit(1, 30_000));
     sync(&mut pipeline);
     responses(&mut pipeline);
+    // Ticket 4 is a long poll, 5 is an abort whose write is in flight, and 6 is in the next batch.
     apply(&mut pipeline, 4, call(2, TxnCall::Get, 30_000));
     apply(&mut pipeline, 5, call(2, TxnCall::Abort(AbortRequest { epoch: Some(Epoch::new(1)) }), 30_000));
     assert!(pipeline.seal().unwrap().is_some());
@@ -308,6 +317,7 @@ fn take_waiting_returns_the_parked_requests() {
 fn ownership_events_wait_only_for_the_open_that_they_depend_on() {
     let mut pipeline = opened(CAPACITY);
     pipeline.take_released();
+    // A second process opens the client, so the `begin` with epoch 1 is fenced. Each causes one log event.
     apply(&mut pipeline, 1, open(2));
     apply(&mut pipeline, 2, begin(1, &[]));
     assert_eq!(pipeline.take_released(), [], "both events depend on the unsynced open");
@@ -331,6 +341,9 @@ fn get(n: u8) -> Request {
 }
 
 /// Returns the pipeline of a shared store, in which transaction 1 is COMMITTED and 2 is OPEN. Both are synced.
+///
+/// Another coordinator can take over a *shared* store. A response that could be stale therefore waits for proof that
+/// this has not happened: a later write, or an *ownership check* if there is nothing to write.
 fn on_shared_store() -> Pipeline {
     let mut pipeline = opened(CAPACITY).shared(true);
     for (ticket, request) in [begin(1, &[]), commit(1, 0), begin(2, &[])].into_iter().enumerate() {

@@ -38,8 +38,7 @@ pub(super) struct InboxUsage {
 }
 
 impl InboxUsage {
-    /// Creates the counts of an empty inbox. They lie *within* `total`: each later change is also applied to it. This
-    /// is a constructor, and checks no limit.
+    /// Creates the counts of an empty inbox. Each later change to them is also applied to `total`.
     pub(super) fn within(total: Arc<QueueUsage>) -> Self {
         Self { total, requests: 0, bytes: 0 }
     }

@@ -1,5 +1,7 @@
-//! Schedules the *sweeps*: the state machine's periodic scans for timeouts, expired outcomes and idle clients. The
-//! writer works in *turns*, in each of which it applies the queued requests. It runs the due sweeps first.
+//! Schedules the *sweeps*: the state machine's periodic scans for timeouts, expired outcomes and idle clients.
+//!
+//! The writer, which runs the state machine, works in *turns*. In each turn it runs the due sweeps, and then applies
+//! the queued requests. All times are an `Uptime`: the milliseconds for which coordinators have run on this store.
 
 use std::collections::BTreeSet;
 
@@ -59,11 +61,13 @@ impl Sweeps {
 
 fn period_ms(periods: &Periods, sweep: Sweep) -> u64 {
     match sweep {
-        // `Calls` continues requests that take several steps. It needs a period only for those that a restart
-        // interrupted. The others schedule their own next step.
+        // `Calls` continues long requests, such as an `open` that aborts many transactions. Such a request normally
+        // schedules its own next step, so the period matters only if a restart has interrupted it.
         Sweep::Timeouts | Sweep::Calls => periods.timeouts_ms,
+        // `Expiry` removes retained outcomes by their age.
         Sweep::Expiry => periods.expiry_ms,
-        // `Rewrite`, the log compaction, is not in `Sweep::ALL` and so never in the timetable, because writes drive it.
+        // `Gc` removes a client's outcomes beyond a maximum count. `Rewrite` is the log compaction. It is listed only
+        // to complete the match: writes drive it, so it is not in `Sweep::ALL`.
         Sweep::Gc | Sweep::IdleClients | Sweep::Rewrite => periods.gc_ms,
     }
 }
@@ -82,9 +86,11 @@ mod tests {
     fn sweeps_run_each_period_and_at_the_next_deadline() {
         let mut sweeps = Sweeps::new(PERIODS, at(1000));
         assert_eq!(sweeps.wake_at(None), at(1060));
+        // A transaction's deadline at 1007 makes the timeout sweep due early.
         assert_eq!(sweeps.wake_at(Some(at(1007))), at(1007));
         assert_eq!(sweeps.take_due(at(1006), Some(at(1007))), BTreeSet::new());
         assert_eq!(sweeps.take_due(at(1007), Some(at(1007))), BTreeSet::from([Sweep::Timeouts]));
+        // That moved the timeout sweep to 1067, but `Calls` is still due at 1060.
         assert_eq!(sweeps.wake_at(None), at(1060));
         assert_eq!(sweeps.take_due(at(1300), None), BTreeSet::from(Sweep::ALL));
         assert_eq!(sweeps.take_due(at(1300), None), BTreeSet::new());

@@ -1,4 +1,5 @@
-//! The writer's two threads, which take turns at the [`Writer`]'s lock.
+//! The two threads that run the [`Writer`], which applies requests to the state machine and writes their changes to the
+//! store in batches. They share it under one lock.
 //!
 //! One thread applies requests until it has a batch, and then writes and syncs that batch itself, without the lock.
 //! Meanwhile the other thread applies new requests. A batch never passes between threads, so a lone request does not

@@ -20,8 +20,8 @@ use crate::{
 impl ActionArgs {
     /// Performs steps 2 and 3, and returns whether the command must send the real request.
     ///
-    /// `preview` is the preview in `dry_run_response`. `subject` names the client, transaction or participant.
-    /// `dry_run_response` itself is only needed for JSON output.
+    /// `preview` is the part of `dry_run_response` that describes the effect. The whole response is needed only for
+    /// JSON output. `subject` names the client, transaction or participant.
     ///
     /// # Errors
     /// The preview is missing, stdin is not a terminal, or the operator did not confirm.

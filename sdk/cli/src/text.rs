@@ -113,6 +113,7 @@ mod tests {
 
     #[test]
     fn sparkline_shows_the_peak_of_each_bucket_and_rounds_up() {
+        // The three buckets of two values have the peaks 1, 1000 and 500.
         assert_eq!(sparkline(&[0, 1, 1000, 0, 500, 0], 3), "▂█▅");
         assert_eq!((sparkline(&[], 10), sparkline(&[0, 0], 10)), (String::new(), "▁▁".to_owned()));
     }

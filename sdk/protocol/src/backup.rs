@@ -1,5 +1,8 @@
 //! The backup format `RBK1`, with a streaming writer and reader. The coordinator sends it, and a restore reads it.
 //!
+//! A backup holds every *record* (key and value) of the coordinator's database, the *store*, as of one numbered write
+//! batch. It is a sequence of *frames*: the magic number, any number of blocks, and a trailer.
+//!
 //! ```text
 //! backup   "RBK1", block*, trailer
 //! block    length u32 (1 to 65,536), that many bytes, CRC-32 of the length and the bytes
@@ -15,10 +18,6 @@
 //! ```
 //!
 //! All numbers are little-endian. Only the coordinator interprets keys and values. Keys are unique and unordered.
-//!
-//! A *frame* is the magic, one block or the trailer. The *store* is the coordinator's key-value database, and a
-//! *record* is one of its entries. The store writes in numbered batches, so the *batch number* is the backup's position
-//! in its log.
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
@@ -396,8 +395,15 @@ mod tests {
     fn encoded_bytes_match_the_released_format() {
         let hex: String = write_backup(&[(b"k", b"v")]).iter().map(|byte| format!("{byte:02x}")).collect();
         let store: String = header().store.to_string().bytes().map(|byte| format!("{byte:02x}")).collect();
+        // 27000000           the length of the store id, 39, followed by the id
+        // 2c01000000000000   batch 300
+        // e20be84961010000   the time
+        // 01000000 01000000  the lengths of the key and the value
+        // 6b 76              "k" and "v"
         let content = format!("27000000{store}2c01000000000000e20be8496101000001000000010000006b76");
+        // The magic number "RBK1", and the block's length, 69.
         assert!(hex.starts_with(&format!("52424b3145000000{content}")), "{hex}");
+        // The magic number, the block's length, its content, its CRC-32, and the trailer.
         assert_eq!(hex.len() / 2, 4 + 4 + 69 + 4 + TRAILER_BYTES);
     }
 

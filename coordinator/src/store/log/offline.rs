@@ -1,7 +1,10 @@
 //! Operations on a data directory that no coordinator is using: reading a copy, and installing a restored store.
 //!
-//! A store consists of the directory `log/`, the file `MARK` with the number of a synced batch, and the file `STORE`
-//! with its identity. A directory without `STORE` holds no store.
+//! A store in a data directory has three parts:
+//!
+//! - `log/` holds the segment files of the write-ahead log.
+//! - `MARK` holds the number of a batch that is known to be synced, so that recovery can detect a truncated log.
+//! - `STORE` holds the store's identity. A directory without this file holds no store.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -24,6 +27,7 @@ impl EmbeddedStore {
     /// # Errors
     /// [`StoreError::Locked`] if a coordinator is using it, or any error that would stop a coordinator from starting.
     pub fn read_copy(dir: &Path, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+        // Reject a store that is still in the format of an earlier release.
         legacy::ensure_migrated(dir)?;
         let _lock = lock_shared(dir)?;
         migration::reject_unfinished_import(dir)?;

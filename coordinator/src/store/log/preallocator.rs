@@ -1,4 +1,5 @@
-//! A background thread that allocates the next segment before the log needs it, and deletes obsolete segments.
+//! A background thread that allocates the write-ahead log's next segment file before it is needed, and deletes the
+//! segments that compaction has made obsolete.
 //!
 //! Both are slow, and would otherwise delay a commit. If an allocation fails, the thread marks the store as low on
 //! space and retries until it succeeds.
@@ -14,7 +15,7 @@ use std::{
 use super::{locked_dir::Dir, segment};
 use crate::store::StoreStatus;
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::store::log::ahead";
 
 /// The file name of the preallocated segment.

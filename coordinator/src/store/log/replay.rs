@@ -1,13 +1,13 @@
-//! Replays the batches of one segment, for recovery and for backups, and distinguishes a torn tail from corruption.
+//! Replays the batches of one log segment, for recovery and for backups.
 //!
-//! Each batch must have the next number and continue the hash chain. At most one batch is in flight at a crash, and its
-//! sectors reach the disk in any order. Unreadable bytes are therefore a *torn tail* only if no valid batch follows
-//! them. The caller checks that they are in the last segment, and uses `MARK` to check that the batch was not
-//! acknowledged.
+//! Each batch must have the next number, and must continue the *hash chain*: a running hash over the checksums
+//! (`check`) of all batches so far, keyed with the store's secret `key`. A segment that has a successor is closed by an
+//! *end record*, which is an empty batch.
 //!
-//! `MARK` is the file that records a batch known to have been synced. The *hash chain* is a running hash, under the
-//! store's secret `key`, of each batch's own hash (its `check`). An *end record* is an empty batch that closes a
-//! segment.
+//! Unreadable bytes are either corruption or a *torn tail*: a last batch that a crash left incomplete. At most one
+//! batch is in flight at a crash, and its sectors reach the disk in any order. So unreadable bytes are a torn tail only
+//! if no valid batch follows them. The caller must also check that they are in the last segment, and that the torn
+//! batch was never acknowledged.
 
 use super::{
     chain::{Chain, Key},
@@ -71,6 +71,8 @@ pub(super) fn replay<'a>(
         *position = Position { last_batch: batch.number, chain: batch.chain, oldest_needed_batch: batch.oldest };
         offset = offset.saturating_add(batch.bytes);
     }
+    // No batch can be read at `offset`. Segments are zero-filled, so zeros are unused space. Any other bytes are a torn
+    // tail, unless a valid batch follows, which proves corruption.
     let is_torn = has_nonzero_byte(bytes.get(offset..).unwrap_or_default());
     match find_later_batch(key, bytes, offset, position.last_batch) {
         Some((later_offset, later)) => {

@@ -70,6 +70,7 @@ type Shard = BTreeSet<MapEntry>;
 /// An ordered map from keys to values.
 #[derive(Debug, Default)]
 pub(super) struct ReplayMap {
+    /// The keys for which `is_even` is true. `odd` has the others.
     even: Shard,
     odd: Shard,
 }
@@ -139,7 +140,8 @@ impl ReplayMap {
     }
 }
 
-/// Chooses a key's shard. All bytes contribute, because names and ids may differ in any of them.
+/// Chooses a key's shard by the lowest bit of the XOR of its bytes. All bytes contribute, because names and ids may
+/// differ in any of them.
 fn is_even(key: &[u8]) -> bool {
     key.iter().fold(0, |parity, byte| parity ^ byte) & 1 == 0
 }
@@ -187,6 +189,8 @@ mod tests {
         let values: Vec<_> =
             (0..u32::try_from(PAGE_CHANGES * (QUEUED_PAGES + 3)).unwrap()).map(u32::to_be_bytes).collect();
         let mut map = ReplayMap::default();
+        // Each value is a counter, and its key is the counter's lowest byte. So 256 keys are overwritten repeatedly,
+        // and only the last 256 values must remain.
         map.apply(|apply| values.iter().for_each(|value| apply(&value[3..], Some(value))));
         let last = &values[values.len() - 256..];
         assert_eq!(entries(map), last.iter().map(|value| (value[3..].to_vec(), value.to_vec())).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! One segment file of the log.
+//! One segment file of the write-ahead log. It holds a header and then numbered batches of changes.
 //!
 //! A segment is zero-filled to its full size before it is used. Writing a batch therefore changes no file metadata, and
 //! a full disk is detected at allocation instead of in the middle of a batch.
@@ -64,8 +64,8 @@ impl Segment {
 
 /// Returns whether an open file still has a directory entry.
 ///
-/// This queries only the link count. After a query of the modification time, the kernel must record a new time on the
-/// next write, which adds a metadata write.
+/// This uses `statx` to query only the link count. A plain `fstat` also reads the modification time. The kernel must
+/// then record a new time at the next write, which adds a metadata write.
 #[cfg(target_os = "linux")]
 fn is_linked(file: &File) -> io::Result<bool> {
     use rustix::fs::{AtFlags, StatxFlags, statx};
@@ -99,7 +99,8 @@ pub(super) fn allocate(file: File, bytes: u64, is_cancelled: impl Fn() -> bool) 
     Ok(file)
 }
 
-/// Writes `valid` to an empty file, pads it with zeros to `bytes`, and syncs it. The caller must sync the directory.
+/// Copies `valid`, the intact start of a segment, to an empty file. Then pads the file with zeros to `bytes`, and syncs
+/// it. The caller must sync the directory.
 ///
 /// One sync is enough here: this runs during recovery, when there are no concurrent writes to delay.
 pub(super) fn copy(file: File, valid: &[u8], bytes: u64) -> io::Result<File> {

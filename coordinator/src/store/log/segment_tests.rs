@@ -1,10 +1,9 @@
-//! Tests of a log with several segments: rolling to a new one, and deleting old ones after a compaction.
+//! Tests of a write-ahead log with several segment files: rolling to a new one, and deleting old ones after a
+//! compaction. The helpers are in `tests.rs`.
 //!
-//! A segment is named after its first batch. `three_segment_store` has the segments 1, 4 and 7, and each of its batches
-//! takes 19,456 bytes with its header and padding. An *end record* closes a segment once its successor exists. The
-//! `MARK` file records a batch known to have been synced, so a test lowers it to get past that check. The last argument
-//! of `commit` is `Some(n)` for a batch that completes a compaction which began with batch `n`. The helpers are in
-//! `tests.rs`.
+//! A segment is named after its first batch. Most tests start from `three_segment_store`, which has three segments of
+//! 65,536 bytes: segment 1 with batches 1 to 3, segment 4 with batches 4 to 6, and segment 7 with batch 7. Each batch
+//! puts one value of 19,000 bytes, and takes 19,456 bytes with its header and its padding to whole 512-byte sectors.
 
 use std::{
     fs,
@@ -26,6 +25,7 @@ fn segment_size_doubles_up_to_the_limit() {
         .iter()
         .map(|number| fs::metadata(segment_path(dir.path(), *number)).unwrap().len())
         .collect();
+    // Segments of 1, 2 and 4 MiB hold one, two and four of these batches.
     assert_eq!(segments(dir.path()), [1, 2, 4, 8, 12]);
     assert_eq!(lengths, [1 << 20, 2 << 20, 4 << 20, 4 << 20, 4 << 20]);
     assert_eq!(stored_batches(&load(dir.path()).unwrap().1), (1..=12).collect::<Vec<_>>());
@@ -60,6 +60,7 @@ fn oversized_batch_gets_its_own_segment() {
     commit_small(&mut store, 8);
     drop(store);
     assert_eq!(segments(dir.path()), [1, 7, 8]);
+    // The segment's header (4,096 bytes), the padded batch (300,544) and the record that closes a segment (512).
     assert_eq!(fs::metadata(segment_path(dir.path(), 7)).unwrap().len(), 305_152);
     assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6, 7, 8]);
 }
@@ -67,10 +68,12 @@ fn oversized_batch_gets_its_own_segment() {
 #[test]
 fn log_loads_after_a_crash_during_a_segment_roll() {
     let dir = three_segment_store();
-    // Simulate a crash after the new segment was created, but before the old one got its end record.
+    // Simulate a crash after segment 7 was created, but before segment 4 got the record that closes it. Erase that
+    // record, which follows the three batches, and erase batch 7.
     let used = HEADER_BLOCK + 3 * 19_456;
     edit_file(&segment_path(dir.path(), 4), |bytes| bytes[used..].fill(0));
     edit_file(&segment_path(dir.path(), 7), |bytes| bytes[HEADER_BLOCK..].fill(0));
+    // The `MARK` file names a batch that is known to be synced. Lower it, because batch 7 was never written.
     write_mark(dir.path(), 6);
     let (mut store, entries) = load(dir.path()).unwrap();
     assert_eq!(stored_batches(&entries), [1, 2, 3, 4, 5, 6]);
@@ -82,6 +85,7 @@ fn log_loads_after_a_crash_during_a_segment_roll() {
 #[test]
 fn a_torn_batch_that_is_not_in_the_last_segment_is_damage() {
     let dir = three_segment_store();
+    // Erase batch 6, the last of segment 4. Also reset the `MARK` file, so that it cannot be what reveals the loss.
     let last = HEADER_BLOCK + 2 * 19_456;
     edit_file(&segment_path(dir.path(), 4), |bytes| bytes[last..].fill(0));
     write_mark(dir.path(), 0);
@@ -97,6 +101,7 @@ fn swapped_foreign_or_truncated_segments_are_rejected() {
     let first_segment = segment_path(dir.path(), 1);
     let second_segment = segment_path(dir.path(), 4);
     let spare = dir.path().join("spare");
+    // Case 1: two segments have each other's names.
     let swap = || {
         fs::rename(&first_segment, &spare).unwrap();
         fs::rename(&second_segment, &first_segment).unwrap();
@@ -106,13 +111,16 @@ fn swapped_foreign_or_truncated_segments_are_rejected() {
     let problem = "at byte 0: the segment of this name begins with batch 4";
     assert_eq!(load_error(dir.path()), format!("damaged or unknown data at {} {problem}", first_segment.display()));
     swap();
+    // Case 2: one segment comes from another store.
     let other = three_segment_store();
     fs::copy(segment_path(other.path(), 4), &second_segment).unwrap();
     // This only checks that the other store has a valid `MARK` file.
     let Mark::Batch(_) = mark::read(&other.path().join("MARK")) else { panic!("no mark") };
     assert!(load_error(dir.path()).contains("at byte 0: the segment belongs to store "));
+    // Case 3: the identity file `STORE` comes from that store too, which makes segment 1 the foreign one.
     fs::copy(other.path().join("STORE"), dir.path().join("STORE")).unwrap();
     assert!(load_error(dir.path()).contains("00000000000000000001.seg at byte 0: the segment belongs to store "));
+    // Case 4: a segment is truncated.
     let dir = three_segment_store();
     edit_file(&segment_path(dir.path(), 4), |bytes| bytes.truncate(50_000));
     assert!(load_error(dir.path()).contains("at byte 50000: the file has 50000 bytes but was created with 65536"));
@@ -120,6 +128,8 @@ fn swapped_foreign_or_truncated_segments_are_rejected() {
 
 #[test]
 fn file_larger_than_memory_is_rejected_without_reading_it() {
+    // Extends a file to a sparse 1 TiB. It is applied to an intact segment, to a segment with a corrupt header, and to
+    // the identity file `STORE`.
     let lengthen = |path: &Path| fs::File::options().write(true).open(path).unwrap().set_len(1 << 40).unwrap();
     let dir = three_segment_store();
     lengthen(&segment_path(dir.path(), 4));
@@ -136,6 +146,7 @@ fn file_larger_than_memory_is_rejected_without_reading_it() {
 /// Compacts a `three_segment_store` by putting each of its records again, in batches 8 to 14.
 fn compact(store: &mut EmbeddedStore) {
     for number in 8..=14 {
+        // The last batch completes the compaction, and names the batch with which it began.
         let since = (number == 14).then_some(8);
         commit(store, number, vec![put(batch_key(number - 7), vec![9; 19_000])], since);
     }
@@ -152,6 +163,7 @@ fn old_segments_are_deleted_only_after_compaction_completes() {
     }
     // The compaction began with batch 8, which is in the segment that starts with batch 7.
     commit(&mut store, 14, vec![put(batch_key(7), vec![9; 19_000])], Some(8));
+    // Seven batches were added, but the six in segments 1 and 4 no longer count.
     assert!(store.status.log_bytes() < before + 4 * 19_456);
     drop(store);
     assert_eq!(segments(dir.path()), [7, 10, 13]);
@@ -167,6 +179,7 @@ fn obsolete_segments_left_by_a_crash_are_harmless_and_deleted_later() {
     let (mut store, _) = load(dir.path()).unwrap();
     compact(&mut store);
     drop(store);
+    // Restore segment 4, as if a crash had come after the deletion of segment 1.
     fs::copy(segment_path(saved.path(), 4), segment_path(dir.path(), 4)).unwrap();
     let (mut store, entries) = load(dir.path()).unwrap();
     assert_eq!(entries, (1..=7).map(|number| (batch_key(number), vec![9; 19_000])).collect::<Vec<_>>());
@@ -207,7 +220,8 @@ fn running_store_does_not_modify_a_copy_that_replaces_its_directory() {
         files
     };
     let before = content(&data);
-    // The running store starts two new segments, and deletes the older ones.
+    // The running store still writes to `moved`. It starts segments 4 and 7. Batch 10 then reports a completed
+    // compaction that began with batch 7, so the store deletes segments 1 and 4.
     (4..=9).for_each(|number| commit_sized(&mut store, number, 19_000));
     commit(&mut store, 10, vec![put(batch_key(10), [7])], Some(7));
     drop(store);

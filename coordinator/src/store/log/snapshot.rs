@@ -1,11 +1,11 @@
-//! A snapshot of the log at its last synced batch, which a backup reads while the writer continues.
+//! A snapshot of the write-ahead log at its last synced batch, which a backup reads while new batches are appended.
 //!
 //! The log is append-only, so a snapshot needs only an open file and a length for each segment. The open file keeps a
 //! segment readable even if compaction deletes it.
 //!
 //! A backup reads the log twice, so that it needs little memory however large the records are:
 //!
-//! 1. Find the last put of each key, and keep only the key's hash and the put's sequence number.
+//! 1. Number the changes, and find the last put of each key. Keep only the key's hash and that put's number.
 //! 2. Return the keys and values of those puts.
 
 use std::{collections::HashMap, fs::File, os::unix::fs::FileExt};
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
-/// The size of one read. The throttle is called after each.
+/// The size of one read. After each, the caller's `throttle` callback may sleep, to limit the backup's speed.
 const READ_BYTES: usize = 1 << 20;
 
 /// A callback that receives a key and its new value, or `None` for a deletion.
@@ -91,7 +91,8 @@ impl LogSnapshot {
         for segment in &self.segments {
             let damaged = |offset, problem| StoreError::damaged(format!("{} at byte {offset}", segment.name), problem);
             let bytes = segment.read(throttle)?;
-            // The position is unset until the oldest segment's header supplies the point at which the log starts.
+            // Compaction may have deleted the start of the log. So for the first segment, take the batch number from
+            // its name, and the running hash (`chain`) of the earlier batches from its header.
             let is_position_unset = position == Position::default();
             if is_position_unset {
                 let header = format::decode_header(hash_key, *cluster_id, &bytes);
@@ -127,9 +128,8 @@ impl Snapshot for LogSnapshot {
     }
 
     fn visit(&mut self, throttle: &mut Throttle<'_>, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        // First pass: map the hash of each live key to the sequence number of its last put.
-        // `Chain` is used here as a plain 16-byte hash. `identity.key` is the store's secret hash key, not a record's
-        // key.
+        // First pass: map the hash of each live key to the sequence number of its last put. The log's own keyed hash
+        // function is reused for this: `identity.key` is its secret, and `Chain` is its 16-byte result.
         let mut last_puts: HashMap<Chain, u64> = HashMap::new();
         let mut sequence = 0;
         self.replay(throttle, &mut |key, value| {

@@ -1,14 +1,15 @@
-//! Tests of the two ways to read a log for a backup: a snapshot of a running store, and a copy of a data directory.
+//! Tests of the two ways to read the write-ahead log for a backup: `freeze` takes a snapshot of a running store, and
+//! `read_copy` reads a data directory that is not in use.
 //!
-//! `freeze` takes the snapshot. The last argument of `commit` is `Some(n)` for a batch that completes a compaction
-//! which began with batch `n`. The helpers are in `tests.rs`.
+//! The helpers are in `tests.rs`. `one_segment_store` has batches 1 to 6, and `three_segment_store` has batches 1 to 7
+//! with values of 19,000 bytes. Batch `n` puts one record under the key `batch_key(n)`.
 
 use std::fs;
 
 use super::{tests::*, *};
 use crate::store::Change;
 
-/// Returns a snapshot's sorted records, and the number of bytes that were reported to the throttle.
+/// Returns a snapshot's sorted records, and the number of bytes that it reported to its rate limiter (`throttle`).
 fn read_snapshot(snapshot: &mut dyn Snapshot) -> (Entries, usize) {
     let mut entries = Entries::new();
     let mut bytes = 0;
@@ -29,10 +30,12 @@ fn read_snapshot(snapshot: &mut dyn Snapshot) -> (Entries, usize) {
 fn snapshot_is_unaffected_by_later_writes_and_compaction() {
     let dir = three_segment_store();
     let (mut store, _) = load(dir.path()).unwrap();
+    // Batch 8 deletes record 2 and overwrites record 3.
     commit(&mut store, 8, vec![Change { key: batch_key(2), value: None }, put(batch_key(3), "new")], None);
     let mut snapshot = store.freeze().unwrap();
     assert_eq!(snapshot.batch(), 8);
-    // Compact the log, so that the snapshot's segments are deleted.
+    // Compact the log, so that the snapshot's segments are deleted. Batches 9 to 15 overwrite records 1 to 7. The last
+    // argument makes batch 15 complete a compaction that began with batch 9.
     for number in 9..=15 {
         commit(&mut store, number, vec![put(batch_key(number - 8), vec![9; 19_000])], (number == 15).then_some(9));
     }
@@ -43,6 +46,7 @@ fn snapshot_is_unaffected_by_later_writes_and_compaction() {
     expected.push((batch_key(3), b"new".to_vec()));
     expected.sort();
     assert_eq!(entries, expected);
+    // A snapshot reads the log twice, so it reports each of the seven large values twice.
     assert_eq!(bytes % 2, 0, "both passes over the log must be throttled");
     assert!(bytes > 2 * 7 * 19_000);
 }
@@ -63,6 +67,7 @@ fn snapshot_read_fails_if_its_last_batch_is_damaged() {
     let dir = one_segment_store();
     let (mut store, _) = load(dir.path()).unwrap();
     let mut snapshot = store.freeze().unwrap();
+    // Overwrite batch 6, which takes one 512-byte sector, with zeros.
     let offset = batch_offset(6);
     let file = fs::File::options().write(true).open(segment_path(dir.path(), 1)).unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, &[0; 512], offset as u64).unwrap();
@@ -87,6 +92,7 @@ fn read_copy_changes_nothing_and_rejects_a_directory_in_use() {
     let before = fs::read(segment_path(dir.path(), 1)).unwrap();
     assert_eq!(read().unwrap(), expected);
     assert_eq!(fs::read(segment_path(dir.path(), 1)).unwrap(), before);
+    // A copy may lack the lock file, and reading must not create it.
     fs::remove_file(dir.path().join(directory::LOCK)).unwrap();
     assert_eq!(read().unwrap(), expected);
     assert!(!dir.path().join(directory::LOCK).exists());

@@ -1,6 +1,10 @@
-//! Tests of recovery from intact, torn, corrupt and foreign data directories, and the helpers for all tests of the log.
+//! Tests of recovery from intact, torn, corrupt and foreign data directories, and the helpers for all tests of the
+//! write-ahead log. A data directory contains:
 //!
-//! A torn tail is a last batch that a crash left incomplete. The `MARK` file records the last batch known to be synced.
+//! - `log/`: the segment files, each named after its first batch, and `next`, a file preallocated for the next segment.
+//! - `STORE`: the store's id and the secret key of its checksums. It is first written as `STORE.unfinished`.
+//! - `MARK`: the number of a batch that is known to be synced. Recovery fails if the log ends before that batch.
+//! - `LOCK`: the file that a running store locks.
 
 use std::{
     fs,
@@ -15,7 +19,7 @@ use uuid::Uuid;
 use super::{mark::Mark, *};
 use crate::store::Change;
 
-/// A mark interval so long that only the first sync and the shutdown write `MARK`.
+/// The interval between updates of `MARK`. It is so long that only the first sync and the shutdown write the file.
 pub(super) const WEEK: Duration = Duration::from_secs(604_800);
 pub(super) const SEGMENT_BYTES: u64 = 65_536;
 /// A fencing token, which every write must pass but this store ignores.
@@ -110,6 +114,7 @@ pub(super) fn load_error(dir: &Path) -> String {
     load(dir).map(|(_, entries)| stored_batches(&entries)).unwrap_err().to_string()
 }
 
+/// Overwrites `MARK`, so that recovery takes only the batches up to `batch` as acknowledged.
 pub(super) fn write_mark(dir: &Path, batch: u64) {
     MarkWriter::new(files::create(&dir.join("MARK")).unwrap(), WEEK).write_now(batch).unwrap();
 }
@@ -171,7 +176,7 @@ fn load_changes_nothing_if_the_visitor_rejects_a_record() {
     assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1, 2, 3, 4, 5, 6]);
 }
 
-/// The contents of the old file may be only in the page cache.
+/// Recovery replaces the last segment with a synced copy, because its contents may so far be only in the page cache.
 #[test]
 fn load_continues_in_a_synced_copy_of_the_last_segment() {
     let dir = three_segment_store();
@@ -230,7 +235,7 @@ fn second_open_is_rejected_until_the_first_store_is_dropped() {
 fn torn_tail_is_discarded_and_earlier_batches_are_kept() {
     let dir = one_segment_store();
     let path = segment_path(dir.path(), 1);
-    // Simulate a torn write: put a fragment of batch 1 where batch 7 would go.
+    // Simulate a torn tail, a last batch that a crash left incomplete: put a fragment of batch 1 where batch 7 belongs.
     edit_file(&path, |bytes| bytes.copy_within(batch_offset(1)..batch_offset(1) + 300, batch_offset(7) + 100));
     let (mut store, entries) = load(dir.path()).unwrap();
     assert_eq!(stored_batches(&entries), [1, 2, 3, 4, 5, 6]);
@@ -243,6 +248,7 @@ fn torn_tail_is_discarded_and_earlier_batches_are_kept() {
 /// The sectors of one batch reach the disk in any order.
 #[test]
 fn last_batch_with_missing_sectors_is_discarded_unless_it_was_acknowledged() {
+    // Batch 2 takes 20,480 bytes. It loses its first sector, eight in the middle, its last sector, or nearly all.
     for lost in [0..512, 8192..12_288, 19_968..20_480, 0..20_000] {
         let dir = tempfile::tempdir().unwrap();
         let (mut store, _) = load(dir.path()).unwrap();
@@ -254,6 +260,7 @@ fn last_batch_with_missing_sectors_is_discarded_unless_it_was_acknowledged() {
         let expected =
             "acknowledged data is missing: the store ends at batch 1, but batch 2 had been synced; nothing was changed";
         assert_eq!(load_error(dir.path()), expected, "{lost:?}");
+        // If `MARK` does not show that batch 2 was synced, the same damage is only a torn tail.
         write_mark(dir.path(), 1);
         assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1], "{lost:?}");
     }
@@ -265,7 +272,8 @@ fn damage_in_the_middle_is_rejected_with_its_offset_and_changes_nothing() {
     let path = segment_path(dir.path(), 1);
     let original = fs::read(&path).unwrap();
     for (offset, text) in [
-        // Byte 90 of a batch is in its changes, and byte 56 is in the hash that chains it to the previous batch.
+        // Each case corrupts one byte. Byte 90 of a batch is in its changes, and byte 56 is in the hash that chains it
+        // to the previous batch. Byte 3 of the file is in the segment's header. Batch 3 starts at 4,096 + 2 * 512.
         (batch_offset(3) + 90, "at byte 5120: batch 3 cannot be read, but batch 4 follows at byte 5632"),
         (batch_offset(3) + 56, "at byte 5120: batch 3 lies where batch 3 is expected"),
         (3, "at byte 0: the segment header is corrupt"),
@@ -297,6 +305,8 @@ fn mark_is_exact_after_a_clean_shutdown_and_an_unreadable_mark_is_ignored() {
 #[test]
 fn missing_file_is_reported_instead_of_starting_empty() {
     const REMEDY: &str = "copy it from an intact copy of this store, or restore a backup";
+    // Each case has the path to delete, and the path and the problem that the error must name. `log/*` means that the
+    // directory is emptied.
     for (deleted, place, problem) in [
         ("STORE", "STORE", format!("the file is missing although a log exists; {REMEDY}")),
         ("log", "log", format!("the segment directory is missing; {REMEDY}")),
@@ -414,6 +424,7 @@ fn damaged_or_newer_identity_file_is_rejected() {
 fn leftovers_of_an_interrupted_first_start_are_accepted_unless_they_hold_a_batch() {
     let dir = one_segment_store();
     let with_batches = fs::read(segment_path(dir.path(), 1)).unwrap();
+    // The segment's header, padded with zeros to `SEGMENT_BYTES`. Each case below leaves one file, but no `STORE`.
     let without_batches = [&with_batches[..HEADER_BLOCK], &vec![0; 61_440]].concat();
     for (name, content) in [
         ("LOCK", &b""[..]),
@@ -438,9 +449,11 @@ fn leftovers_of_an_interrupted_first_start_are_accepted_unless_they_hold_a_batch
     assert!(load_error(dir.path()).contains("/STORE: the file is missing although a log exists"));
 }
 
-/// A client cannot forge a batch, because it does not know the store's key.
+/// A client chooses the bytes of its payload, and can make them look like a batch. Recovery must not accept them as
+/// one. Their checksum is wrong, because the client does not know the store's secret key.
 #[test]
 fn payload_cannot_forge_a_batch_or_a_header() {
+    // Forge a batch 3 and a segment header under a guessed key.
     let mut batch = Vec::new();
     let position = BatchPosition { number: 3, ..BatchPosition::default() };
     format::encode_batch(&Key::new([1; 16]), &position, &[put("client-99", "x")], &mut batch);
@@ -450,6 +463,7 @@ fn payload_cannot_forge_a_batch_or_a_header() {
     let mut probe = Vec::new();
     format::encode_batch(&Key::new([1; 16]), &position, &[put(batch_key(2), [7])], &mut probe);
     let start = probe.iter().rposition(|byte| *byte != 0).unwrap();
+    // The last two payloads are magic numbers: the start of a batch, and the trailer in an earlier release's journal.
     for payload in [batch.as_slice(), &block, b"RBAT\x01\0\0\0", b"FJL\x03"] {
         let mut value = vec![0; SECTOR - start];
         value.extend(payload.iter().copied().cycle().take(4096 + payload.len()));
@@ -459,8 +473,10 @@ fn payload_cannot_forge_a_batch_or_a_header() {
         commit(&mut store, 2, vec![put(batch_key(2), value)], None);
         drop(store);
         let written = fs::read(segment_path(dir.path(), 1)).unwrap();
+        // The payload lies inside batch 2, exactly at the start of its second sector.
         assert!(written[batch_offset(3)..].starts_with(payload));
         assert_eq!(stored_batches(&load(dir.path()).unwrap().1), [1, 2]);
+        // Erase the first sector of batch 2. Recovery then searches the later sectors for a valid batch.
         edit_file(&segment_path(dir.path(), 1), |bytes| bytes[batch_offset(2)..batch_offset(3)].fill(0));
         write_mark(dir.path(), 1);
         assert_eq!(

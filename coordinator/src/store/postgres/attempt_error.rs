@@ -29,8 +29,8 @@ impl AttemptError {
 
     /// Classifies a failed connection attempt.
     ///
-    /// `missing_password_reason` explains why libpq's password file had no password. If the server rejected the
-    /// credentials, it replaces the generic remedy.
+    /// `missing_password_reason` explains why the password file (`.pgpass`) had no password. If PostgreSQL rejected the
+    /// credentials, the message gives that reason instead of the generic remedy.
     pub(super) fn from_connect_error(error: &Error, missing_password_reason: Option<&str>) -> Self {
         let text = describe(error);
         match SetupError::find(&text) {
@@ -38,7 +38,9 @@ impl AttemptError {
                 let remedy = missing_password_reason.filter(|_| setup.is_of_credentials()).unwrap_or(setup.remedy());
                 Self::Setup(format!("{text}; {remedy}"))
             }
+            // The driver found only read-only standbys.
             None if text.contains("does not allow writes") => Self::Temporary(format!("{text}; {USE_PRIMARY}")),
+            // An error without an SQLSTATE did not come from PostgreSQL, but for example from the network.
             None if error.code().is_none_or(is_temporary) => Self::Temporary(text),
             None => Self::Setup(format!("{text}; check postgres_url and the role's right to connect")),
         }
@@ -68,7 +70,7 @@ fn is_temporary(state: &SqlState) -> bool {
     // These occur when two coordinators create the tables at the same time.
     let creation_races =
         [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_SCHEMA, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
-    // The SQLSTATE classes are: connection exception, transaction rollback, insufficient resources, object not in
-    // prerequisite state, operator intervention, and system error.
+    // The SQLSTATE classes are connection exception (08), transaction rollback (40), insufficient resources (53),
+    // object not in prerequisite state (55), operator intervention (57) and system error (58).
     creation_races.contains(state) || matches!(state.code().get(..2), Some("08" | "40" | "53" | "55" | "57" | "58"))
 }

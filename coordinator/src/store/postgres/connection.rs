@@ -20,8 +20,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Parameters<'a> = &'a [(&'a (dyn ToSql + Sync), Type)];
 
-/// Has its own runtime and does its I/O on the calling thread, so that a write does not wait for the HTTP server's
-/// tasks.
+/// A connection with its own Tokio runtime. It does its I/O on the calling thread, so that a write does not wait for
+/// the tasks of the coordinator's HTTP server.
 #[derive(Debug)]
 pub(super) struct Connection {
     options: Arc<PostgresOptions>,
@@ -82,8 +82,8 @@ impl Connection {
             let result = with_timeout(limit, call(&session.client)).await;
             let has_timed_out = result.is_err();
             if has_timed_out {
-                // Cancel the statement. A blocked server process does not notice a closed socket, so retries would
-                // otherwise use up the server's connections.
+                // Cancel the statement. A blocked PostgreSQL backend does not notice a closed socket, so retries would
+                // otherwise use up the database's connections.
                 let cancelling = cancel(&session.client, self.options.tls().ok().flatten());
                 let _best_effort = timeout(CANCEL_TIMEOUT, cancelling).await;
             }

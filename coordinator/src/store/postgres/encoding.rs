@@ -67,6 +67,7 @@ mod tests {
     fn the_stored_bytes_are_fixed_and_any_damage_is_detected() {
         let change = |key: &[u8], value: Option<&[u8]>| Change { key: key.to_vec(), value: value.map(<[u8]>::to_vec) };
         let encoded = encode(&[change(b"a", Some(b"xy")), change(b"b", None), change(b"c", Some(b""))]).unwrap();
+        // After the checksum come: 1 "a" 2 "xy", then 1 "b" `DELETION`, then 1 "c" 0. The numbers are lengths.
         assert_eq!(&encoded[4..], b"\x01\0\0\0a\x02\0\0\0xy\x01\0\0\0b\xff\xff\xff\xff\x01\0\0\0c\0\0\0\0");
         assert_eq!(encoded[..4], crc32fast::hash(&encoded[4..]).to_le_bytes());
         let expected: [ChangeRef<'_>; 3] = [(b"a", Some(b"xy")), (b"b", None), (b"c", Some(b""))];

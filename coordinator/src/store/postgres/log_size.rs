@@ -1,6 +1,8 @@
-//! Estimates the size of the log without its obsolete batches. The writer schedules compaction by this size.
+//! Estimates the size of the PostgreSQL log table, which has one row per batch, without the batches that compaction has
+//! made obsolete. The coordinator uses this size to schedule the next compaction.
 //!
-//! To save memory, consecutive batches are counted together in *spans* of about 16 KiB.
+//! Keeping the size of every batch would take too much memory. Consecutive batches are therefore counted together, in
+//! *spans* of about 16 KiB.
 
 use std::collections::VecDeque;
 
@@ -51,6 +53,7 @@ mod tests {
     #[test]
     fn the_estimate_is_at_most_one_span_too_high() {
         let mut size = LogSize::default();
+        // Each batch counts as 1,000 bytes with the row's overhead. The last 100 batches are kept.
         (1..=1000).for_each(|batch| size.add(batch, 900));
         assert_eq!(size.bytes(), 1_000_000);
         size.forget_before(901);

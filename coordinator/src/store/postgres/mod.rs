@@ -1,9 +1,11 @@
 //! The PostgreSQL store: an owner row, and a log with one row per batch.
 //!
 //! At startup, a coordinator *claims* the store by writing two values to the owner row: the next *load number*, which
-//! counts the starts, and a random *nonce*, which distinguishes two starts with the same number. A write is one
-//! statement that inserts its batch only if the row still holds that claim and the log ends at the previous batch. The
-//! first condition fences older processes, and the second reveals lost writes.
+//! is like a Raft term, and a random *nonce*, which distinguishes two starts with the same number.
+//!
+//! A write is a conditional append: one statement that inserts its batch only if the row still holds that claim and the
+//! log ends at the previous batch. The first condition fences older processes. The second reveals *lost writes*:
+//! acknowledged batches that PostgreSQL no longer has, after a restore or a failover to a lagging standby.
 //!
 //! Every statement is its own transaction and leaves no session state, so a transaction pooler works. Every statement
 //! is also safe to repeat, even if an abandoned attempt arrives much later.
@@ -23,9 +25,9 @@
 //! - **Append** locks the owner row for share, so a new claim waits for a write in progress. A retry also accepts a log
 //!   that ends at its own batch. Commits are synchronous even if the role has `synchronous_commit = off`.
 //! - **Lost writes** show as an older claim, or as a last batch that is missing or has another nonce. The process then
-//!   halts the store.
-//! - **Compaction** works as in the local log. The writer copies live records into new batches, and the store deletes
-//!   the older rows, except during a backup.
+//!   sets the state to `halted`, so that no coordinator serves the store until an operator accepts the loss.
+//! - **Compaction** copies the live records into new batches. The store then deletes the older rows, except during a
+//!   backup.
 //! - **Reads** of mutable state wait until a later append, or a read of the owner row on a primary, proves ownership.
 //!   An idle coordinator reads that row every second.
 //!

@@ -58,8 +58,10 @@ impl PostgresOptions {
         })
     }
 
-    /// Returns the driver's settings with the current password. If libpq's password file yields no password, also
-    /// returns the reason, which the caller shows if the login fails.
+    /// Returns the connection settings with the current password. This does not connect.
+    ///
+    /// If `passfile` has no password, the second value says why. That is not an error, because the login may need no
+    /// password. The caller shows the reason only if the login fails.
     pub(super) fn login(&self) -> Result<(tokio_postgres::Config, Option<String>), String> {
         let mut driver = self.driver.clone();
         if let Some(path) = &self.password_file {

@@ -1,11 +1,13 @@
-//! The owner row, and the rules that distinguish a takeover by another coordinator from writes that PostgreSQL lost.
+//! The *owner row*, which names the one coordinator that may append to the log in PostgreSQL, and the rules that
+//! distinguish a takeover by another coordinator from writes that PostgreSQL lost.
 //!
-//! Each start of a coordinator is a *load*. It writes its *claim*, the next load number and a random nonce, to the
-//! owner row, and the nonce to each of its batches. A newer claim means a takeover. An older claim or a missing batch
-//! means that PostgreSQL was restored, or failed over to a lagging standby.
+//! Each start of a coordinator (a *load*) writes the next load number, which is like a Raft term, to the owner row. A
+//! coordinator that later finds a higher number there has been taken over. A lower number or a missing batch means that
+//! PostgreSQL was restored, or failed over to a lagging standby. The error for such lost writes is
+//! `StoreError::Restored`, and an operator accepts the loss with `ratifyd accept-restore`.
 //!
-//! The nonce is needed because load numbers and batch numbers are used again after such a loss. The error for lost
-//! writes is `StoreError::Restored`. The operator accepts the loss with `ratifyd accept-restore`.
+//! After a loss, load numbers and batch numbers are used again. Each load therefore also writes a random nonce to the
+//! owner row and to each of its batches. The load number and the nonce together are the load's *claim*.
 
 use ratified_protocol::LoadNonce;
 use uuid::Uuid;
@@ -100,7 +102,7 @@ pub(super) struct LogEnd {
 pub(super) struct Observation {
     pub(super) owner: Option<Owner>,
     pub(super) end: Option<LogEnd>,
-    /// The nonce of the batch whose number was passed to the query.
+    /// The query also looks up one batch by its number. This is that batch's nonce.
     pub(super) requested_nonce: Option<LoadNonce>,
 }
 
@@ -119,7 +121,7 @@ impl Ownership {
 
     /// Checks that this process still owns the store, and that none of its writes is lost.
     ///
-    /// `observed` must have requested the batch [`Self::last_batch`].
+    /// The query that returned `observed` must have looked up the batch [`Self::last_batch`].
     pub(super) fn check(&self, observed: &Observation) -> Result<(), StoreError> {
         let ours = self.owner;
         let Some(stored) = observed.owner else { return Err(StoreError::Restored { problem: LOST_STORE }) };
@@ -165,7 +167,9 @@ mod tests {
         // The arguments are the store's ID, the load number and the nonce.
         let ours = owner(1, 5, 50);
         let ownership = Ownership { owner: ours, end: Some(LogEnd { batch: 10, needs_from: 1, nonce: ours.nonce }) };
-        // Each case has the stored owner, the end of the stored log, and the nonce of batch 10 if that row exists.
+        // This process has written batches 1 to 10. Each case is what it then finds in the database: the owner row, the
+        // newest batch, the oldest batch that is still needed, and the nonce of batch 10 if that row exists. The result
+        // is "ours" (still the owner), "restored" (lost writes) or "superseded" (a takeover).
         for (case, owner, batch, needs_from, tenth_batch_nonce, expected) in [
             ("unchanged", Some(ours), 10, 1, Some(50), "ours"),
             ("a write in doubt has landed", Some(ours), 11, 1, Some(50), "ours"),

@@ -10,9 +10,9 @@ use crate::store::{Snapshot, StoreError, Throttle, Visit};
 
 #[derive(Debug)]
 pub(super) struct LogSnapshot {
-    /// Has its own connection, so that the backup does not delay writes.
+    /// Access to the store's tables, through a separate connection so that the backup does not delay writes.
     pub(super) tables: Tables,
-    /// The owner and the end of the log when the snapshot was taken.
+    /// This coordinator's fencing token and the last batch of the log, as of the snapshot.
     pub(super) ownership: Ownership,
     /// Never read. The store checks this `Arc`'s reference count, and deletes no batches while a snapshot holds a
     /// clone.

@@ -1,11 +1,11 @@
-//! The SQL statements of the PostgreSQL store, for one schema.
+//! The SQL statements of the PostgreSQL store, for one schema. Each is its own transaction, and is safe to repeat.
 //!
-//! `ratifyd_owner` has one row, which fences writers. `ratifyd_log` has one row per batch, whose `needs_from` is the
-//! oldest batch that a load must replay. Every statement is its own transaction, and is safe to repeat.
+//! The table `ratifyd_owner` has one row, which names the only coordinator that may write. Each start of a coordinator
+//! stores a fencing token there: the next *load number* (`loads`), which is like a Raft term, and a random *nonce*.
 //!
-//! A *load* is one start of a coordinator. It *claims* the store by writing the next load number (`loads`) and a random
-//! *nonce* to the owner row. Its batches carry the nonce too, which distinguishes them from batches that another load
-//! wrote under the same numbers after PostgreSQL lost writes. A *halted* store has lost writes, and must not be served.
+//! The table `ratifyd_log` has one row per batch of changes. Its `needs_from` is the oldest batch that recovery must
+//! replay, because compaction has made the earlier ones obsolete. Its `nonce` identifies the start that wrote it. That
+//! matters if PostgreSQL loses writes in a failover, after which the same batch numbers are used again.
 
 use ratified_postgres_connect::{identifier, qualified};
 
@@ -41,7 +41,7 @@ pub(super) struct Statements {
     pub(super) first_owner: String,
     /// Sets the owner to `$1`-`$4` if it is that already, or is `$5`-`$8`. Returns a row on success.
     pub(super) replace_owner: String,
-    /// Halts the store with the ID `$1`, if it is ready.
+    /// Marks the store with the ID `$1` as halted, if it is ready. A halted store has lost writes, and is not served.
     pub(super) halt: String,
     /// Inserts batch `$5` with `needs_from` `$6` and the changes `$7`, if the owner is `$1`-`$4` and the log ends at
     /// the previous batch. Returns a row on success, also if an earlier attempt inserted it.
@@ -50,7 +50,7 @@ pub(super) struct Statements {
     pub(super) oldest_page: String,
     /// Returns a page from the end of the batches `$1` to `$2`, newest first.
     pub(super) newest_page: String,
-    /// Deletes the oldest few of the batches `$1` to `$2`, and returns their numbers.
+    /// Deletes the oldest `TRIM_BATCHES` obsolete batches among `$1` to `$2`, and returns their numbers.
     pub(super) trim: String,
 }
 
@@ -63,11 +63,13 @@ impl Statements {
         Self {
             create_schema: format!("CREATE SCHEMA {}", identifier(schema)),
             create_tables: create_tables(&owner, &log),
+            // `(SELECT)` is one row without columns, so the result has a row even if both tables are empty.
             observe: format!(
                 "SELECT pg_is_in_recovery(), o.format, o.store_id, o.state, o.loads, o.nonce, \
                  n.batch, n.needs_from, n.nonce, (SELECT nonce FROM {log} WHERE batch = $1) \
                  FROM (SELECT) AS one LEFT JOIN {owner} AS o ON true LEFT JOIN ({newest}) AS n ON true"
             ),
+            // The update changes nothing. It only makes a retry return the row that its first attempt inserted.
             first_owner: format!(
                 "INSERT INTO {owner} AS o (format, store_id, state, loads, nonce) VALUES ({FORMAT}, $1, $2, $3, $4) \
                  ON CONFLICT (id) DO UPDATE SET nonce = $4 WHERE o.nonce = $4 RETURNING {DURABLE}"
@@ -79,8 +81,11 @@ impl Statements {
             halt: format!(
                 "UPDATE {owner} SET state = 'halted' WHERE store_id = $1 AND state = 'ready' RETURNING {DURABLE}"
             ),
-            // The row lock makes a new owner wait for this commit, and leaves no dead row. It also writes WAL, so a
-            // retry that finds its batch already there still waits for the synchronous standbys.
+            // `held` has a row only if the owner matches and the log ends at the previous batch or, for a retry, at
+            // this batch. `added` inserts the batch once per row of `held`.
+            //
+            // `FOR SHARE` makes a new owner wait for this commit. Unlike an update, it leaves no dead row. It still
+            // writes WAL, so a retry that finds its batch already there waits for the synchronous standbys too.
             append: format!(
                 "WITH held AS (SELECT {DURABLE} FROM {owner} WHERE {claim} = ($1, $2, $3, $4) \
                  AND (SELECT coalesce(max(batch), 0) FROM {log}) IN ($5 - 1, $5) FOR SHARE), \
@@ -89,8 +94,8 @@ impl Statements {
             ),
             oldest_page: page(&log, "ASC"),
             newest_page: page(&log, "DESC"),
-            // The newest row's `needs_from` also bounds the deletion, so it is safe on a server that has lost the
-            // batches of the compaction.
+            // The statement reads `needs_from` from the table instead of trusting the caller. If a failover has lost a
+            // compaction, the older batches are needed again, and are not deleted.
             trim: format!(
                 "DELETE FROM {log} WHERE batch = ANY (ARRAY(SELECT batch FROM {log} WHERE batch BETWEEN $1 AND $2 \
                  AND batch < (SELECT needs_from FROM ({newest}) AS n) ORDER BY batch LIMIT {TRIM_BATCHES})) \
@@ -112,6 +117,9 @@ fn create_tables(owner: &str, log: &str) -> String {
 }
 
 /// Returns the query for a page of the log. `order` is `ASC` or `DESC`.
+///
+/// The innermost query takes up to `PAGE_BATCHES` rows. The middle one adds up the sizes of the rows before each row.
+/// The outer one keeps the rows for which that sum is below `PAGE_BYTES`, so a page has at least the first row.
 fn page(log: &str, order: &str) -> String {
     format!(
         "SELECT batch, changes FROM (SELECT batch, changes, \

@@ -1,11 +1,13 @@
-//! The [`Store`] for PostgreSQL: claims the owner row, replays the log table, and appends one row per batch.
+//! The [`Store`] for PostgreSQL. The [parent module](super) describes the protocol.
 //!
-//! The owner row holds the *claim* of the coordinator that started last, which fences earlier ones. Migrations and
-//! `accept-restore` use the crate-private methods. The [parent module](super) describes the protocol.
+//! 1. `claim` writes a fencing token to the *owner row*, which locks out earlier coordinators. The token is a *load
+//!    number* (`loads`), which grows with each start like a Raft term, and a random nonce.
+//! 2. `load` replays the log table, which has one row per batch.
+//! 3. `write` appends a row if the owner row still holds the token. The row's `needs_from` is the oldest batch that is
+//!    still needed. Compaction advances it, and the earlier rows are then deleted.
 //!
-//! A claim is a *load number* (`loads`), which grows with each start, and a random *nonce*. The method `load` reads the
-//! records. A batch's `needs_from` is the oldest batch that is still needed: compaction has made earlier ones obsolete.
-//! `StoreError::Restored` means that PostgreSQL has lost acknowledged writes.
+//! If PostgreSQL has lost acknowledged writes, as in a failover, these fail with `StoreError::Restored`. Migrations and
+//! `ratifyd accept-restore` use the crate-private methods.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -35,7 +37,7 @@ pub struct PostgresStore {
     retry: RetryPolicy,
     /// Replaces `retry` after the first write, which ends the startup.
     serving_retry: Option<RetryPolicy>,
-    /// `None` before the claim.
+    /// The owner row and the last batch that this process knows to be committed. `None` before the claim.
     ownership: Option<Ownership>,
     /// `None` before the load and after a failed write.
     log_size: Option<LogSize>,
@@ -174,7 +176,7 @@ impl PostgresStore {
         Ok(Ownership { end: self.halt_if_restored(end)?, ..ownership })
     }
 
-    /// Stores the new end and size of the log, and publishes the size, by which the writer schedules compaction.
+    /// Stores the new end and size of the log, and publishes the size, which determines when to compact.
     fn record_progress(&mut self, ownership: Ownership, log_size: LogSize) {
         // The second argument is the space that a compaction would free, which is every existing row.
         self.tables.status.set_log_bytes(log_size.bytes(), log_size.bytes());
@@ -195,8 +197,8 @@ impl PostgresStore {
         Ok(ownership)
     }
 
-    /// Marks the store as halted if `result` reports lost writes, because the next start could not detect the loss.
-    /// Returns `result` unchanged.
+    /// If `result` reports lost writes, marks the store as halted, so that no coordinator serves it. Without that mark,
+    /// the next start could not detect the loss. Returns `result` unchanged.
     fn halt_if_restored<T>(&mut self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         let has_lost_writes = matches!(result, Err(StoreError::Restored { .. }));
         if has_lost_writes && let Some(ownership) = self.ownership {

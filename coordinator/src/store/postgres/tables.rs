@@ -1,15 +1,14 @@
-//! The operations on the two tables: `ratifyd_owner`, whose one row fences writers, and `ratifyd_log`, with one row per
-//! batch.
+//! The operations on the two tables of the PostgreSQL store.
+//!
+//! `ratifyd_owner` has one row, which names the only coordinator that may write. Each start of a coordinator stores a
+//! fencing token there: the next *load number* (`loads`), which is like a Raft term, and a random *nonce*.
+//! `ratifyd_log` has one row per batch of changes, with the nonce of its writer and with `needs_from`, the oldest batch
+//! that compaction has not made obsolete.
+//!
+//! This process remembers its owner row and its last committed batch as an `Ownership`. To detect a takeover or lost
+//! writes, it reads both from the database as an `Observation`, and compares the two.
 //!
 //! An operation that returns [`AttemptError`] makes one attempt. The caller wraps it in [`Tables::with_retries`].
-//!
-//! A *load* is one start of a coordinator. It *claims* the store by writing the next load number (`loads`) and a random
-//! *nonce* to the owner row. Its batches carry the nonce too, which distinguishes them from batches that another load
-//! wrote under the same numbers after PostgreSQL lost writes.
-//!
-//! An `Ownership` is the owner row and the last batch that this process knows to be committed. An `Observation` is what
-//! the database holds. A batch's `needs_from` is the oldest batch that is still needed: compaction has made earlier
-//! ones obsolete.
 
 use std::{ops::RangeInclusive, sync::Arc, thread, time::Instant};
 
@@ -54,8 +53,8 @@ impl Tables {
         Ok(Self { options, status: Arc::default(), connection, sql })
     }
 
-    /// Runs an operation, and retries it on a new connection as `retry` allows. Reports an outage in the status and the
-    /// log. `action` names the operation in errors.
+    /// Runs an operation, and retries it on a new connection as `retry` allows. Reports an outage in `status` and as a
+    /// warning. `action` names the operation in errors.
     pub(super) fn with_retries<T>(
         &mut self,
         action: &'static str,
@@ -209,7 +208,8 @@ impl Tables {
             Err(error) => return Err(error),
         }
         // The statement inserted nothing, so find out why. After a takeover or lost writes, `check_ownership` fails.
-        // If it succeeds, either the log has a foreign batch, or the append and the check reached different servers.
+        // If it succeeds, either another program has inserted a later batch, or a pooler sent the append and the check
+        // to different PostgreSQL servers.
         match self.check_ownership(ownership)? {
             Some(found) if found.batch > end.batch => Err(self.damaged(found.batch, "ratifyd did not write it").into()),
             _ => Err(AttemptError::Temporary("two statements reached servers with different data".to_owned())),
@@ -224,7 +224,7 @@ impl Tables {
         Ok(deleted?.into_iter().max().map(i64::cast_unsigned))
     }
 
-    /// Visits the batches that `ownership` needs, and reads one page of them per statement.
+    /// Visits the batches from `needs_from` to the last batch of `ownership`. Each statement reads one page of them.
     ///
     /// The pages come from separate transactions, so a final ownership check proves that they belong to one log.
     pub(super) fn read_log(

@@ -98,6 +98,8 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped_except_the_final_newline() {
+        // The cases: nothing to escape, white space, terminal controls, bidirectional and invisible characters, a
+        // character that JSON writes as a surrogate pair, and a line without a final newline.
         for (input, text, json) in [
             ("plain, ä and \"quoted\" \\n\n", "plain, ä and \"quoted\" \\n\n", "plain, ä and \"quoted\" \\n\n"),
             ("a\nb\r\tc\n", "a\\nb\\r\\tc\n", "a\\u000ab\\u000d\\u0009c\n"),
@@ -124,6 +126,8 @@ mod tests {
             ("two words", "\"two words\""),
             ("x to=COMMITTED", "\"x to=COMMITTED\""),
             ("\"quoted once\"", "\"quoted once\""),
+            // The next three start and end with a quote, but are not one quoted string: `"x" to="COMMITTED"`, `"x\"`
+            // and a lone `"`.
             ("\"x\" to=\"COMMITTED\"", "\"\\\"x\\\" to=\\\"COMMITTED\\\"\""),
             ("\"x\\\"", "\"\\\"x\\\\\\\"\""),
             ("\"", "\"\\\"\""),

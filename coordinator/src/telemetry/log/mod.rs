@@ -1,7 +1,7 @@
-//! The coordinator's log.
+//! The coordinator's diagnostic log on stderr.
 //!
-//! 1. The writer emits an event for each durable change of state (`state_changes.rs`).
-//! 2. The subscriber formats the event as text or JSON (`subscriber.rs`), and escapes text from callers (`escape.rs`).
+//! 1. The coordinator emits a `tracing` event for each durable change of state (`state_changes.rs`).
+//! 2. A subscriber formats the event as text or JSON (`subscriber.rs`), and escapes text from callers (`escape.rs`).
 //! 3. The line enters a bounded queue (`queue.rs`), from which a thread writes it to stderr (`stderr.rs`).
 //!
 //! Logging never blocks a request. Lines beyond `max_log_queue_bytes` are dropped and counted, and a killed process

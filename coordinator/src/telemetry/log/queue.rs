@@ -14,7 +14,7 @@ use std::{
 
 use super::escape::{self, LogFormat};
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::log::lines";
 
 /// How long the log thread pauses after a write, so that lines accumulate. Under load, lines arrive constantly, and
@@ -33,7 +33,7 @@ pub(crate) fn dropped_lines() -> u64 {
 struct State {
     /// The queued lines, concatenated.
     buffer: Vec<u8>,
-    /// Whether the log thread is writing or lingering. It then checks the buffer next without being woken.
+    /// Whether the log thread is writing, or pausing for `LINGER`. It will then check the buffer without being woken.
     is_writing: bool,
     /// Whether a flush was requested because the process is exiting. The log thread then stops lingering.
     is_flushing: bool,

@@ -1,22 +1,18 @@
 //! Logs each change of a transaction's state or a client's owner, and each operator action, once it is durable.
 //!
-//! A *client* is a named producer of transactions. Its *owner* is the process that opened it last. In a *check-back*,
-//! the coordinator requests the outcome of a prepared transaction from its producers, as in Pulsar's PIP-31.
+//! A *client* is a named producer of transactions, like a Kafka `transactional.id`. Its *owner* is the process that
+//! opened it last. Each new owner gets a higher *epoch*, which fences the previous one.
 //!
-//! State changes, new owners and check-back results are logged at `info`. Fenced owners, and prepared transactions that
-//! time out or exhaust their checks, are logged at `warn`. Text from callers is quoted and escaped.
-//!
-//! A new owner gets a higher *epoch*, which fences the previous one. A *generation* is an optional fencing token that
-//! the owner supplies itself, such as an attempt number. In the log, `given` is the outdated epoch of a rejected
-//! request, `by` is who sent a request, and `act` is the kind of an operator action.
+//! Routine changes are logged at `info`. Fenced owners, and prepared transactions that the coordinator gives up on, are
+//! logged at `warn`. Text from callers is quoted and escaped.
 
 use ratified_core::{AuditRecord, CheckBackEvent, Ownership, OwnershipEvent, SubjectRecord, Transition};
 use ratified_protocol::{EndReason, Generation, Outcome, ShortText, TraceId, TxnState};
 
-/// The target of these lines. Operators filter by it, so it does not follow the module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const TARGET: &str = "ratified_coordinator::log";
 
-/// Returns the message status that PIP-31 uses for this transaction state.
+/// Returns the message status that Pulsar's transaction proposal, PIP-31, uses for this transaction state.
 const fn pip31_status(state: TxnState) -> &'static str {
     match state.outcome() {
         None => "UNKNOWN",
@@ -46,7 +42,8 @@ pub(crate) fn transition(transition: &Transition, trace: Option<TraceId>, is_qui
     }
 }
 
-/// Logs the response to a check-back. The field `by` is the name that the responding instance gave for itself.
+/// Logs the response to a *check-back*, in which the coordinator requests a prepared transaction's outcome from a group
+/// of producers. `number` counts the transaction's checks, and `by` is the name that the responding producer gave.
 pub(crate) fn check_result(event: &CheckBackEvent) {
     let CheckBackEvent { client, txn_id: txn, group, answer, number, by } = event;
     let answer = answer.as_str();
@@ -65,13 +62,16 @@ pub(crate) fn ownership_change(ownership: &Ownership, is_quiet: bool) {
         OwnershipEvent::Opened { .. } if is_quiet => {
             tracing::debug!(target: TARGET, %client, %epoch, owner, previous_owner, "client opened by a new owner");
         }
+        // A generation is an optional fencing token that the owner supplies itself, such as an attempt number.
         OwnershipEvent::Opened { generation } => {
             let generation = generation.map(Generation::as_u64);
             tracing::info!(target: TARGET, %client, %epoch, owner, previous_owner, generation, "client opened by a new owner");
         }
+        // `given` is the outdated epoch in the request.
         OwnershipEvent::CallFenced { given } => {
             tracing::warn!(target: TARGET, %client, %epoch, owner, previous_owner, %given, "rejected a request from a fenced owner");
         }
+        // `by` is the process that tried to open the client.
         OwnershipEvent::OpenFenced { by, generation } => {
             let by = quoted_or_dash(by.as_ref());
             let generation = generation.map(Generation::as_u64);
@@ -86,6 +86,9 @@ fn quoted_or_dash(name: Option<&ShortText>) -> String {
 }
 
 /// Logs an operator action that has taken effect. `number` is the sequence number of its audit record.
+///
+/// In the line, `act` is the kind of action, and `affected` counts the transactions or outcomes that it affected. `by`
+/// is the operator's authenticated name, and `actor` is the unverified name that the operator gave.
 pub(crate) fn operator_action(number: u64, record: &AuditRecord) {
     // A field whose value is `None` is left out of the line.
     let (client, txn, participant, store) = match &record.subject {

@@ -16,7 +16,7 @@ use tracing_subscriber::{
 
 use super::{escape, escape::LogFormat, queue::LineQueue, subscriber::Logger};
 
-/// Operators filter the log by target, so it does not follow this module's path.
+/// The `tracing` target. Operators filter by it, so it is fixed instead of derived from the module path.
 const LOG_TARGET: &str = "ratified_coordinator::log::output";
 
 /// The log level if [`FILTER_VARIABLE`] is unset, empty or invalid.

@@ -1,7 +1,7 @@
 //! The `tracing` subscriber, which formats each event as one line of text or JSON and queues it for stderr.
 //!
-//! This is a hot path: the threads that decide transactions log four lines for each. Every thread therefore reuses one
-//! buffer, so that formatting does not allocate. Spans are ignored, because only libraries open them.
+//! This is a hot path: the threads that run the state machine log four lines per transaction. Every thread therefore
+//! reuses one buffer, so that formatting does not allocate. Spans are ignored, because only libraries open them.
 
 use std::{
     cell::RefCell,

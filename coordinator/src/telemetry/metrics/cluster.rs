@@ -3,10 +3,6 @@
 //! A *partition* is a set of clients (named producers, like Kafka transactional ids) that one coordinator owns at a
 //! time. To *load* a partition is to read its state from etcd on becoming its owner. A request that reaches another
 //! coordinator is *forwarded* to the owner.
-//!
-//! Released metric names and labels use some other words than the code: `given_up` is released unexpectedly, `unfolded`
-//! is uncompacted, `held_calls` are requests that waited for an owner, and `cut` is interrupted after the request was
-//! sent.
 
 use std::{
     collections::BTreeMap,
@@ -27,11 +23,11 @@ use crate::store::{
 
 /// The metrics that are registered only with `store = "etcd"`.
 pub(crate) struct ClusterMetrics {
-    /// Registers the gauges of a partition when it is first loaded.
+    /// Kept in order to register a partition's gauges when it is first loaded.
     recorder: Arc<PrometheusRecorder>,
     partitions_by_state: Vec<(PartitionState, Gauge)>,
-    /// Each partition that this coordinator has loaded, with its store and the gauge of its uncompacted log size. The
-    /// store is gone once the partition is released.
+    /// Each partition that this coordinator has loaded, with its store's status and the gauge of its log size. The
+    /// `Weak` pointer expires once the partition is released.
     log_sizes: Mutex<BTreeMap<Partition, (Weak<StoreStatus>, Gauge)>>,
     // Forwarded requests, by result.
     forwards_completed: Counter,
@@ -128,6 +124,7 @@ impl ClusterMetrics {
             forwards_completed: forward_counter("answered"),
             forwards_not_owner: forward_counter("not_owner"),
             forwards_unreachable: forward_counter("unreached"),
+            // The connection failed after the request was sent.
             forwards_interrupted: forward_counter("cut"),
             waits_for_owner: counter(
                 "ratified_held_calls_total",
@@ -182,6 +179,7 @@ impl ClusterMetrics {
         let label = partition.to_string();
         let (load_seconds, log_size) = metrics::with_local_recorder(&*self.recorder, || {
             let load_name = "ratified_partition_load_seconds";
+            // "Unfolded" means uncompacted.
             let log_size_name = "ratified_partition_unfolded_bytes";
             metrics::describe_gauge!(load_name, "Duration of this coordinator's last load of the partition.");
             metrics::describe_gauge!(

@@ -4,12 +4,7 @@
 //! [`Metrics::observe`] copies at each scrape.
 //!
 //! The names below omit the `ratified_` prefix. Every label has a bounded set of values. The standard `process_*`
-//! metrics are included too. A *client* is a named producer of transactions. The *preserver* retains the outcomes of
-//! finished transactions so that retries get the same result.
-//!
-//! A client's *owner* is the process that opened it last, and a *participant* is a service that applies a transaction's
-//! outcome. A *partition* is a set of clients that one coordinator serves, and its *writer* is the thread that runs its
-//! state machine. A *batch* is one durable write, except in a "batch request", which carries many operations.
+//! metrics are included too. A *client* is a named producer of transactions, like a Kafka `transactional.id`.
 //!
 //! # Every coordinator
 //!
@@ -17,18 +12,20 @@
 //!   and decided transactions.
 //! - `oldest_open_age_seconds`, `oldest_prepared_age_seconds`: An age of more than a few checkpoint intervals indicates
 //!   a stopped job.
-//! - `oldest_ending_age_seconds`, `pending_acks`: Decisions that participants have not yet applied. The age resets on
-//!   restart.
+//! - `oldest_ending_age_seconds`, `pending_acks`: Commits and aborts that a participant, such as a sink, has not yet
+//!   applied. The age resets on restart.
 //! - `checks`, `checks_told_total`, `checks_unknown_total`: Prepared transactions whose outcome the coordinator must
 //!   request from their producers (check-back), checks delivered, and `UNKNOWN` results. If no checks are delivered, no
 //!   producer is polling.
-//! - `fenced_calls_total`: Requests from fenced owners. Steady growth means that two jobs share a client name.
+//! - `fenced_calls_total`: Requests from a process that was fenced because another has opened its client. Steady growth
+//!   means that two jobs share a client name.
 //! - `replays_total`, `outcome_lookups_total{result}`: Retried requests. Any `expired` result calls for longer
 //!   retention.
-//! - `preserver_entries{state}`, `outcomes_evicted_total{by}`: Retained and evicted outcomes.
+//! - `preserver_entries{state}`, `outcomes_evicted_total{by}`: Retained and evicted outcomes. The *preserver* is the
+//!   table of finished transactions' outcomes, from which a retry gets the original result.
 //! - `preserver_appends_total`, `preserver_flush_writes_total`, `preserver_coalescing_ratio`: Outcomes, writes, and
 //!   outcomes per write.
-//! - `clients`, `tombstones`: Active and forgotten clients.
+//! - `clients`, `tombstones`: Active and deleted clients.
 //! - `memory_bytes{kind}`, `payload_bytes`: Memory by use. The second equals `kind="payload"`.
 //! - `sync_seconds`, `batch_requests`, `batch_bytes`: Latency and size of durable writes.
 //! - `store_up`: 0 while this coordinator cannot use its PostgreSQL or etcd, even if it is idle.
@@ -36,7 +33,7 @@
 //! - `disk_free_bytes`, `disk_size_bytes`, `store_short_of_room`: Disk space. The last is 1 while new work is rejected.
 //! - `backups_total{result}`, `last_backup_timestamp_seconds`: Backups. The timestamp is 0 after a restart.
 //! - `http_requests_total{route,method,status}`, `http_request_seconds`: Requests and latency, including long polls.
-//! - `refusals_total{code}`: Rejected requests, excluding the items of batch requests.
+//! - `refusals_total{code}`: Rejected requests, excluding single operations within a request that carries many.
 //! - `queue_length`, `waiting_requests`: Queued and long-polling requests.
 //! - `connections_open`, `connections_accepted_total`, `connections_refused_total`: Connections. The last counts those
 //!   rejected by the per-address limit.
@@ -51,6 +48,8 @@
 //!
 //! # On etcd
 //!
+//! The clients are divided among *partitions*, and one coordinator at a time owns each partition.
+//!
 //! - `etcd_up`: 0 while this coordinator cannot use etcd.
 //! - `etcd_problem{kind}`: 1 during a problem that `ratify status` describes.
 //! - `etcd_db_bytes{kind}`, `etcd_quota_bytes`: The size of the largest member. New work is rejected when `total`
@@ -61,8 +60,8 @@
 //!   write failed (`failed`) or the load failed (`refused`).
 //! - `forwards_total{result}`, `held_calls_total`: Requests that were forwarded, or that waited for an owner.
 //! - `partition_load_seconds`, `proof_seconds`: The load time at a takeover, and the latency of ownership checks.
-//! - `partition_unfolded_bytes`: The size of the uncompacted log. Writes wait at four times `fold_log_bytes`. Raising
-//!   that key reduces writes to etcd, but slows a takeover.
+//! - `partition_unfolded_bytes`: The size of the uncompacted log. Writes wait once it reaches four times the setting
+//!   `fold_log_bytes`. Raising that setting reduces writes to etcd, but slows a takeover.
 
 mod cluster;
 mod disk;

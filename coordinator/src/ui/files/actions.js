@@ -1,9 +1,11 @@
-// The operator actions, and the buttons that start them. An operator can commit or abort a transaction, forget or
-// accept a client, and retire or reinstate a participant (an external system that applies transactions' outcomes).
+// The operator actions, and the buttons that start them. An operator can:
+//
+// - commit or abort a transaction;
+// - forget (delete) a client, or accept it after a restore. A client is the stable name under which a job commits,
+//   like Kafka's `transactional.id`;
+// - retire or reinstate a participant, which is an external system that applies the outcomes of transactions.
 //
 // An `Action` only describes the request. `dialog.js` previews it, prompts for a reason and sends it.
-//
-// A client is the stable name under which a job commits, like Kafka's `transactional.id`.
 
 import { encodePath } from "./api.js";
 import { dialogButton } from "./components.js";
@@ -102,6 +104,7 @@ function resolveRequest(txn, outcome, choices) {
     body: { outcome },
     // The operator's decision applies only to the state that the preview showed.
     precondition: (preview) => ({ ifState: preview.before }),
+    // `means` is the coordinator's description of a step's effect.
     restartAdvice: choices.find(({ choice }) => choice === "START_JOB")?.means,
     resultingState: (response) => response.state,
   };

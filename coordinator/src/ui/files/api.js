@@ -19,11 +19,12 @@
 /**
  * @typedef {object} StuckItem An unfinished transaction, with the information that an operator needs to resolve it.
  * @property {Txn} txn
- * @property {?string} owner The description that the client's current owner gave of itself.
+ * @property {?string} owner The process that opened the client last, as it described itself.
  * @property {?string} openedBy The credential and the address with which that owner opened the client.
  * @property {?number} clientSeenMs The time since the client's last request.
  * @property {number} sinceMs How long the transaction has been waiting.
  * @property {{kind: string, participants?: string[], decidingSink?: string}} waitsFor The event that it waits for.
+ *   `decidingSink` names the sink whose own commit decides the outcome, if there is one.
  * @property {{choice: string, means: string}[]} choices The next steps, safest first. `means` describes the effect.
  */
 

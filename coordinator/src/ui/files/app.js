@@ -235,6 +235,7 @@ function renderSidebar() {
   });
   render(document.getElementById("nav"), links);
 
+  // `#who` is the part of the sidebar that shows the signed-in user.
   const userName = currentUser().name;
   render(document.getElementById("who"),
     userName && h("span", null, userName),
@@ -286,6 +287,7 @@ function updateFreshness() {
     setTextIfChanged(indicator, hasData ? "Live" : "");
   }
   const announcement = isStale ? "This page is stale: the coordinator is not responding." : "";
+  // `#said` is an invisible status element, whose text screen readers announce.
   setTextIfChanged(document.getElementById("said"), announcement);
 }
 

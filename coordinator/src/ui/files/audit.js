@@ -1,7 +1,6 @@
 // The Audit page: the log of operator actions, such as aborting a transaction, with the operator and reason of each.
 //
 // In a record, `act` is the kind of action, `by` is the operator, and `before` and `after` are the subject's states.
-// The URL's `after` parameter is unrelated: it holds the page token.
 
 import { request } from "./api.js";
 import {
@@ -14,6 +13,7 @@ import { escapeInvisible } from "./format.js";
 /** @typedef {import("./components.js").Row} Row */
 /** @typedef {import("./dom.js").Content} Content */
 
+// The second argument of `column` is a CSS class, which sets the column's width.
 const COLUMNS = [
   { heading: "Number", className: "number", isHeadingHidden: true },
   column("Time"),
@@ -29,6 +29,7 @@ export const auditPage = {
   title: "Audit",
 
   load(route, signal) {
+    // The URL's `after` parameter holds the page token.
     const query = { newest: true, pageSize: 100, pageToken: route.query.after };
     return request("/v1/audit", { query, signal });
   },

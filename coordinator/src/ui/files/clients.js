@@ -110,7 +110,7 @@ export const clientPage = {
       // A name sorts before all longer names that start with it, so if the client exists, it is the first match.
       request("/v1/clients", { query: { prefix: clientName, pageSize: 1 }, signal }),
       request("/v1/txns", { query: { client: clientName, pageSize: MAX_TRANSACTION_ROWS }, signal }),
-      // The preserver retains the outcomes of finished transactions, so that a retried commit still gets its outcome.
+      // The preserver is the coordinator's table of finished transactions' outcomes.
       request(encodePath`/v1/preserver/${clientName}`, { signal }),
     ]);
     const client = clientList.items.find((item) => item.clientName === clientName);

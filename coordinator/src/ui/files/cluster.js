@@ -1,9 +1,6 @@
 // The Cluster page: the coordinators, the owner of each partition and, for an admin, this coordinator's configuration.
 //
-// The clients are divided among partitions, and one coordinator at a time owns each partition.
-//
-// A client is the name under which a job commits. The cluster id identifies the stored data, so the page labels it
-// Store.
+// The clients (the names under which jobs commit) are divided among partitions. One coordinator at a time owns each.
 
 import { request, requestIfAllowed } from "./api.js";
 import { column, dash, emptyMessage, healthNotices, propertyList, stateBadge, table } from "./components.js";
@@ -32,6 +29,7 @@ export const clusterPage = {
     return [
       overview && healthNotices(overview),
       propertyList([
+        // The cluster id identifies the stored data, so the page labels it Store.
         ["Store", h("span", { class: "id" }, cluster.clusterId ?? "not known yet")],
         ["Partitions", formatNumber(cluster.partitions)],
       ]),

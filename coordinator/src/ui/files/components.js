@@ -1,5 +1,6 @@
 // The building blocks that the pages share: values, links, tables, notices, the pager and the sparkline. Each returns
-// virtual DOM nodes (see `dom.js`), which `app.css` styles by their class names.
+// virtual DOM nodes (see `dom.js`), which `app.css` styles by their class names. For example, `standing` is a state
+// badge, `whole` prevents line breaks, and `unseen` hides text from everything but screen readers.
 
 import { h } from "./dom.js";
 import { escapeInvisible, formatDuration, formatTimestamp } from "./format.js";
@@ -137,7 +138,8 @@ export function dialogButton({ label, screenReaderSuffix, className, onClick }) 
 /**
  * @typedef {object} Column
  * @property {string} heading
- * @property {string} className The class of the column's cells: `number`, `names`, `words`, `acts`, or empty.
+ * @property {string} className The CSS class of the column's cells, or empty. It is `number` for numbers, `names` for
+ *   names, `words` for prose, and `acts` for action buttons.
  * @property {boolean} [isHeadingHidden] Whether only screen readers present the heading.
  */
 
@@ -230,6 +232,7 @@ export function pager(route, nextToken) {
 /**
  * Returns a coloured message box.
  * @param {"bad" | "late" | "hint" | "parked" | "paused"} className `bad` is for errors, and `late` for warnings.
+ *   `parked` is for jobs that have stopped after an error, and `paused` for those that an operator has stopped.
  * @param {...Content} content
  * @returns {VNode}
  */
@@ -302,6 +305,7 @@ export function sparkline(samples, label) {
     role: "img",
     "aria-label": label,
   };
+  // The three paths are the baseline, the filled area below the line, and the line.
   return h("svg", attributes,
     h("path", { class: "ground", d: `M0 ${SPARKLINE_HEIGHT - 0.5}H${SPARKLINE_POINTS}` }),
     hasLine && h("path", { class: "area", d: `${line}V${SPARKLINE_HEIGHT}H${firstX}Z` }),

@@ -1,16 +1,16 @@
-// Groups clients into jobs. A client is a name under which a job commits, and one job can have many. The coordinator
-// knows only the clients, so the grouping follows the SDK's naming scheme:
+// Groups clients into jobs. A client is a name under which a job commits, and one job can have many, which are its
+// members. The coordinator knows only the clients, so the grouping follows the SDK's naming scheme:
 //
 //   Client name                   Role        Meaning
 //   <job>                         job         The job's main client
 //   <job>.<topic>-<partition>     partition   A Kafka partition that the job's consumer group reads
 //   <job>.<n>, <job>~<instance>   worker      One of the job's parallel workers
-//   <job>.<topic>-start           helper      Records the consumer group's start positions
-//   <job>.redrive                 helper      Commits redriven dead letters
-//   <job>.standby                 helper      Reports whether the job is paused or parked (see `interruptions.js`)
+//   <job>.<topic>-start           helper      Records the offsets at which the consumer group starts
+//   <job>.redrive                 helper      Commits dead letters (rejected records) that are written again
+//   <job>.standby                 helper      Reports that the job has stopped (see `interruptions.js`)
 //
-// A position is the place in the job's source up to which a commit covers the input. Dead letters are records that a
-// sink rejected, and a redrive writes them again. A parked job has stopped after an error.
+// The two Kafka names share the *stem* `<job>.<topic>`. For example, `etl.orders-0`, `etl.orders-1` and
+// `etl.orders-start` have the stem `etl.orders`, and form the job `etl`.
 
 /** @typedef {import("./api.js").ClientItem} ClientItem */
 /** @typedef {"job" | "partition" | "worker" | "helper"} Role */
@@ -106,7 +106,7 @@ function parsePartitionName(clientName) {
  * Maps the stem `<job>.<topic>` of each Kafka consumer group to its job's name.
  *
  * A client's name alone does not prove that it is a partition, because an ordinary job can be called `etl.orders-2`.
- * The proof is either a committed Kafka position, or a client `<stem>-start`.
+ * The proof is either a client `<stem>-start`, or a last commit whose source position is a Kafka offset.
  * @param {ClientItem[]} clients
  * @returns {Map<string, string>}
  */
@@ -132,7 +132,8 @@ function findConsumerGroups(clients) {
 /**
  * Returns the job's name within a stem, or undefined if the position does not belong to this topic and partition.
  *
- * The names of both the job and the topic can contain dots, so only the position shows where the topic starts.
+ * The names of both the job and the topic can contain dots, so only the position shows where the topic starts. For
+ * example, the stem `a.b.c` with the position `b.c-0@42` belongs to the job `a`.
  * @param {string} stem `<job>.<topic>`
  * @param {string} partition
  * @param {string} position The partition's last committed position, `<topic>-<partition>@<offset>`.

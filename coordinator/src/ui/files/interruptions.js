@@ -1,11 +1,9 @@
 // Finds the jobs that are running but not committing, and lists them for the Overview page. A job is *parked* when it
 // has stopped after an error, and *paused* when an operator has stopped it.
 //
-// The coordinator does not track these states. A job reports them by opening a helper client named `<job>.standby`,
-// with an owner description such as `(parked) HTTP 401`.
-//
-// A client is a name under which a job commits, and a job's clients are its *members*. A client's `owner` is free text
-// that normally describes the process that opened it. The standby client reuses that field for its report.
+// The coordinator does not track these states. It knows only clients, the names under which jobs commit. Each client
+// has a free-text field `owner`, which normally describes the process that opened it. A job reuses that field to report
+// its state: it opens an extra client named `<job>.standby`, with an owner such as `(parked) HTTP 401`.
 
 import { column, jobHref, notice, stateBadge, table, untrustedText } from "./components.js";
 import { h } from "./dom.js";
@@ -38,7 +36,7 @@ const ADVICE = {
 const COLUMNS = [column("Job", "names"), column("State"), column("Error or reason", "words")];
 
 /**
- * Returns the interruptions that a job's members report. There can be several, because separate jobs with names such
+ * Returns the interruptions that a job's clients report. There can be several, because separate jobs with names such
  * as `shard.1` and `shard.2` are grouped like the workers of one job.
  * @param {Job} job
  * @returns {Interruption[]}

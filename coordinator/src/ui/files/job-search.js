@@ -19,7 +19,10 @@ import { groupByJob } from "./grouping.js";
 /** A listing stops after this many clients. */
 export const MAX_CLIENTS = 20_000;
 const PAGE_SIZE = 1000;
-/** A listing is cached for this long for each page after its first. That bounds the load on a large coordinator. */
+/**
+ * Longer listings are cached for longer, which bounds the load on a large coordinator. Each page after the first adds
+ * this much time, so a listing of one page is not cached at all.
+ */
 const CACHE_MS_PER_PAGE = 500;
 
 /** A version 7 UUID in lower case. */

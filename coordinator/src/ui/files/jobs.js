@@ -240,6 +240,7 @@ function memberCells(member) {
  * @returns {Content}
  */
 function memberPosition({ clientName, lastCommitted, role }) {
+  // The standby helper reports whether the job is paused, or parked (stopped after an error).
   if (clientName.endsWith(".standby")) return greyText("pause and parking");
   if (role === "helper") return greyText(clientName.endsWith("-start") ? "start positions" : "redriven dead letters");
   // An engine such as Flink keeps its source positions itself, so the coordinator knows only its checkpoint id.

@@ -59,8 +59,10 @@ function participantRow(participant) {
       stateBadge(retired ? "RETIRED" : "ACTIVE"),
       formatNumber(participant.transactions),
       formatNumber(participant.pendingAcks),
+      // The age of the oldest outcome that the participant has not acknowledged.
       oldestPendingMs === null ? dash() : formatDuration(oldestPendingMs),
       timeAgo(participant.lastPollMs),
+      // The reason that an operator gave for retiring or reinstating it.
       untrustedText(participant.reason),
       actionButton(retired ? reinstateAction(name) : retireAction(name)),
     ],

@@ -93,8 +93,10 @@ function stuckRow(item) {
 }
 
 /**
- * Returns a note with the safest next step, or null. A transaction needs one if it is decided and waits for
- * acknowledgements, or if a sink's own commit decides it, because committing or aborting it here is not the remedy.
+ * Returns a note with the safest next step, or null. The note appears where Commit and Abort are not the remedy:
+ *
+ * - The transaction is already decided, and waits for acknowledgements (`ACKS`).
+ * - The commit in a sink (`decidingSink`) determines its outcome, which the coordinator only records.
  * @param {StuckItem} item
  * @returns {Content}
  */
@@ -134,6 +136,7 @@ export function describeWait({ txn, waitsFor }) {
     case "JOB_COMMIT":
       if (waitsFor.decidingSink === undefined) return "its job to commit";
       return `its job to settle it in ${escapeInvisible(waitsFor.decidingSink)}`;
+    // A check-back: the coordinator requests the outcome from a group of producers.
     case "CHECK":
       return `a check result from ${txn.checkBack?.group ?? "its group"}`;
     case "ACKS":

@@ -1,9 +1,8 @@
-//! `ratify accept`: unblocks a job's client after the coordinator was restored from a backup.
+//! `ratify accept`: unblocks a client after the coordinator was restored from a backup. A *client* is the name under
+//! which a job runs its transactions, like Kafka's `transactional.id`.
 //!
-//! The backup may lack the latest commits, so each restored client is read-only until an operator has checked the
-//! contents of its sink and accepts it.
-//!
-//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`.
+//! The backup may lack the latest commits. Each restored client is therefore read-only until an operator has checked
+//! the contents of the job's sink and accepts the client.
 
 use ratified_runtime::{ClientName, CoordinatorApi, protocol::AcceptRequest};
 

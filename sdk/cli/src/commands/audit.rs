@@ -1,8 +1,7 @@
 //! `ratify audit`: prints the audit log, which has a record for each operator action, such as `ratify resolve`.
 //!
 //! In a record, `act` is the kind of action and `by` is the operator. `before` and `after` are the states of the
-//! action's subject. In a page, `visible` has the name patterns that the credential may read, if its permissions may
-//! hide records. `gap` means that records after the cursor were already deleted.
+//! action's subject, such as a transaction.
 
 use ratified_runtime::{
     AuditStart, CoordinatorApi,
@@ -27,6 +26,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let page = api.audit(&start_position(after), Some(limit)).await?;
     printer.print(&page, |page| {
+        // `visible` is set if the credential's permissions may hide records.
         let note = hidden_rows_note(page.visible.as_deref());
         match page.items.as_slice() {
             [] => format!("no operator actions\n{note}"),

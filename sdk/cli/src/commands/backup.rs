@@ -1,15 +1,13 @@
-//! `ratify backup`: writes a backup of the coordinator's whole store, and optionally of the jobs' state.
+//! `ratify backup`: writes a backup of the coordinator's database, and optionally of the jobs' state.
 //!
-//! The last commit of a stateful job refers to a state snapshot outside the coordinator. With `--state-dir` or
-//! `--state-store`, the command also copies one verified snapshot for each job. If a snapshot is in none of the
-//! directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs
-//! that the backup cannot restore.
+//! A stateful job keeps snapshots of its state outside the coordinator, and its last commit refers to one of them. They
+//! are in the job's own directory (`--state-dir`), or in a *state store* (`--state-store`), a directory that it uses
+//! for snapshots. With these options, the command also copies one verified snapshot for each job. If a snapshot is in
+//! none of the directories, it fails and leaves the previous backup in place. Without either option, it warns and names
+//! the jobs that the backup cannot restore.
 //!
-//! Jobs delete superseded snapshots. To prevent that while it copies, the command writes a marker, called a hold, into
-//! each state store. If the command is killed, the hold expires within ten minutes.
-//!
-//! The coordinator's *store* is its database. A *state store* is something else: a directory in which jobs keep their
-//! state snapshots.
+//! Jobs delete superseded snapshots. To prevent that while it copies, the command writes a marker into each state
+//! store. If the command is killed, the marker expires within ten minutes.
 
 use std::{fs, path::Path};
 
@@ -52,7 +50,7 @@ pub(crate) async fn run(
         );
     }
 
-    // The header identifies the source: `store` is the store's id, and `batch` numbers the last write in the backup.
+    // The header identifies the source: `store` is the database's id, and `batch` numbers the last write included.
     let header = &report.coordinator.header;
     let records = report.coordinator.records;
     let bytes = report.coordinator.bytes;

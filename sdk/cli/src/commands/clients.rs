@@ -15,7 +15,7 @@ use crate::{
     text::{Table, format_time, or_dash},
 };
 
-/// Lists all clients, or those whose names start with `prefix`, or those of the subtasks of `sink`.
+/// Lists all clients, or those whose names start with `prefix`, or those of one sink: `<sink>.0`, `<sink>.1` and so on.
 pub(crate) async fn run(
     api: &CoordinatorApi,
     printer: Printer,

@@ -1,9 +1,8 @@
-//! `ratify decisions`: lists the commits and aborts that a participant has not yet applied and acknowledged.
+//! `ratify decisions`: lists the commits and aborts that a participant has not yet applied and acknowledged. A
+//! *participant* is a system, such as a sink, that stages data for a transaction.
 //!
 //! The command filters the list of unfinished transactions. It does not poll for decisions as the participant does,
 //! because the coordinator would record that poll as a sign that the participant is alive.
-//!
-//! A *participant* stages data for a transaction, and then applies and acknowledges its commit or abort.
 
 use std::time::Duration;
 

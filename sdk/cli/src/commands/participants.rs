@@ -42,6 +42,7 @@ fn table(participants: &[ParticipantItem]) -> Table {
             participant.pending_acks.to_string(),
             or_dash(participant.oldest_pending_ms.map(format_duration)),
             or_dash(participant.last_poll_ms.map(|ms| format!("{} ago", format_duration(ms)))),
+            // The reason that an operator gave for retiring or reinstating it.
             or_dash(participant.reason.as_ref()),
         ]);
     }

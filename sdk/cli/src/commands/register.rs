@@ -1,8 +1,8 @@
 //! `ratify register`: creates the client of a new job, which is the name under which the job runs its transactions.
 //!
-//! A job does not start under a name that the coordinator does not know, unless it can prove that this is its first
-//! start: the coordinator might have lost its store, and starting over would duplicate output. Registering the client
-//! declares that the job is new.
+//! If the coordinator does not know a job's name, either the job is new or the coordinator has lost its data. In the
+//! second case, starting over would duplicate output. The job therefore starts only if it can prove that it is new, or
+//! if an operator has declared that with this command.
 
 use ratified_runtime::{ClientName, CoordinatorApi};
 use serde_json::json;

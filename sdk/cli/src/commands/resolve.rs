@@ -4,9 +4,8 @@
 //! first (`confirm.rs`). The real request names the previewed state in `if_state`, so the coordinator rejects it if the
 //! transaction has moved to another state in the meantime.
 //!
-//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`. A *participant*
-//! stages data for a transaction, and then applies and acknowledges its commit or abort. A preview's field `means`
-//! describes the effect in words.
+//! A transaction is identified by its id and its *client*, the name under which its job runs, like Kafka's
+//! `transactional.id`.
 
 use ratified_runtime::{
     ClientName, CoordinatorApi, TxnId, TxnState,
@@ -59,7 +58,7 @@ fn known_state(txn: &Txn) -> Result<TxnState, Failure> {
     })
 }
 
-/// Formats the transaction's new state, and the next step if participants still have to apply the outcome.
+/// Formats the transaction's new state, and the next step if participants, such as sinks, have yet to apply it.
 fn format_resolved(txn: &Txn) -> String {
     let unacknowledged = txn.participants.iter().flatten().filter(|participant| !participant.acked);
     let pending_names: Vec<_> = unacknowledged.map(|participant| participant.name.to_string()).collect();
@@ -111,7 +110,7 @@ async fn resolve_matching(
     resolve_each(api, printer, &matching.items, &request).await
 }
 
-/// Sends a dry run for each transaction, and returns the distinct descriptions of the effect.
+/// Sends a dry run for each transaction, and returns the distinct descriptions (`means`) of the effect.
 async fn preview_effects(
     api: &CoordinatorApi,
     items: &[StuckItem],

@@ -1,8 +1,6 @@
 //! `ratify show`: prints the details of one transaction, or of one client, which is the name under which a job runs its
-//! transactions. A client is shown with its unfinished transactions and its retained outcomes.
-//!
-//! The *preserver* is the part of the coordinator that retains outcomes after transactions finish. A *participant*
-//! stages data for a transaction, and then applies and acknowledges its commit or abort.
+//! transactions. A client is shown with its unfinished transactions, and with its entries in the *preserver*, the
+//! coordinator's table of finished transactions' outcomes.
 
 use std::fmt::Write as _;
 
@@ -67,6 +65,7 @@ fn txn_details(txn: &Txn) -> Table {
     add_row("ended", txn.end_time.map(format_time));
     add_row("times out in", txn.deadline_in_ms.map(format_duration));
     add_row("checked by", txn.check_back.as_ref().map(|check_back| format_check_back(check_back)));
+    // A participant, such as a sink, must apply and acknowledge the outcome once it is decided.
     let is_decided = txn.state.outcome().is_some();
     for participant in txn.participants.iter().flatten() {
         let status = if !is_decided {

@@ -1,8 +1,5 @@
 //! `ratify status`: shows the coordinator's readiness, warnings and transaction counts, with sparklines of the last
 //! hour. It exits with 1 if the coordinator is not ready.
-//!
-//! A `Point` is one sample of the coordinator's time series. An *ending* transaction is decided, but a participant has
-//! not yet applied the decision. `Escaped` escapes control characters in text from the coordinator.
 
 use std::fmt::Write as _;
 
@@ -29,6 +26,7 @@ pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, url: &str) -> Re
 pub(super) fn format_overview(overview: &OverviewAnswer, url: &str) -> String {
     let readiness = if overview.ready { "ready" } else { "NOT READY" };
     let uptime = format_duration(overview.serving_for_ms);
+    // `Escaped` escapes control characters in text from the coordinator.
     let mut text = format!("{url}: {readiness}, version {}, up for {}\n", Escaped(&overview.version), uptime);
     // Writing to a string cannot fail.
     for warning in &overview.warnings {
@@ -46,12 +44,14 @@ pub(super) fn format_overview(overview: &OverviewAnswer, url: &str) -> String {
 /// Returns a row for each phase of unfinished transactions: their number, the age of the oldest, and the last hour.
 fn unfinished_table(overview: &OverviewAnswer) -> Table {
     let mut table = Table::new(["", "NOW", "OLDEST", "LAST HOUR"]);
+    // `metric` selects the row's value from a `Point`, which is one sample of the coordinator's time series.
     let mut add_row = |name: &str, count: u64, oldest_ms: u64, metric: fn(&Point) -> u64| {
         let oldest = if count == 0 { "-".to_owned() } else { format_duration(oldest_ms) };
         let history = sparkline(&last_hour(overview, metric), SPARKLINE_WIDTH);
         table.push([name.to_owned(), count.to_string(), oldest, history]);
     };
     let count_in = |state: TxnState| overview.totals.transactions.get(&state.into()).copied().unwrap_or_default();
+    // An ending transaction is decided, but a participant, such as a sink, has not yet applied the decision.
     let ending = count_in(TxnState::Committing) + count_in(TxnState::Aborting);
     add_row("open", count_in(TxnState::Open), overview.oldest.open_ms, |point| point.open);
     add_row("prepared", count_in(TxnState::Prepared), overview.oldest.prepared_ms, |point| point.prepared);

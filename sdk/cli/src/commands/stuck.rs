@@ -1,12 +1,12 @@
-//! `ratify stuck`: lists the transactions that have been unfinished for too long, and suggests next steps.
+//! `ratify stuck`: lists the transactions that have been unfinished for too long, and suggests next steps. The commands
+//! `decisions`, `resolve`, `show` and `top` use this listing too.
 //!
-//! For each transaction the coordinator reports its owner (the job's process), the event that it waits for, and the
-//! operator's options with their effects. `decisions`, `resolve`, `show` and `top` use this listing too.
+//! For each transaction, the coordinator reports:
 //!
-//! A *client* is the name under which a job runs its transactions, like Kafka's `transactional.id`. A *participant*
-//! stages data for a transaction, and then applies and acknowledges its commit or abort. A `Choice` is one of the
-//! operator's options: its field `choice` is the kind, and `means` describes the effect. `known()` returns `None` for
-//! an enum value that only a newer coordinator knows.
+//! - its *client*, the name under which its job runs (like Kafka's `transactional.id`), and the client's *owner*, the
+//!   job's process;
+//! - the event that it waits for, such as the acknowledgement of a *participant*, which applies its commit or abort;
+//! - the operator's options. Each is a `Choice`, with a kind (`choice`) and a description of its effect (`means`).
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -92,7 +92,7 @@ fn format_waiting_for(item: &StuckItem) -> String {
     match item.waits_for.kind.known() {
         Some(WaitsForKind::Job) => "its job".to_owned(),
         Some(WaitsForKind::JobCommit) => match &item.waits_for.deciding_sink {
-            // In a direct commit, the sink's own commit decides the outcome, and the coordinator only records it.
+            // The commit in this sink decides the outcome, and the coordinator only records it.
             Some(sink) => format!("its job to settle it in {sink}"),
             None => "its job to commit".to_owned(),
         },

@@ -1,9 +1,11 @@
 //! Authorization: which clients and participants a caller may access, and how.
 //!
-//! The coordinator's token file lists each caller with its [`Grants`]. The server authenticates a request, and then
-//! calls [`Permissions::check`]. The result depends only on the grants and the names, never on whether a name exists.
+//! A *client* is the name under which a job runs transactions, like Kafka's `transactional.id`. A *participant* is a
+//! resource, such as a sink, that applies the outcome of a transaction. A *caller* is an authenticated identity.
 //!
-//! A client is a named writer. A participant is a resource, such as a sink, that applies the outcome of a transaction.
+//! The coordinator's token file lists each caller with its [`Grants`]. The coordinator authenticates a request, and
+//! then calls [`Permissions::check`]. The result depends only on the grants and the names, never on whether a name
+//! exists.
 
 mod name_pattern;
 mod token;
@@ -28,9 +30,11 @@ pub enum Permission {
     Read,
     /// On clients: run transactions. Includes `Read`, and `Apply` for the participant named after the client.
     Write,
-    /// On participants: add them to a transaction, or name them as its [check-back](crate::CheckBack) group.
+    /// On participants: add them to a transaction, or name them as its [check-back](crate::CheckBack) group, from which
+    /// the coordinator requests the outcome of an undecided transaction.
     Enlist,
-    /// On participants: fetch and respond to their decisions and checks, for all clients.
+    /// On participants: fetch and acknowledge their commits and aborts, and respond to their check-backs. This covers
+    /// the transactions of all clients.
     Apply,
     /// On clients and participants: perform operator actions. Includes `Read`.
     Operate,

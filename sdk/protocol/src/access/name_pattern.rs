@@ -140,14 +140,16 @@ impl NameSet {
         candidate.is_some_and(|pattern| pattern.covers_prefix(prefix))
     }
 
-    /// Returns the `visible` field for a listing of `prefix` that is filtered to this set: the patterns as text, or
-    /// `None` if the filter hides nothing.
+    /// Returns the patterns as text, or `None` if the set contains every name that starts with `prefix`. A listing that
+    /// is filtered to this set returns this as its `visible` field, to warn that items may be hidden.
     pub fn visible_patterns(&self, prefix: &str) -> Option<Vec<String>> {
         (!self.covers_prefix(prefix)).then(|| self.0.iter().map(ToString::to_string).collect())
     }
 
     /// Advances a scan of sorted names from `from` to the first position that may be in the set. Returns `None` if no
     /// later name is in the set.
+    ///
+    /// For example, in the set of `a.*` and `c`, a scan at `a.1` stays there, and a scan at `b` jumps to `c`.
     pub fn seek<'a>(&'a self, from: Bound<&'a str>) -> Option<Bound<&'a str>> {
         let (name, is_excluded) = match from {
             Bound::Unbounded => ("", false),

@@ -66,6 +66,7 @@ fn scan_with_seek_finds_every_name_in_the_set() {
     for patterns in [&["a.*", "b", "c.1"][..], &["*"], &[], &["a", "a.9", "c.*"], &["d"], &["0", "z"]] {
         let set = set(patterns);
         let mut found = Vec::new();
+        // Scan `names` as a listing does: let `seek` skip ahead, take the first name from there on, and repeat.
         let mut from = Unbounded;
         while let Some(position) = set.seek(from) {
             let next = names.iter().copied().find(|name| match position {
@@ -100,7 +101,7 @@ fn prefix_is_covered_only_if_all_its_names_are() {
 fn each_grant_allows_exactly_its_documented_access() {
     let own = client("orders.1");
     let other = client("orders2");
-    // "itself" in the labels below is the participant that is named after the client.
+    // In the labels below, "itself" means the client's own sink: the participant with the same name as the client.
     let own_sink = participant("orders.1");
     let shard = participant("shard.1");
     let stranger = participant("elsewhere");
@@ -119,6 +120,7 @@ fn each_grant_allows_exactly_its_documented_access() {
         ("admin", RequestedAccess::Admin),
     ];
     let names = json!(["orders.*", "shard.*"]);
+    // Each case has a caller's grants, and the labels of all accesses that they allow.
     for (granted, allowed) in [
         (json!({}), &["enlist itself"][..]),
         (json!({"read": names}), &["read", "enlist itself"]),
@@ -133,6 +135,7 @@ fn each_grant_allows_exactly_its_documented_access() {
         let found: Vec<_> =
             accesses.iter().filter(|(_, access)| permissions.check(*access).is_ok()).map(|(name, _)| *name).collect();
         assert_eq!(found, allowed, "{granted}");
+        // No grant reaches names outside its patterns.
         for access in [
             RequestedAccess::Read(&other),
             RequestedAccess::Write(&other),
@@ -162,6 +165,8 @@ fn each_batch_item_needs_the_permission_of_its_operation() {
     let id = "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f";
     let permissions =
         permissions(json!({"write": ["orders.*"], "apply": ["shard.1"], "enlist": ["shard.2"], "read": ["bills.*"]}));
+    // Each case has a client, an operation, and the permission that it lacks, if any. `checkBack` names the group from
+    // which the coordinator requests the outcome. That group needs `enlist`, like a participant.
     for (client_name, item, missing) in [
         (&own, json!({"op": "begin"}), None),
         (&own, json!({"op": "begin", "participants": ["orders.1", "shard.2"]}), None),
@@ -189,6 +194,7 @@ fn each_batch_item_needs_the_permission_of_its_operation() {
 #[test]
 fn truncated_or_mistyped_token_is_rejected() {
     let token = encode_token(&[7; 32]);
+    // The prefix, and then the 32 bytes and their CRC-32 in Base64.
     assert_eq!(token, "rtf1_BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwej2CTL");
     assert_eq!(check_token(&token), Ok(()));
     let truncated = &token[..token.len() - 1];
@@ -197,6 +203,7 @@ fn truncated_or_mistyped_token_is_rejected() {
     let other_prefix = token.replace("rtf1_", "rtf2_");
     for invalid in [truncated, &longer, &mistyped, &other_prefix, "", "rtf1_", " ", "password"] {
         assert_eq!(check_token(invalid), Err(IdError::Token), "{invalid}");
+        // The error must not quote the token.
         assert!(!IdError::Token.to_string().contains("Bw"));
     }
 }
