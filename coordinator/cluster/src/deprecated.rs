@@ -1,4 +1,6 @@
-//! Paths of earlier releases. They keep compiling, and are hidden from the documentation.
+//! Re-exports items under the names and module paths of earlier releases, so that code which uses those still compiles.
+//!
+//! They are hidden from the documentation, unless it is built with `--cfg released_paths`.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -10,10 +10,12 @@ pub const MAX_TXN_OPERATIONS: usize = 100;
 /// The maximum size of the keys and values in one write of a log compaction. A larger record is written alone.
 pub const MAX_COMPACTION_TXN_BYTES: usize = 512 * 1024;
 
-/// The minimum of `etcd_max_entry_bytes`. The largest possible record fits in a log entry of this size.
+/// The lowest value of the setting `etcd_max_entry_bytes`. The largest possible record fits in a log entry of this
+/// size.
 pub const MIN_ENTRY_BYTES: usize = 256 * 1024;
 
-/// The maximum and default of `etcd_max_entry_bytes`. A log entry of this size fits in one etcd request.
+/// The highest and default value of the setting `etcd_max_entry_bytes`. A log entry of this size fits in one etcd
+/// request.
 pub const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 /// The maximum number of compacted records per read while a partition is loaded.
@@ -24,7 +26,7 @@ pub const MAP_PAGE: u32 = 500;
 /// Most entries are short. Their total size is bounded too, because appends wait for compaction when the log is long.
 pub const LOG_PAGE: u32 = 256;
 
-/// The target size of a page: half of the 4 MiB that early etcd 3.4 gateways can return.
+/// The target size of a page: half of the 4 MiB that the HTTP/JSON gateway of early etcd 3.4 releases can return.
 ///
 /// etcd limits a range only by key count, so the count follows the sizes seen so far. A page that is rejected as too
 /// large is retried with fewer keys.

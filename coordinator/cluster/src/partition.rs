@@ -25,7 +25,7 @@ pub struct Partition(u16);
 pub struct PartitionsError(pub u16);
 
 impl Partitions {
-    /// The count of an unpartitioned store.
+    /// The count of a standalone coordinator, whose data is not partitioned.
     pub const ONE: Self = Self(1);
     /// The largest supported count.
     pub const MAX: Self = Self(MAX_PARTITIONS);
@@ -147,9 +147,11 @@ mod tests {
 
     #[test]
     fn hash_and_partition_match_fixed_values() {
+        // These are the published test vectors of FNV-1a.
         assert_eq!(fnv1a(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(fnv1a(b"a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
+        // The result comes from the hash of `orders-job.sink`. It equals the slot number only by coincidence.
         assert_eq!(partition_of("orders-job.sink.3", 16), 3);
         assert_eq!(partition_of("orders-job.sink.3", 1), 0);
     }

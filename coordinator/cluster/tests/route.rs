@@ -63,6 +63,7 @@ proptest! {
         };
         let mut listed = Vec::new();
         let mut token: Option<String> = None;
+        // Follow the page tokens to the end. The bound only stops a listing that would never end.
         for _ in 0..=clients.len() + 1 {
             let page_of = |partition: Partition| {
                 let scan_limit = scan_limits[usize::from(partition.number())];
@@ -148,8 +149,8 @@ proptest! {
     /// decisions than fit, or may get a new owner. The participant can then receive a decision twice, but misses none.
     #[test]
     fn participant_receives_every_decision_of_each_partition_in_order(
-        // For each poll and partition: the new decisions in hundreds, and a roll. The partition gets a new owner if the
-        // roll is 0, and does not respond if it is below 3.
+        // For each poll and partition: the number of new decisions in hundreds, and a dice roll from 0 to 9. On 0, the
+        // partition gets a new owner. On 0, 1 or 2, it does not respond.
         polls in vec(vec((0_u8..4, 0_u8..10), 3), 0..6),
     ) {
         let partitions = Partitions::new(3).unwrap();
@@ -158,7 +159,7 @@ proptest! {
         // The highest decision number received from each partition.
         let mut received: BTreeMap<_, u64> = BTreeMap::new();
         let mut cursors = Cursors::default();
-        // Final polls without new decisions or faults let the participant catch up.
+        // Sixteen final polls without new decisions or faults (a roll of 9) let the participant catch up.
         let quiet_polls = vec![vec![(0, 9); 3]; 16];
         for (turn, poll) in polls.into_iter().chain(quiet_polls).enumerate() {
             let mut responses = BTreeMap::new();
@@ -177,6 +178,7 @@ proptest! {
                 continue;
             }
             let merged = cursors.clone().merge_decisions(responses, turn);
+            // Each decision's client name is `p<partition>.<number>`. The numbers may repeat, but must not skip.
             for decision in &merged.decisions {
                 let (partition, number) = decision.client_name.as_str()[1..].split_once('.').unwrap();
                 let partition: u16 = partition.parse().unwrap();
@@ -192,7 +194,8 @@ proptest! {
         }
     }
 
-    /// An attempt that cannot connect does not count. A request that another node forwarded is never forwarded again.
+    /// Here every reachable node responds that it is not the owner. The router must give up after two such responses,
+    /// whereas a failed connection does not count. A request that another node forwarded is never forwarded again.
     #[test]
     fn request_is_forwarded_to_at_most_two_reachable_nodes(
         // For each poll of the cluster: the partition's location, and whether its owner is reachable.
@@ -231,8 +234,9 @@ proptest! {
 
 /// Returns the response to a poll of a partition that has `decision_count` unacknowledged decisions.
 ///
-/// Each decision is identified by its client name, `p<partition>.<number>`. A cursor is `<load>.<number>`, and the
-/// cursor of another load restarts from the first decision.
+/// Each decision is identified by its client name, `p<partition>.<number>`. `load` is the epoch of the partition's
+/// owner. A cursor is `<load>.<number>`, and a cursor from another owner restarts the poll from the first decision. A
+/// response has at most 400 decisions.
 fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: Option<&str>) -> DecisionsAnswer {
     let after: u64 = match cursor.map(|cursor| cursor.split_once('.').unwrap()) {
         Some((cursor_load, number)) if cursor_load == load.to_string() => number.parse().unwrap(),

@@ -193,6 +193,7 @@ mod tests {
     #[test]
     fn lookups_stay_correct_after_cache_collisions_and_removals() {
         let names: Vec<_> = (0..2 * CACHE_SLOTS).map(|n| name(&format!("sink.{n}"))).collect();
+        // These two names have the same last 8 bytes.
         let colliding = [name("a.12345678"), name("b.12345678")];
         assert_eq!(cache_slot(&colliding[0]), cache_slot(&colliding[1]));
         let mut map = ClientMap::new();

@@ -1,17 +1,19 @@
 //! The transaction state machine of the Ratified coordinator.
 //!
 //! It implements every rule of the protocol, and is deterministic: the same inputs give the same effects. It does no
-//! I/O. The server passes in the time with each [`Input`], and gets writes and responses back as [`Effect`]s.
+//! I/O. The coordinator process that hosts it passes in the time with each [`Input`], and gets writes and responses
+//! back as [`Effect`]s.
 //!
 //! Start with [`Recovery`], which builds a [`StateMachine`] from stored records. A *step* processes one input in
 //! memory. A *batch* is a series of steps whose changes are written atomically. Each step that changes stored data gets
-//! the next [`Revision`], and each response names the revision that must be durable before the server sends it.
+//! the next [`Revision`], and each response names the revision that must be durable before the coordinator sends it.
 //!
 //! # The path of a commit
 //!
 //! A *client* is a named writer, like Kafka's transactional id. A *participant*, such as a sink, applies a decision and
-//! acknowledges it. The *preserver* keeps recent outcomes, so that a retried commit gets its outcome instead of "not
-//! found". The sequence follows Pulsar's PIP-255, and every stage is idempotent.
+//! acknowledges it. The *preserver* is the table of recently decided transactions' outcomes. It exists so that a
+//! retried commit gets its outcome instead of "not found". The sequence follows Pulsar's PIP-255, and every stage is
+//! idempotent.
 //!
 //! 1. Dispatch. [`StateMachine::step`] passes the request to its handler (`requests/txn/commit.rs`).
 //! 2. Replay. If the transaction is already decided, the handler returns that outcome and changes nothing
@@ -33,11 +35,13 @@
 //! # Time
 //!
 //! Deadlines and retention use uptime: the greatest stored uptime plus monotonic time since startup. Clock jumps and
-//! downtime therefore have no effect. A request is evaluated at its arrival time, and a sweep at that of the oldest
-//! queued request. Sweeps run in the same state machine as requests, so a race with a commit has one winner.
+//! downtime therefore have no effect. A request is evaluated at its arrival time. A sweep is evaluated at the arrival
+//! time of the oldest queued request. Sweeps run in the same state machine as requests, so a race with a commit has one
+//! winner.
 //!
-//! Each step does bounded work. A sweep handles up to 256 entries per step. Sweeps and large `open` or `retire`
-//! requests run in pages between other requests. They take effect from the first page, and resume after a restart.
+//! Each step does bounded work. A sweep handles up to 256 entries per step. Sweeps are therefore spread over several
+//! steps, between other requests. So are requests that touch many transactions, such as an `open` that fences a
+//! client's previous owner. They take effect from their first step, and resume after a restart.
 
 // A module imports only from the rows below its own.
 //

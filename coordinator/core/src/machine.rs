@@ -1,11 +1,11 @@
 //! [`StateMachine`], the crate's entry point. Every change to the coordinator's state passes through its `step`.
 //!
-//! An input is a request or a sweep (a periodic cleanup). The handlers in `requests/` process it, and append writes,
-//! responses and log events to a list of effects, which the server carries out.
+//! A *step* processes one input in memory: a request, or a *sweep*, which is a periodic cleanup. The handlers in
+//! `requests/` append responses and log events to a list of *effects*, which the caller carries out. Each step that
+//! changes stored data gets the next sequence number, called a *revision*.
 //!
-//! A *step* processes one input in memory. A *batch* is a series of steps whose changes are written atomically, and
-//! *sealing* ends it. A *revision* numbers a step that changed stored data. *Uptime* is the coordinator's own clock,
-//! which does not advance while it is down.
+//! After a series of steps, the caller *seals* the batch. This returns the writes of all those steps, to be stored
+//! atomically.
 
 use crate::{
     requests::Step,
@@ -16,9 +16,9 @@ use crate::{
 
 /// The coordinator's state, and the rules by which it changes.
 ///
-/// A batch is any number of calls to [`StateMachine::step`], followed by one call to [`StateMachine::seal`]. The server
-/// writes the batch's changes atomically. It sends each response only after the [`Revision`] that the response depends
-/// on is synced.
+/// A batch is any number of calls to [`StateMachine::step`], followed by one call to [`StateMachine::seal`]. The
+/// coordinator writes the batch's changes atomically. It sends each response only after the [`Revision`] that the
+/// response depends on is synced.
 #[derive(Debug, Clone)]
 pub struct StateMachine {
     state: State,
@@ -31,7 +31,7 @@ pub struct StateMachine {
 impl StateMachine {
     /// Builds the machine from the recovered state, and requeues the requests that the restart interrupted.
     ///
-    /// Also returns the effects of recovery. The server must write them before it serves any request.
+    /// Also returns the effects of recovery. The coordinator must write them before it serves any request.
     pub(crate) fn resume(state: State, interrupted: Vec<InterruptedRequest>) -> (Self, Vec<Effect>) {
         let mut machine = Self { state, parked: ParkedRequests::default(), paged: PagedQueue::resume(interrupted) };
         let mut effects = Vec::new();
@@ -72,7 +72,8 @@ impl StateMachine {
         self.state.revision()
     }
 
-    /// Returns the greatest uptime at which a step has run. The server stores it with every batch.
+    /// Returns the greatest *uptime* at which a step has run. Uptime is the coordinator's own clock, which does not
+    /// advance while it is down. The coordinator stores this value with every batch.
     pub const fn uptime(&self) -> Uptime {
         self.state.uptime()
     }

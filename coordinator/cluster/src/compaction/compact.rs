@@ -1,17 +1,16 @@
-//! Runs one log compaction: writes the latest value of each changed record to the partition's *map*, then truncates the
-//! log. The map is the etcd key range that holds the compacted records.
+//! Runs one log compaction of a partition in etcd.
 //!
-//! 1. Read the affected *cells*, and merge their changes in. A cell is one etcd value with several records of a client.
+//! The coordinator's state consists of *records*: keys with values, such as one for each transaction. Changes to
+//! records are appended to the partition's log in atomic *batches*. Compaction copies the latest value of each changed
+//! record to a separate range of etcd keys, the *map*, so that the log can be truncated.
+//!
+//! 1. Most records have their own key in the map, but some records of a client share one etcd value, called a *cell*.
+//!    Read the affected cells, and merge the changes into them.
 //! 2. Write the changed keys of the map, as many as fit in a transaction. Repeat both steps until none are left.
 //! 3. Delete the log entries before the newest compacted batch.
 //!
 //! A crash can leave a partly updated map. The log is then still whole, and replaying it over that map gives the
 //! correct state. This is why truncation comes last, and why only acknowledged batches are compacted.
-//!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. A *batch* is a set of record
-//! changes that the log applies atomically. It takes one or more log entries. A partition's *claim* is the etcd value
-//! that names its owner. It changes with every change of owner. Every write compares it, so etcd rejects the writes of
-//! a former owner.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -34,9 +33,12 @@ const COMPACTION_STATE_READ: usize = 1;
 
 /// Writes the latest value of each changed record to the map in several transactions, then truncates the log.
 ///
-/// Each write compares the owner's claim and the write counter, which is the field `done` of [`CompactionState`].
-/// Without the counter, a delayed write of an earlier compaction could revert a record after the log entries with its
-/// newer value were deleted.
+/// Each write is conditional on two values in etcd:
+///
+/// - The partition's *claim*, which names its owner. etcd therefore rejects the writes of a former owner.
+/// - The count of compaction writes, which is the field `done` of [`CompactionState`]. Without this condition, a
+///   delayed write of an earlier compaction could revert a record after the log entries with its newer value were
+///   deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CompactLog {
     token: FencingToken,
@@ -47,8 +49,8 @@ pub struct CompactLog {
     /// The etcd operations to write next.
     ready: VecDeque<Op>,
     stage: Stage,
-    /// The position of the newest batch. That whole batch stays in the log, because an append requires the previous
-    /// entry to exist.
+    /// The log position at which the newest batch starts. That whole batch stays in the log, because an append requires
+    /// the previous entry to exist.
     keep_from: Seq,
     /// The number of the newest batch that this compaction covers.
     last_batch: u64,

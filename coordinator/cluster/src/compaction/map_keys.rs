@@ -1,10 +1,8 @@
-//! Tracks which keys exist in a partition's *map*, the etcd key range that holds its compacted records.
+//! Tracks which keys exist in a partition's *map*: the etcd key range to which log compaction copies the latest value
+//! of each record. A *record* is one key and value of the coordinator's state, such as a transaction.
 //!
 //! Most transactions begin and end between two compactions, so their records never reach the map. Sending a delete for
 //! each of them would take more writes than the rest of the compaction. This set lets compaction skip those deletes.
-//!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. Most records have their own key
-//! in the map. The exception is a *cell*, which packs several records of one client into one etcd value.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +10,8 @@ use crate::schema::{Change, Layout, Placement};
 
 /// The keys in a partition's map. The set is exact, because only the partition's owner writes to the map.
 ///
-/// It omits the records in [cells](crate::schema::Cell), because compaction reads a cell before it writes it.
+/// Some records of a client share one etcd value, a [cell](crate::schema::Cell). The set omits those records, because
+/// compaction reads a cell before it writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct MapKeys {
     layout: Layout,

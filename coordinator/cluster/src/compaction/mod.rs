@@ -1,18 +1,18 @@
-//! Log compaction: keeps a partition's log short by moving its changes to the *map*, which has one value per record.
+//! Log compaction: keeps a partition's log short.
 //!
-//! This is separate from etcd's own compaction of old revisions. Stored keys and settings call it `fold`.
+//! The log holds changes to *records*: the keys and values of the coordinator's state, such as its transactions.
+//! Compaction moves those changes to the *map*, a range of etcd keys with only the latest value of each record.
 //!
 //! 1. The log reaches a size limit (`thresholds.rs`).
 //! 2. The latest value of each changed record is written to the map (`compact.rs`). A record that was created and
 //!    deleted since the last compaction needs no write (`map_keys.rs`).
-//! 3. The log is truncated, except for its newest batch (`compact.rs`).
+//! 3. The log is truncated, except for its newest batch of changes (`compact.rs`).
 //!
-//! Each write compares the claim and the compaction count. An interruption leaves the whole log, which the next owner
-//! replays over the map.
+//! An interruption leaves the whole log, which the partition's next owner replays over the map. Each write is
+//! conditional on the etcd value that names the owner, which fences a former owner. It is also conditional on a count
+//! of compaction writes, which rejects a delayed write of the same owner.
 //!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. A partition's *claim* is the etcd
-//! value that names its owner. It changes with every change of owner. Comparing it fences a former owner. Comparing the
-//! count of compaction writes rejects a delayed write of the same owner.
+//! This is separate from etcd's own compaction of old revisions. Stored keys and settings call it `fold`.
 
 mod compact;
 mod map_keys;

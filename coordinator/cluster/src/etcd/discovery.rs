@@ -44,8 +44,8 @@ pub fn choose(observations: &[EndpointObservation], endpoints: usize) -> Choice 
         candidate.votes += 1;
         candidate.has_store |= observation.has_store;
     }
+    // Count the clusters that have a store.
     let store_count = candidates.values().filter(|candidate| candidate.has_store).count();
-    // `store_count` is the number of clusters with a store. A cluster gets one vote for each of its endpoints.
     let qualifies = |candidate: &Candidate| match (candidate.has_store, store_count) {
         // This is the only cluster with a store.
         (true, 1) => candidate.votes * 2 >= endpoints,

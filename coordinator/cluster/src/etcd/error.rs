@@ -88,6 +88,7 @@ mod tests {
     #[test]
     fn only_errors_raised_before_a_proposal_count_as_rejections() {
         let classify = |code, message: &str| EtcdError::Error { code, message: message.to_owned() }.classify();
+        // The numbers are gRPC status codes. The constants at the top of this file name them.
         assert_eq!(classify(16, "etcdserver: invalid auth token"), ErrorClass::Login);
         assert_eq!(classify(3, "etcdserver: revision of auth store is old"), ErrorClass::Login);
         assert_eq!(classify(3, "etcdserver: user name is empty"), ErrorClass::Login);
@@ -104,6 +105,7 @@ mod tests {
             ErrorClass::Again,
             "the write may have been applied"
         );
+        // All other codes, such as 4 (DEADLINE_EXCEEDED) and 14 (UNAVAILABLE), leave the outcome unknown.
         for code in [1, 2, 4, 6, 10, 12, 13, 14, 15, 17] {
             assert_eq!(classify(code, ""), ErrorClass::Again, "{code}");
         }

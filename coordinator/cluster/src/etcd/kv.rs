@@ -1,7 +1,8 @@
 //! etcd transactions and their responses as plain data: compares, puts, deletes and range reads.
 //!
 //! Reads are sent as transactions too, so that there is only one kind of request. Every request must be linearizable.
-//! etcd serves a transaction without operations from a member that may be stale, so this crate never builds one.
+//! This crate therefore never builds a transaction without operations, which etcd would serve from a member that may be
+//! stale.
 
 use bytes::Bytes;
 
@@ -111,8 +112,10 @@ impl Txn {
     /// Returns a transaction that changes nothing but passes through the Raft log, so its revision cannot be stale.
     ///
     /// etcd serves a read-only transaction without the Raft log. A delete in the `otherwise` branch makes etcd treat it
-    /// as a write. That branch never runs, because there are no compares. The delete's key is next to one that `self`
-    /// reads, to stay within the etcd user's permissions. Nothing else of `self` is used.
+    /// as a write. That branch never runs, because there are no compares.
+    ///
+    /// The etcd user needs permission even for that unused delete. Its key is therefore a key that `self` reads, plus a
+    /// suffix. Nothing else of `self` is used.
     pub(crate) fn barrier(&self) -> Self {
         let unused_key = self.then.iter().chain(&self.otherwise).find_map(|op| match op {
             Op::Range { keys, .. } => Some(KeyRange::one([keys.from.as_ref(), b"\0barrier"].concat().into())),
@@ -195,6 +198,7 @@ mod tests {
 
     #[test]
     fn range_resumes_after_the_last_key_read() {
+        // `0` follows `/` in ASCII, so this range has all keys that start with `a/`.
         let all = KeyRange { from: "a/".into(), to: Some("a0".into()) };
         let rest = all.after(b"a/x");
         assert!(all.contains(b"a/x") && !rest.contains(b"a/x"));

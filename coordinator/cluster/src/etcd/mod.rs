@@ -1,4 +1,4 @@
-//! etcd's key-value API as plain data. The server sends these requests; nothing here does I/O.
+//! etcd's key-value API as plain data. The coordinator sends these requests; nothing here does I/O.
 //!
 //! - `kv.rs`: transactions and their responses.
 //! - `error.rs`: etcd's errors, and which of them can be retried.

@@ -1,6 +1,6 @@
 //! The number of keys to read at once, adapted to the size of their values.
 //!
-//! etcd limits a range read only by key count, but its gateway limits a response by size. See [`PAGE_BYTES`].
+//! etcd limits a range read only by key count, but its HTTP/JSON gateway limits a response by size. See [`PAGE_BYTES`].
 
 use bytes::Bytes;
 

@@ -1,15 +1,13 @@
-//! Appends a batch of changes to a partition's log, with one etcd transaction for each entry.
+//! Appends a batch of changes to a partition's log, with one etcd transaction for each log entry. A batch takes several
+//! entries only if it is too large for one. An entry's position is a `Seq`, like an offset in Kafka.
 //!
-//! Each transaction has three compares:
+//! Each transaction is a conditional append with three conditions, which etcd calls *compares*:
 //!
-//! 1. The partition's claim is still this owner's. This fences earlier owners.
+//! 1. The partition's *claim*, the etcd value that names its owner, still equals the copy in the writer's
+//!    `FencingToken`. This fences earlier owners.
 //! 2. The entry's position is free, so a retry cannot overwrite an entry.
 //! 3. The previous entry exists. Otherwise a delayed duplicate could be applied again after compaction has deleted the
 //!    original.
-//!
-//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. The owner keeps
-//! its own claim in a `FencingToken`. A batch takes several entries only if it is too large for one. A `Seq` is an
-//! entry's position, like an offset in Kafka.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.

@@ -1,16 +1,17 @@
-//! Loads a partition from etcd after a node has claimed it.
+//! Loads a partition from etcd after a node has become its owner.
 //!
-//! 1. One transaction reads the claim, the compaction state, and the first pages of the log and of the *map*, which
-//!    holds the compacted records. For most partitions that is all the data.
+//! The partition's state consists of *records*: keys with values, such as one for each transaction. Recent changes to
+//! them are in the partition's log. Older values have been compacted into a range of etcd keys called the *map*.
+//!
+//! Before it loads, the node writes a unique value, its *claim*, to the etcd key that names the owner. Every write is
+//! conditional on that value, so this fences the previous owner. A load before that point could miss writes that the
+//! previous owner acknowledges later. Once the claim is committed, so is every earlier write, and no loaded data can
+//! disappear (compare Kafka's bug KAFKA-21349).
+//!
+//! 1. One transaction reads the claim, the position at which the log starts, and the first pages of the map and the
+//!    log. For most partitions that is all the data.
 //! 2. Any remaining pages are read at the same revision: first those of the map, then those of the log.
 //! 3. The log is replayed over the map's records.
-//!
-//! The claim must come first. A read before the previous owner is fenced could miss writes that this owner acknowledges
-//! later. Since the claim is committed, so is every earlier write, and no loaded data can disappear (KAFKA-21349).
-//!
-//! To *claim* a partition, a node writes a unique value to the etcd key that names the owner. Every write compares that
-//! value, so the claim fences the previous owner. A *record* is one key and value of the coordinator's state, such as a
-//! transaction.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -32,8 +33,8 @@ use crate::{
 
 /// Reads all records of a partition.
 ///
-/// The caller must rebuild its state from them, and append a first batch that records this load. Only then may it serve
-/// requests, run its periodic check for timeouts, or expire or list anything.
+/// The caller must rebuild its state from them, and append a first batch of changes that records the change of owner.
+/// Only then may it serve requests, run its periodic check for timeouts, or expire or list anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LoadPartition {
     token: FencingToken,

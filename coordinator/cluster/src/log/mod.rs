@@ -1,15 +1,16 @@
 //! A partition's write-ahead log in etcd.
 //!
-//! 1. Load. After its claim, the owner reads the compacted records and the log at one revision (`load.rs`). That read
-//!    returns everything that was acknowledged.
+//! The log holds changes to *records*, the keys and values of the coordinator's state. The changes are grouped into
+//! *batches*, which take effect atomically. Only the partition's owner writes to the log. A node becomes the owner by
+//! writing a unique value to etcd, its *claim*.
+//!
+//! 1. Load. The new owner reads the compacted records and the log at one etcd revision (`load.rs`). That read returns
+//!    everything that was acknowledged.
 //! 2. Replay. It validates the entries and applies each complete batch (`replay.rs`).
 //! 3. Append. Each write requires an unchanged claim, a free position and the previous entry (`append.rs`). After a
-//!    timeout, the same bytes go to another etcd member and are applied once.
+//!    timeout, the same bytes can therefore be sent to another etcd member, and are applied only once.
 //! 4. Compact. [`Log`] tracks the next position and the batches that await [`compaction`](crate::compaction)
 //!    (`state.rs`).
-//!
-//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. A *record* is
-//! one key and value of the coordinator's state, and a *batch* is a set of record changes that take effect atomically.
 
 mod append;
 mod load;
@@ -21,6 +22,6 @@ pub use self::{
     load::{LoadPartition, Loaded},
     state::Log,
 };
-// A released path. `deprecated.rs` has the others.
+// The name that earlier releases exported here. `deprecated.rs` has the other former names.
 #[cfg_attr(not(released_paths), doc(hidden))]
 pub use crate::compaction::CompactionThresholds as FoldLimits;

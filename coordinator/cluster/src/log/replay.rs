@@ -1,12 +1,14 @@
-//! Validates a partition's log entries during a load, and reassembles them into batches.
+//! Validates a partition's log entries while a new owner reads them from etcd, and reassembles them into batches.
 //!
-//! A large batch is split into *parts*, one for each entry, and takes effect only if all parts are present. If an owner
-//! crashes between two parts, the next owner appends after the incomplete batch, and replay discards that batch. Each
-//! entry carries its writer's *load number*, which grows with each change of owner like a leader epoch in Kafka.
+//! A *batch* is a set of changes that take effect atomically. Batches are numbered consecutively. A large batch is
+//! split into *parts*, one for each entry, and takes effect only if all parts are present. If an owner crashes between
+//! two parts, the next owner appends after the incomplete batch, and replay discards that batch.
 //!
-//! A *load* is a new owner's read of the partition from etcd. A *batch* is a set of changes that take effect
-//! atomically, and batches are numbered consecutively. An entry's header is a `Part`: `loads` is the load number,
-//! `batch` is the batch number, and `index` is the part's index within its batch.
+//! Each entry has a header of the type `Part`, with these fields:
+//!
+//! - `loads`: the writer's *load number*, which grows with each change of owner like a leader epoch in Kafka.
+//! - `batch`: the batch number.
+//! - `index` and `is_last`: the part's position within its batch.
 
 use std::collections::VecDeque;
 

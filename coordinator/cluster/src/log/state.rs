@@ -1,12 +1,13 @@
 //! The owner's in-memory state of a partition's log. Every append and every compaction starts and ends here.
 //!
+//! The log holds changes to *records*: the keys and values of the coordinator's state, such as its transactions.
+//! Changes are appended in atomic *batches*, each of which takes one or more log entries.
+//!
 //! Compaction copies the latest value of each record from the log to the partition's *map* in etcd. The owner keeps the
 //! uncompacted batches in memory, so compaction never has to read the log.
 //!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. A *batch* is a set of record
-//! changes that take effect atomically, and takes one or more log entries. A *machine* is a state machine without I/O:
-//! it returns the etcd transactions that the caller must send. A `FencingToken` makes those writes fail once the
-//! partition has another owner.
+//! Nothing here does I/O. To start an append or a compaction, a method returns a state machine whose etcd transactions
+//! the caller must send. The `FencingToken` makes those writes fail once the partition has another owner.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -75,7 +76,7 @@ impl Log {
         self.uncompacted_bytes >= max_bytes || self.uncompacted_entries() >= max_entries
     }
 
-    /// Returns the machine that appends `batch`.
+    /// Returns the state machine that appends `batch`.
     ///
     /// Only one append may run at a time. The caller must call [`Log::finish_append`] before it starts the next.
     ///
@@ -92,7 +93,7 @@ impl Log {
         self.batches.push_back(appended.logged);
     }
 
-    /// Returns the machine that compacts the batches appended so far, or `None` if all of them are compacted.
+    /// Returns the state machine that compacts the batches appended so far, or `None` if all of them are compacted.
     ///
     /// Appends may continue while it runs, but only one compaction may run at a time. The caller must pass its result
     /// to [`Log::finish_compaction`].

@@ -1,13 +1,14 @@
-//! Handles retries, backoff and the detection of a restored etcd, once for every [`Machine`].
+//! Handles retries, backoff and the detection of a restored etcd for any [`Machine`].
+//!
+//! A *machine* is one operation on etcd, written as a state machine without I/O. Its current transaction is its
+//! *command*, and its method `answer` takes the response.
 //!
 //! The caller loops: it gets a transaction from [`Driver::command`], sends it to etcd, passes the result to
 //! [`Driver::handle_response`], and follows the returned [`NextAction`].
 //!
 //! etcd's revision only decreases if etcd was restored from a snapshot. A read with an old revision can also come from
-//! a stale etcd member, so the driver checks it with a *barrier*: a no-op that passes through etcd's Raft log.
-//!
-//! A *machine* is one operation on etcd, written as a state machine without I/O. Its current transaction is its
-//! *command*, and its method `answer` takes the response. To *confirm* an old revision is to send a barrier.
+//! a stale etcd member. The driver therefore *confirms* the old revision with a *barrier*: a no-op that passes through
+//! etcd's Raft log, and so cannot be stale.
 
 use std::time::Duration;
 

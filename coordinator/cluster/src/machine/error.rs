@@ -12,7 +12,7 @@ use crate::{
     schema::{Claim, CorruptRecord},
 };
 
-/// Why a machine failed. The caller must stop serving the partition, unless the variant documents another response.
+/// Why a machine failed. The caller must stop serving the partition, unless the variant's documentation says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MachineError {

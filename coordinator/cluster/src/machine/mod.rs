@@ -1,6 +1,6 @@
 //! The interface of every operation on etcd in this crate: a state machine without I/O, called a *machine*.
 //!
-//! 1. [`Machine::command`] returns the next etcd transaction, and the server sends it.
+//! 1. [`Machine::command`] returns the next etcd transaction, and the coordinator sends it.
 //! 2. [`Driver`] handles the result. It retries transient errors, and detects that etcd was restored (`driver.rs`).
 //! 3. [`Machine::answer`] takes the response. The machine continues at step 1, finishes, or fails (`error.rs`).
 

@@ -1,4 +1,4 @@
-//! Creates the cluster's metadata. The first node to start does this, and the others read what it wrote.
+//! Creates the cluster's metadata. The first coordinator to start does this, and the others read what it wrote.
 //!
 //! The metadata is one etcd value with the cluster's id, partition count and state. Error messages call the cluster's
 //! data the *store*.

@@ -2,8 +2,7 @@
 //!
 //! Each node polls a view about ten times per lease TTL, and uses it to assign partitions and to route requests.
 //!
-//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A `Stored<T>` is a decoded
-//! value (`record`) together with its bytes in etcd, which later transactions compare. `see` decodes bytes into one.
+//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -60,6 +59,7 @@ impl Machine for ReadView {
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<View>, MachineError> {
         let keys = &self.0;
         let meta = response.value(META_READ).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
+        // `see` returns a `Stored`: the decoded value (`record`), and its bytes, which later transactions compare.
         let meta = Meta::see(&keys.meta(), meta)?;
         if response.has_more(MEMBERS_READ) {
             return Err(CorruptRecord::at_key(&keys.members().from, format!("more than {MAX_MEMBERS} nodes")).into());

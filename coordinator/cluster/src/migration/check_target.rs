@@ -22,14 +22,16 @@ pub enum Occupied {
     /// be that store's only copy.
     #[error("the prefix holds data of store {0}")]
     Other(Uuid),
-    /// The same store was exported from the prefix with a higher load number, so the source may be an outdated copy.
+    /// The same store was exported from the prefix at a later point in its history than the copy to be imported, so
+    /// that copy may be outdated.
     #[error("the prefix held a newer version of this store, so data_dir may be an old copy")]
     Newer,
 }
 
 /// Checks that the store `cluster_id` may be imported under the prefix that `view` describes.
 ///
-/// `loads` is the store's highest load number, which grows each time that a coordinator takes the store over.
+/// `loads` is the store's highest load number, which grows each time that a coordinator takes the store over, like a
+/// leader epoch in Kafka.
 ///
 /// # Errors
 /// See [`Occupied`].

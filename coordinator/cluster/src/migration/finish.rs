@@ -1,11 +1,9 @@
-//! Ends a migration: updates the cluster's metadata, provided that the migration still holds every partition's claim.
+//! Ends a *migration*, which copies a coordinator's data into etcd or out of it, by updating the cluster's metadata.
 //!
-//! A node or another migration must replace a claim before it writes to that partition. Unchanged claims therefore
-//! prove that the data has not changed since this migration read or wrote it.
-//!
-//! A *migration* copies a coordinator's data into etcd or out of it. A partition's *claim* is the etcd value that names
-//! its owner, and a `FencingToken` holds the claim that this migration wrote. All claims of one migration contain the
-//! same random value, its *nonce*, by which it can recognize them after an interruption.
+//! The migration has earlier taken ownership of every partition. To do so it wrote each partition's *claim*, the etcd
+//! value that names the owner, and kept a copy in a `FencingToken`. A coordinator or another migration must replace a
+//! claim before it writes to that partition. The update is therefore conditional on all claims: if they are unchanged,
+//! the data has not changed since this migration read or wrote it.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -54,9 +52,10 @@ impl Machine for FinishMigration {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
-        // An earlier attempt may have been applied, and its response lost. Another migration could have written the
-        // same metadata, so the first claim must still be this migration's. That check is skipped for a ready cluster,
-        // where a node may already have claimed the partition.
+        // If a compare failed, an earlier attempt may have been applied, and its response lost. The stored metadata
+        // then equals `wanted`. Another migration could have written the same metadata, so also check that partition 0
+        // still has this migration's claim. Skip that check if the new state is `Ready`, because a coordinator may
+        // already have claimed the partition.
         let has_wanted_meta = response.value(META_READ) == Some(&self.wanted.bytes);
         let is_ready = self.wanted.record.state == ClusterState::Ready;
         let first_claim = response.value(FIRST_CLAIM_READ);
@@ -66,7 +65,8 @@ impl Machine for FinishMigration {
     }
 }
 
-/// Rebuilds the fencing tokens of an interrupted migration, which used `nonce` in all of its claims.
+/// Rebuilds the fencing tokens of an interrupted migration. `nonce` is the random value that the migration put into all
+/// of its claims.
 ///
 /// Returns `None` unless every partition still has a claim with that nonce.
 pub fn tokens_for_nonce(keys: &Keys, view: &View, nonce: LoadNonce) -> Option<Vec<FencingToken>> {

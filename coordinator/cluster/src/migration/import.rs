@@ -1,11 +1,10 @@
-//! Imports a store's records into a new partition.
+//! Imports a coordinator's data into a new partition in etcd.
 //!
-//! The records bypass the log. They go straight to the partition's *map* of compacted records, in the form that log
-//! compaction would write: a client's own record and its outcomes are packed into one value, a [`Cell`].
+//! The data consists of *records*, which are keys with values. They bypass the partition's log, and go straight to the
+//! *map*: the range of etcd keys where log compaction would put them.
 //!
-//! A *store* is all of a coordinator's data. A *record* is one key and value in it. A *client* is a named writer of
-//! transactions, like a `transactional.id` in Kafka. The `Layout` determines which records go into a cell. The
-//! `FencingToken` makes the writes fail if another process takes the partition.
+//! Most records get their own key in the map. The exception concerns a *client*, which is a named writer like a
+//! `transactional.id` in Kafka. Its own record and its transaction outcomes are packed into one value, a [`Cell`].
 
 use std::collections::BTreeMap;
 
@@ -30,8 +29,10 @@ pub struct OutcomesTooLarge {
 }
 
 /// Returns the state machine that writes `records` to a partition. It reuses `CompactLog`, which already writes a map
-/// in several transactions, although there is no log to compact. The partition must be empty, and claimed for the first
-/// time.
+/// in several transactions, although there is no log to compact.
+///
+/// The partition must be empty, and must have had no earlier owner. `token` makes the writes fail if another process
+/// takes the partition. `layout` determines which records go into a cell.
 ///
 /// # Errors
 /// See [`OutcomesTooLarge`]. Nothing has been written in that case.
@@ -40,6 +41,7 @@ pub fn import_records(
     layout: Layout,
     records: &BTreeMap<Bytes, Bytes>,
 ) -> Result<CompactLog, OutcomesTooLarge> {
+    // Separate the records that get their own key from those that share a cell.
     let mut map = BTreeMap::new();
     let mut cells = BTreeMap::<_, Cell>::new();
     for (record_key, value) in records {
@@ -50,6 +52,7 @@ pub fn import_records(
             map.insert(key, value.clone());
         }
     }
+    // Encode each cell as one value of the map.
     for (key, cell) in cells {
         let bytes = cell.encode();
         if bytes.len() > MAX_ENTRY_BYTES {

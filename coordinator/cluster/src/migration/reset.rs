@@ -1,11 +1,9 @@
-//! Deletes what an earlier migration left under the prefix, so that a store can be imported there.
+//! Deletes what an earlier migration left under a cluster's etcd key prefix, so that a coordinator's data can be
+//! imported there.
 //!
-//! 1. Replace the cluster's metadata and delete all partition claims. This fences the earlier migration.
+//! 1. Replace the cluster's metadata, and delete each partition's *claim*: the etcd value that names its owner. This
+//!    fences the earlier migration, because its writes to a partition are conditional on its claim.
 //! 2. Delete the logs, compacted records and compaction states of all partitions.
-//!
-//! A *store* is all of a coordinator's data. The *prefix* is the etcd key prefix of a cluster. A partition's *claim* is
-//! the etcd value that names its owner. A migration compares its claim in every write to a partition, so those writes
-//! fail once the claim is deleted.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -24,15 +22,16 @@ use crate::{
 const META_READ: usize = 0;
 const FIRST_CLAIM_READ: usize = 1;
 
-/// Gives a cluster that no node serves new metadata, and deletes its claims and its partitions' data.
+/// Replaces a cluster's metadata, and deletes its claims and its partitions' data. No coordinator may be serving the
+/// cluster.
 ///
 /// Returns `false` if another process changed the cluster concurrently.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ResetCluster {
     keys: Keys,
     expected_meta: Stored<Meta>,
-    /// The claim of partition 0 in the view, if it had one. Every migration claims that partition first, so without
-    /// this claim no migration has written any data.
+    /// The claim of partition 0 when the cluster was last read, if it had one. Every migration claims that partition
+    /// first, so without this claim no migration has written any data.
     expected_first_claim: Option<Bytes>,
     wanted: Stored<Meta>,
     /// Whether step 1 is done.

@@ -1,15 +1,14 @@
-//! Decides which partitions a node claims or releases.
+//! Decides which partitions a coordinator process, or *node*, takes or gives up.
 //!
-//! The cluster has no leader. Each node runs the same deterministic function on its latest [`View`], so nodes with
-//! equal views agree. If their views differ, the compare-and-swap on the partition's claim decides.
+//! A node is a *member* of the cluster while its etcd lease is alive. It *claims* a partition by writing the etcd value
+//! that names the owner, and then *loads* the partition's data from etcd.
+//!
+//! The cluster has no leader. Each node polls etcd for a [`View`], a snapshot of the members and the claims, and runs
+//! the same deterministic function on it. Nodes with equal views therefore agree. If their views differ, the
+//! compare-and-swap on the partition's claim decides.
 //!
 //! 1. Each free partition goes to the member that owns the fewest.
 //! 2. If no partition is free and the membership is stable, the member that owns the most releases one to rebalance.
-//!
-//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A *view* is a snapshot of
-//! the members and the claims. A partition's *claim* is the etcd value that names its owner, and its field `tenure` is
-//! `Held` until the owner releases it. After claiming a partition, a node *loads* it: it reads the partition's data
-//! from etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +58,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         |partition: &Partition| owner_of(view, *partition) == Some(local.node) && !local.busy.contains(partition);
     let mut changes: Vec<_> = view.claims.keys().copied().filter(is_abandoned).map(OwnershipChange::Release).collect();
 
+    // If every partition has an owner, only a rebalance can be due.
     let distribution = Distribution::new(view);
     if distribution.free.is_empty() {
         if local.is_calm
@@ -69,6 +69,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         return changes;
     }
 
+    // Otherwise claim this node's share of the free partitions, a few at a time.
     let max_new_claims = MAX_LOADS_AT_ONCE.saturating_sub(local.loading);
     let claims = distribution
         .assign_free_partitions(view)
@@ -84,6 +85,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
 /// Returns `None` if the partition is free: it was never claimed, it was released, or its owner is no longer a member.
 pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     let claim = &view.claims.get(&partition)?.record;
+    // `tenure` is `Held` until the owner releases the partition.
     let is_owned = claim.tenure == ClaimState::Held && view.members.contains_key(&claim.node);
     is_owned.then_some(claim.node)
 }
@@ -115,7 +117,7 @@ impl Distribution {
         }
     }
 
-    /// Returns the partition count and the id of the member that would get `partition` if it were free.
+    /// Finds the member that would get `partition` if it were free. Returns how many partitions it owns, and its id.
     ///
     /// That is the member with the fewest partitions, excluding members that recently failed to serve this one.
     fn best_candidate(&self, members: &BTreeMap<NodeId, Member>, partition: Partition) -> Option<(usize, NodeId)> {
@@ -143,7 +145,8 @@ impl Distribution {
     /// Returns a partition that `node` should release because it would go to a member with at least two fewer. With a
     /// difference of one, the move would only swap the two counts.
     ///
-    /// Of the members with the most partitions, only the first releases one, so that one partition moves at a time.
+    /// Of the members with the most partitions, only the one with the lowest id releases one, so that one partition
+    /// moves at a time.
     fn partition_to_rebalance(&self, view: &View, node: NodeId) -> Option<Partition> {
         let max_count = *self.owned_counts.values().max()?;
         let (busiest, _) = self.owned_counts.iter().find(|(_, count)| **count == max_count)?;

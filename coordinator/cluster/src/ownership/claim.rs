@@ -1,11 +1,9 @@
-//! Takes ownership of a partition with a compare-and-swap on its *claim*, the etcd key that names its owner.
+//! Takes ownership of a partition with a compare-and-swap on its *claim*, the etcd value that names its owner.
 //!
-//! Every write to the partition compares the claim, so replacing it fences the previous owner.
+//! Every write to the partition is conditional on the claim, so replacing it fences the previous owner.
 //!
-//! A *node* is one coordinator process, and a *member* is a node whose etcd lease is alive. A *view* is a snapshot of
-//! the members and the claims. Besides the owner, a claim has these fields: `tenure` is whether the partition is held
-//! or was released. `loads` is the *load number*, which grows with each claim like a leader epoch in Kafka. `nonce` is
-//! a random value that makes the claim unique.
+//! A coordinator process, or *node*, is a *member* of the cluster while its etcd lease is alive. It decides to claim a
+//! partition from its latest *view*: a snapshot of the members and the claims.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -49,12 +47,15 @@ pub enum ClaimResult {
 }
 
 impl ClaimPartition {
-    /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value.
+    /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value, which makes the
+    /// claim unique.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
-        // The load number is at least etcd's revision. `if_unchanged` raises it above that of the previous claim.
+        // `loads` is the *load number*, an owner epoch like a Raft term. It is at least etcd's revision, and
+        // `if_unchanged` raises it above that of the previous claim. `tenure` stays `Held` until the owner releases the
+        // partition.
         let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
         let mut compares = vec![Compare::Present(keys.member(node))];
-        // Another node that has not released the partition must have lost its membership.
+        // If another node still holds the partition, require that it is no longer a member.
         if let Some(previous) = view.claims.get(&partition)
             && previous.record.tenure == ClaimState::Held
             && previous.record.node != node

@@ -1,10 +1,8 @@
 //! Confirms that this node still owns a partition, before it responds from its in-memory state.
 //!
-//! A node can be fenced without knowing it, and its state is then stale. If its claim in etcd is unchanged, every
-//! response that it computed before this check began was current, and may be sent.
-//!
-//! A partition's *claim* is the etcd value that names its owner. It changes with every change of owner. The owner keeps
-//! its own claim in a `FencingToken`. The node is *fenced* once the claim in etcd differs from that one.
+//! The partition's *claim* is the etcd value that names its owner, and the owner keeps a copy in its `FencingToken`.
+//! Another node can replace the claim without this node knowing, and this node's state is then stale. If the claim in
+//! etcd is unchanged, every response that this node computed before the check began was current, and may be sent.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.

@@ -1,4 +1,4 @@
-//! Releases a partition by marking its *claim*, the etcd key that names its owner, as free.
+//! Releases a partition by marking its *claim*, the etcd value that names its owner, as free.
 //!
 //! Another node can then take the partition at once, instead of waiting for this node's lease to expire.
 //!
@@ -20,8 +20,8 @@ use crate::{
 
 /// Frees a partition, if this node's claim is still current.
 ///
-/// The caller must have stopped writing to the partition. Its last write to the partition's log, which records the
-/// partition's uptime, must be durable, or the caller must have given up on that write's outcome.
+/// The caller must have stopped writing to the partition. Its last append saves the partition's clock (its *uptime*)
+/// for the next owner. The caller must wait until that append is durable, or give up on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReleasePartition {
     token: FencingToken,
@@ -36,8 +36,8 @@ impl ReleasePartition {
         Self { token, free_claim: free.encode() }
     }
 
-    /// Creates a release of a claim that a view attributes to this node, but for which the node has no token. See
-    /// [`OwnershipChange::Release`](super::OwnershipChange::Release).
+    /// Creates a release for a node that has no token, although its latest snapshot of the cluster names it as the
+    /// owner. `claim` comes from that snapshot. See [`OwnershipChange::Release`](super::OwnershipChange::Release).
     pub fn from_view(keys: Keys, partition: Partition, claim: Stored<Claim>, nonce: LoadNonce) -> Self {
         Self::new(FencingToken::new(keys, partition, claim), nonce)
     }

@@ -1,8 +1,7 @@
-//! Combines the responses of several partitions or nodes to the same request into one response.
+//! Combines the responses of several partitions or coordinator nodes to the same request into one response.
 //!
-//! An *overview* is one node's status for `ratify status` and the dashboard: its totals, the ages of its oldest
-//! transactions, and a time series. A `Point` is one sample of that series. An *ending* transaction is decided, but not
-//! yet acknowledged by all its participants.
+//! This covers operator actions on a participant, and the *overview*: a node's status for `ratify status` and the
+//! dashboard. An overview has totals, the ages of the oldest transactions, and a time series of `Point`s.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +20,8 @@ pub fn merge_participant_responses(
         merged.retired |= response.retired;
         merged.reason = merged.reason.or(response.reason);
         if let (Some(merged_preview), Some(preview)) = (&mut merged.dry_run, response.dry_run) {
-            // `affected` is summed over all partitions, whichever preview is kept. `changes` is whether the action
-            // would change the participant's state in that partition.
+            // Keep a preview whose `changes()` is true, which means that the action would change the participant's
+            // state in that partition. The count of affected transactions is summed over all partitions.
             let affected = merged_preview.affected + preview.affected;
             if preview.changes() && !merged_preview.changes() {
                 *merged_preview = preview;
@@ -73,6 +72,7 @@ fn add_counts<K: Ord>(merged: &mut BTreeMap<K, u64>, other: BTreeMap<K, u64>) {
 fn merge_oldest(merged: &mut Oldest, other: &Oldest) {
     merged.open_ms = merged.open_ms.max(other.open_ms);
     merged.prepared_ms = merged.prepared_ms.max(other.prepared_ms);
+    // An *ending* transaction is decided, but not yet acknowledged by all its participants.
     merged.ending_ms = merged.ending_ms.max(other.ending_ms);
 }
 
@@ -103,6 +103,9 @@ mod tests {
     use super::*;
 
     /// Returns one partition's response to a dry run that retires a participant in the state `before`.
+    ///
+    /// The preview's description, its field `means`, is the name of that state. It shows which preview a merge has
+    /// kept.
     fn dry_run_response(before: SubjectState, affected: u64) -> ParticipantAnswer {
         let mut response = ParticipantAnswer::new("p".parse().unwrap(), before == SubjectState::Retired, None);
         let preview =
@@ -121,7 +124,8 @@ mod tests {
         assert_eq!(merge_participant_responses([]), None);
     }
 
-    /// Returns one node's overview, with a point for each count in `begun`.
+    /// Returns the overview of a node with one client and `open` OPEN transactions, of which the oldest is `oldest` ms
+    /// old. Its time series has a point for each count in `begun`.
     fn overview(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
         let mut response = OverviewAnswer::new("1".to_owned(), 10_000);
         response.totals.clients = 1;

@@ -1,10 +1,8 @@
-//! Polls that span all partitions, such as those for events or for the decisions that a participant must apply.
+//! Merges polls that span all partitions. One example is the poll of a *participant*, a system that stages data for
+//! transactions, for the *decisions* (commit or abort) that it must apply. The poll for events is another.
 //!
 //! Each partition has its own cursor, like a consumer's offset in Kafka. The caller receives them as one opaque string,
 //! and passes that string to its next poll.
-//!
-//! A *participant* stages data for transactions, and polls for their *decisions*: commit or abort. An *unpartitioned
-//! store* is a coordinator that is not a cluster. Callers may still hold its cursors after a migration.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -31,8 +29,8 @@ pub struct CursorsError;
 impl Cursors {
     /// Parses the cursor of an earlier response.
     ///
-    /// A cursor from an unpartitioned store is accepted but has no meaning here, so every partition starts from the
-    /// beginning.
+    /// After a migration, a caller may still hold a cursor from an *unpartitioned store*, that is, from a standalone
+    /// coordinator. Such a cursor is accepted but has no meaning here, so every partition starts from the beginning.
     ///
     /// # Errors
     /// The text is malformed, repeats a partition, or names one that the cluster does not have.
@@ -149,12 +147,15 @@ mod tests {
         DecisionsAnswer::new(vec![decision; count], cursor.to_owned())
     }
 
+    /// Returns the client names of all decisions, concatenated.
     fn clients(response: &DecisionsAnswer) -> String {
         response.decisions.iter().map(|decision| decision.client_name.as_str()).collect()
     }
 
     #[test]
     fn partition_without_a_response_keeps_its_cursor() {
+        // Partition 0 has the cursor `5.7`, and partition 3 has `2.9`. Partitions 1 and 3 then respond with new
+        // cursors.
         let cursors: Cursors = "0:5.7,3:2.9".parse().unwrap();
         assert_eq!([0, 1, 3].map(|number| cursors.of(partition(number))), [Some("5.7"), None, Some("2.9")]);
         let responses =
@@ -169,14 +170,18 @@ mod tests {
             let entry = |number| (partition(number), response(["a", "b"][usize::from(number)], count, payload, "1.9"));
             BTreeMap::from([entry(0), entry(1)])
         };
-        // Returns the number of merged decisions and the new cursor.
+        // Merges the responses of two partitions, each with `count` decisions of `payload` bytes. Returns the number of
+        // merged decisions and the new cursor.
         let merge = |count, payload, turn| {
             let merged = Cursors::default().merge_decisions(responses(payload, count), turn);
             (merged.decisions.len(), merged.cursor)
         };
+        // The limit is 1000 decisions. If only one response fits, an even `turn` takes partition 0, and an odd one
+        // takes partition 1.
         assert_eq!(merge(500, 0, 0), (1000, "0:1.9,1:1.9".to_owned()));
         assert_eq!(merge(501, 0, 0), (501, "0:1.9".to_owned()));
         assert_eq!(merge(501, 0, 1), (501, "1:1.9".to_owned()));
+        // The same applies to the limit on payload bytes.
         assert_eq!(merge(1, MAX_RESPONSE_PAYLOAD_BYTES / 2, 0).0, 2);
         assert_eq!(merge(1, MAX_RESPONSE_PAYLOAD_BYTES / 2 + 1, 3), (1, "1:1.9".to_owned()));
     }

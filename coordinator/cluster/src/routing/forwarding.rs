@@ -1,13 +1,13 @@
-//! Routes one request to the owner of its partition. The server does the I/O, and [`RequestRouter`] decides each step.
+//! Routes one request to the owner of its partition. [`RequestRouter`] decides each step, and its caller does the I/O.
+//!
+//! Each coordinator process, or *node*, regularly *polls* etcd for a *view*: a snapshot of the live nodes and of each
+//! partition's owner. Routing follows the latest view.
 //!
 //! 1. If this node owns the partition, it serves the request.
 //! 2. If another node owns it, this node forwards the request. A forwarded request is never forwarded again, so nodes
 //!    that disagree about the owner cannot form a loop.
-//! 3. If the partition has no owner or is still loading, the request waits until its deadline.
-//! 4. If forwarding fails and the request was certainly not applied, it is retried after the next poll of the cluster.
-//!
-//! A *node* is one coordinator process. Each node *polls* etcd for a *view*: a snapshot of the live nodes and of each
-//! partition's *claim*, the value that names its owner. A new owner *loads* the partition's data before it serves it.
+//! 3. If the partition has no owner, or this node is still loading its data, the request waits until its deadline.
+//! 4. If forwarding fails and the request was certainly not applied, it is retried after the next poll.
 
 use std::collections::BTreeMap;
 
@@ -42,11 +42,11 @@ pub enum PartitionLocation {
 pub struct Owner {
     /// The owner's URL.
     pub url: String,
-    /// The load number in the owner's claim, which acts as its leader epoch.
+    /// The owner's *load number*, which grows with each change of owner like a leader epoch in Kafka.
     pub loads: u64,
 }
 
-/// What the server must do next with a request.
+/// What the coordinator must do next with a request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RoutingStep {
     /// Handle the request on this node.
@@ -158,6 +158,7 @@ impl View {
     ///
     /// If the view still names `local_node` as the owner, the result is [`PartitionLocation::Nowhere`].
     pub fn locate(&self, partition: Partition, local_node: NodeId) -> PartitionLocation {
+        // A partition's claim is the etcd value that names its owner.
         let claim = self.claims.get(&partition).map(|claim| &claim.record);
         match (owner_of(self, partition), claim) {
             (Some(owner), Some(claim)) if owner != local_node => {

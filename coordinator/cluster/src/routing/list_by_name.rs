@@ -131,7 +131,7 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
         .map(|item| (item.mark(), item))
         .filter(|(position, _)| scanned_up_to.as_ref().is_none_or(|end| position <= end))
         .collect();
-    // `mark` returned each item's position, which is its sort key.
+    // Sort by position, which is the result of `mark`.
     items.sort_by(|(left, _), (right, _)| left.cmp(right));
     // Items at the same position are merged into the first of them.
     items.dedup_by(|(position, item), (kept_position, kept_item)| {
@@ -142,6 +142,7 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
         is_duplicate
     });
 
+    // If the items overflow the page, the next page starts after the last one that fits.
     let mut resume_after = scanned_up_to;
     if items.len() > size {
         items.truncate(size);
@@ -171,6 +172,7 @@ mod tests {
         ClientItem::new(name.parse().unwrap(), Epoch::FIRST)
     }
 
+    /// Returns one partition's page, with these clients and this next page token.
     fn page(names: &[&str], token: Option<&str>) -> List<ClientItem> {
         List::new(names.iter().map(|name| client(name)).collect(), token.map(str::to_owned))
     }
@@ -229,6 +231,8 @@ mod tests {
             List::new(vec![item("a", 0, None, Some(9))], None),
         ];
         let list = merge_by_name(pages, 50).unwrap();
+        // For `a`, the pending acknowledgements add up (2 + 3 + 0), the oldest is 40 ms old, and the latest poll was 5
+        // ms ago. The transactions add up too (3 + 4 + 1).
         let mut combined = item("a", 5, Some(40), Some(5));
         combined.transactions = 8;
         assert_eq!(
@@ -252,6 +256,8 @@ mod tests {
         ];
         let list = merge_by_name(pages, 50).unwrap();
         let items: Vec<_> = list.items.iter().map(|txn| (txn.mark().to_string(), txn.payload_omitted)).collect();
+        // Two payloads use up the budget, so the third is omitted. `a-b` sorts after the token, so it is left for the
+        // next page.
         let expected = [(1, false), (2, false), (3, true)].map(|(n, omitted)| (format!("a,{}", id(n)), omitted));
         assert_eq!(items, expected);
         assert_eq!(list.next_page_token, Some(format!("a,{}", id(3))));

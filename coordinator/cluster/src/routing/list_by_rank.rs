@@ -3,9 +3,9 @@
 //! Each partition has its own opaque page token, which marks only the end of a page that it returned. A page therefore
 //! cannot be used in part, and a merge takes these steps:
 //!
-//! 1. The server requests a full page from each partition.
+//! 1. The coordinator that received the request fetches a full page from each partition.
 //! 2. [`allocate_page`] computes how many items each partition contributes.
-//! 3. If only part of a partition's page fits, the server repeats its request with that smaller size.
+//! 3. If only part of a partition's page fits, the coordinator repeats its request with that smaller size.
 //! 4. [`merge_by_rank`] interleaves the pages, and [`PartitionPageTokens`] combines their tokens.
 
 use std::{
@@ -204,6 +204,7 @@ mod tests {
         Partitions::MAX.all().zip(ranks.iter().zip('a'..).map(page)).collect()
     }
 
+    /// Returns the partition letter of each item, in order.
     fn names(items: Vec<Item>) -> String {
         items.into_iter().map(|item| item.1).collect()
     }
@@ -245,6 +246,7 @@ mod tests {
         let four = Partitions::new(4).unwrap();
         let mut tokens = PartitionPageTokens::parse(None, four).unwrap();
         assert_eq!(tokens.iter().count(), 4);
+        // Partition 0 returns an opaque token, and partition 2 has no more items. Partitions 1 and 3 are still unread.
         tokens.advance(four.get(0).unwrap(), Some("17,a.0,x".to_owned()));
         tokens.advance(four.get(2).unwrap(), None);
         let token = tokens.token().unwrap();

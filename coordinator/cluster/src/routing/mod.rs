@@ -1,7 +1,7 @@
 //! Routes a request to the owners of its partitions, and merges their responses.
 //!
-//! Any node accepts any request. It serves the request or forwards it to the owner, and a forwarded request is never
-//! forwarded again (`forwarding.rs`). A request that spans partitions goes to each of them:
+//! Any coordinator in the cluster accepts any request. It serves the request or forwards it to the owner, and a
+//! forwarded request is never forwarded again (`forwarding.rs`). A request that spans partitions goes to each of them:
 //!
 //! | Request | How the responses are merged | File |
 //! |---|---|---|

@@ -82,11 +82,14 @@ mod tests {
     #[test]
     fn partitions_fail_independently_and_results_keep_their_order() {
         let [zero, one, two, three] = [0, 1, 2, 3].map(|number| Partitions::MAX.get(number).unwrap());
+        // There are six operations. The one at index 1 is malformed, so it has no partition.
         let split = SplitBatch::new([Some(one), None, Some(zero), Some(one), Some(two), Some(three)]);
         let assigned: Vec<_> =
             split.iter().map(|(partition, indexes)| (partition.number(), indexes.to_vec())).collect();
         assert_eq!(assigned, [(0, vec![2]), (1, vec![0, 3]), (2, vec![4]), (3, vec![5])]);
         let malformed = BatchResult::rejected(Problem::new(Code::InvalidArgument, "op: missing"));
+        // Partition 1 succeeds, partition 0 fails, partition 2 returns too few results, and partition 3 does not
+        // respond.
         let responses = BTreeMap::from([
             (one, Ok(ManyAnswer::new(vec![committed("a"), committed("d")]))),
             (zero, Err(RoutingError::Loading.problem())),

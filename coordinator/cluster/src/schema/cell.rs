@@ -1,11 +1,9 @@
-//! Packs several records of one client into one etcd value, called a *cell*.
+//! Packs several records of one client into one etcd value, called a *cell*. A *record* is one key and value of the
+//! coordinator's state. A *client* is a named writer, like a `transactional.id` in Kafka.
 //!
-//! Log compaction writes the latest value of each record to a partition's *map*, normally under one etcd key each. A
-//! client's own record and its transaction outcomes are small and change together, and an etcd key costs about as much
-//! as such a value. These records therefore share a key.
-//!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. A *client* is a named writer of
-//! transactions, like a `transactional.id` in Kafka.
+//! Log compaction writes the latest value of each record to a range of etcd keys called the *map*, normally under one
+//! key each. A client's own record and its transaction outcomes are small and change together, and an etcd key costs
+//! about as much as such a value. These records therefore share a key.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +25,8 @@ pub enum Placement<'k> {
     Cell(&'k [u8]),
 }
 
-/// A function from a record's key to its [`Placement`]. The server supplies it, because the server defines the keys.
+/// A function from a record's key to its [`Placement`]. The crate `ratified-coordinator` supplies it, because that
+/// crate defines the keys.
 ///
 /// No record key may start with a zero byte, which marks the key of a cell.
 #[derive(Debug, Clone, Copy)]

@@ -1,4 +1,5 @@
-//! The value of `claims/<partition>`, which names the owner of a partition and fences all earlier owners.
+//! The *claim*: the value of the etcd key `claims/<partition>`, which names the owner of a partition and fences all
+//! earlier owners.
 //!
 //! A *node* is one coordinator process. A *load* is one owner's term on a partition: it starts when the node writes its
 //! claim and reads the partition's data.

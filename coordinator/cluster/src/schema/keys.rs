@@ -2,8 +2,8 @@
 //!
 //! Numbers in keys are padded with zeros, so that etcd's byte order is also their numeric order.
 //!
-//! A *record* is one key and value of the coordinator's state. Log compaction, which the keys call `fold`, copies
-//! records from a partition's log to its *map*. There a *cell* packs several records of one client into one value.
+//! Each partition has a log of changes to *records*, the keys and values of the coordinator's state. Log compaction
+//! copies the latest value of each record to a key range called the *map*. The keys use the name `fold` for compaction.
 
 use std::{fmt, str::FromStr};
 
@@ -162,7 +162,8 @@ impl Keys {
         self.range_under(format_args!("map/{:02}", partition.number()))
     }
 
-    /// Returns the etcd key of a record or [`Cell`](super::Cell) in a partition's map.
+    /// Returns the etcd key of an item in a partition's map. An item is one record, or a [`Cell`](super::Cell), which
+    /// packs several records of one client into one value.
     pub fn record(&self, partition: Partition, record: &[u8]) -> Bytes {
         [format!("{}/map/{:02}/", self.prefix, partition.number()).as_bytes(), record].concat().into()
     }
@@ -229,6 +230,7 @@ mod tests {
         assert_eq!(keys.member(node), "ratified/prod/members/0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f");
         assert_eq!(keys.claim(three), "ratified/prod/claims/03");
         assert_eq!(keys.entry(three, Seq(41)), "ratified/prod/log/03/00000000000000000041");
+        // A record key is arbitrary bytes, and is appended unchanged.
         assert_eq!(keys.record(three, b"\x02a"), "ratified/prod/map/03/\x02a");
         assert_eq!(keys.compaction_state(three), "ratified/prod/fold/03");
         assert_eq!(keys.parse_member(&keys.member(node)), Some(node));

@@ -1,8 +1,8 @@
-//! The value of the key `meta`: the cluster's identity, partition count and state.
+//! The value of the etcd key `meta`: the cluster's identity, partition count and state.
 //!
-//! A *node* is one coordinator process. It *claims* a partition to become its owner. A *store* is all of a
-//! coordinator's data, and a *migration* copies it into etcd or out of it. Restoring etcd from a snapshot can lose
-//! commits, so an operator must *accept* the restore before nodes serve again.
+//! The state determines whether the *nodes*, which are the coordinator processes, may take ownership of partitions.
+//! They must not do so during a migration, which copies all data into etcd or out of it. Nor may they after etcd was
+//! restored from a snapshot: that can lose commits, so an operator must first *accept* the restore.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -10,7 +10,8 @@ use uuid::Uuid;
 use super::codec::PostcardRecord;
 use crate::partition::Partitions;
 
-/// The cluster's metadata. The first node writes it, and every claim of a partition requires it to be unchanged.
+/// The cluster's metadata. The first node writes it, and a node can take a partition only if the metadata is unchanged
+/// since the node read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Meta {
     /// A random id, generated when the cluster is created and again when an operator accepts a restore of etcd.
@@ -21,17 +22,17 @@ pub struct Meta {
     pub state: ClusterState,
 }
 
-/// The state of a cluster. Nodes claim partitions only while it is [`Ready`](Self::Ready).
+/// The state of a cluster. Nodes take partitions only while it is [`Ready`](Self::Ready).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ClusterState {
     /// Nodes may serve requests.
     Ready,
-    /// A migration is copying a store into this cluster.
+    /// A migration is copying a coordinator's data into this cluster.
     Importing,
     /// An operator has accepted a restore of etcd, and `ratifyd accept-restore` is still updating the partitions.
     Accepting,
-    /// The data was migrated to another store, which replaces this one.
+    /// The data was migrated elsewhere, so the copy in this cluster is obsolete.
     Moved,
     /// etcd was restored from an older snapshot. The cluster stays halted until an operator accepts the data loss.
     Halted,

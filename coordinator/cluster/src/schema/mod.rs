@@ -1,20 +1,20 @@
 //! The stored format: the keys in etcd, and the encoding of their values.
 //!
+//! The coordinator's state consists of *records*: keys with values, such as one for each transaction. This crate treats
+//! them as bytes. Changes to records are appended to a partition's log in atomic *batches*. Log compaction later copies
+//! the latest value of each record to the partition's *map*.
+//!
 //! All keys are under `etcd_prefix`. `keys.rs` builds and parses them, and `codec.rs` has the encoding that all values
 //! share.
 //!
 //! | Key | Value | File |
 //! |---|---|---|
-//! | `meta` | Cluster id, partition count, whether the store may be served | `meta.rs` |
+//! | `meta` | Cluster id, partition count, whether the cluster may serve requests | `meta.rs` |
 //! | `members/<node>` | A live coordinator, attached to its lease | `member.rs` |
-//! | `claims/<partition>` | Owner, load number and a unique nonce | `claim.rs` |
-//! | `log/<partition>/<seq>` | Batches. A split batch counts only if all parts exist | `entry.rs` |
-//! | `map/<partition>/<key>` | Compacted records. A client and its outcomes share one key, its *cell* | `cell.rs` |
-//! | `fold/<partition>` | Compaction count and start of the log | `compaction_state.rs` |
-//!
-//! A *record* is one key and value of the coordinator's state, such as a transaction. This crate treats it as bytes.
-//!
-//! A *load* is one owner's start on a partition. Its number grows with each claim, like a leader epoch in Kafka.
+//! | `claims/<partition>` | The owner, its epoch, and a random value that makes the claim unique | `claim.rs` |
+//! | `log/<partition>/<seq>` | A batch, or one part of a large batch | `entry.rs` |
+//! | `map/<partition>/<key>` | A compacted record, or a *cell*: a client together with its outcomes | `cell.rs` |
+//! | `fold/<partition>` | The count of compaction writes, and the start of the log | `compaction_state.rs` |
 
 mod cell;
 mod claim;

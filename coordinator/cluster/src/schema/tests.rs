@@ -1,8 +1,7 @@
-//! Pins the stored bytes of each value, and checks that the decoders reject corrupt input.
+//! Pins the bytes of each value that is stored in etcd, and checks that the decoders reject corrupt input.
 //!
-//! Every value is a version byte followed by postcard data. A `Claim` names a partition's owner, and its `loads` is the
-//! owner's epoch. An `Entry` is a log entry, with a `Part` as its header and a checksum in bytes 1 to 4. A `Cell` packs
-//! several keys and values into one value. The argument `b"k"` is an etcd key, used only in error messages.
+//! Every value is a version byte followed by postcard data. postcard writes an integer as a varint (300 is `ac02`), and
+//! puts the length before a string or list. The argument `b"k"` is an etcd key, used only in error messages.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +37,7 @@ fn check_encoding<T: Record + PartialEq + std::fmt::Debug>(record: &T, golden: &
 fn version_1_values_match_their_golden_bytes() {
     let partitions = Partitions::new(16).unwrap();
     let meta = Meta { cluster_id: ID, partitions, state: ClusterState::Halted };
+    // `01` version, `10` length of the id, the id, `10` 16 partitions, `04` `Halted`.
     check_encoding(&meta, &format!("0110{ID_HEX}1004"));
     let member = Member {
         url: "http://a".to_owned(),
@@ -45,7 +45,9 @@ fn version_1_values_match_their_golden_bytes() {
         is_leaving: true,
         refuses: BTreeSet::from([partition(3)]),
     };
+    // `01` version, `08 68..61` the URL, `05 31..33` "1.2.3", `01` is leaving, `01 03` a set with partition 3.
     check_encoding(&member, "0108687474703a2f2f6105312e322e33010103");
+    // A claim names a partition's owner. `loads` is the owner's epoch.
     let claim = Claim {
         loads: 300,
         node: NodeId::new(ID),
@@ -53,18 +55,28 @@ fn version_1_values_match_their_golden_bytes() {
         tenure: ClaimState::Free,
         nonce: LoadNonce::new(Uuid::from_u128(7)),
     };
+    // `01` version, `ac02` 300, `10` length of the id, the id, `08 68..61` the URL, `01` `Free`, 16 bytes of nonce.
     check_encoding(&claim, &format!("01ac0210{ID_HEX}08687474703a2f2f610100000000000000000000000000000007"));
+    // `01` version, `ac02` 300 compaction writes, `05` the first position of the log.
     check_encoding(&CompactionState { done: 300, log_from: Seq(5) }, "01ac0205");
 }
 
 #[test]
 fn entry_and_cell_match_their_golden_bytes() {
+    // An `Entry` is a log entry, and a `Part` is its header.
     let part = Part { loads: 2, batch: 300, index: 1, is_last: true };
     let entry = Entry { part, changes: vec![change("ab", Some("x")), change("c", None)] };
     let bytes = entry.encode(partition(3), Seq(9));
+    // Byte 0 is the version. Bytes 1 to 4 are the checksum.
     assert_eq!(hex(&bytes[..1]), "01");
+    // The header is `02` epoch, `ac02` batch 300, `01` index, `01` is last. Then `02` counts the changes:
+    // - `02 6162` key "ab", `01` `Some`, `01 78` value "x".
+    // - `01 63` key "c", `00` `None`.
     assert_eq!(hex(&bytes[5..]), "02ac020101020261620101780163".to_owned() + "00");
     assert_eq!(Entry::decode(partition(3), Seq(9), b"k", &bytes), Ok(entry));
+    // A `Cell` packs several keys and values into one value. After the version `01`, its records are:
+    // - `00` bytes shared with the previous key, `03 616162` "aab", `01 78` value "x".
+    // - `02` bytes shared with the previous key, `01 63` "c", `02 797a` value "yz".
     let cell = Cell([("aab".into(), "x".into()), ("aac".into(), "yz".into())].into());
     assert_eq!(hex(&cell.encode()), "0100036161620178020163".to_owned() + "02797a");
     assert_eq!(Cell::decode(b"k", &cell.encode()), Ok(cell));
@@ -118,6 +130,7 @@ fn empty_batch_takes_one_entry_and_an_oversized_change_is_rejected() {
 fn unknown_versions_and_malformed_values_are_rejected() {
     let decode_error = |bytes: &[u8]| CompactionState::decode(b"a/fold/00", bytes).unwrap_err().to_string();
     let prefix = "damaged or unknown data at a/fold/00: ";
+    // A valid value has three bytes here: the version 1 and two numbers.
     assert_eq!(decode_error(&[]), format!("{prefix}the value is empty"));
     assert_eq!(decode_error(&[2, 0, 0]), format!("{prefix}unknown version 2 of this record; upgrade ratifyd"));
     assert_eq!(decode_error(&[1, 0, 0, 0]), format!("{prefix}1 trailing bytes"));

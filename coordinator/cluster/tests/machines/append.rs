@@ -1,4 +1,11 @@
 //! Appends to a partition's log: retries, fencing, delayed duplicates, split batches and a restored etcd.
+//!
+//! The tests run against an in-memory etcd. `owned_partition` returns that etcd, the owner's fencing token, and a new
+//! log with one empty entry at position `Seq(0)`. `take_over(etcd, 2)` makes node 2 the owner, which fences node 1.
+//!
+//! `batch(2, &["ma=2", "mb"])` is batch number 2, which sets the key `ma` to 2 and deletes the key `mb`. `load` reads
+//! the partition back, and returns its log and its records as `key=value`. The last argument of `Log::append` is the
+//! maximum size of a log entry.
 
 use ratified_cluster::{
     Seq,
@@ -37,6 +44,7 @@ fn append_of_a_fenced_owner_is_rejected() {
     let (mut etcd, old_token, log) = owned_partition();
     let new_token = take_over(&mut etcd, 2);
     let machine = log.append(old_token.clone(), batch(1, &["ma=old"]), 4096).unwrap();
+    // `found` is the etcd value that names the current owner. `landed` is whether etcd applied the write.
     let Err(MachineError::Lost { found, landed }) = etcd.run(machine.clone()) else {
         panic!("the old owner must be fenced")
     };
@@ -57,6 +65,7 @@ fn append_of_a_fenced_owner_is_rejected() {
 #[test]
 fn delayed_duplicate_is_rejected_after_compaction_has_deleted_its_entry() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Keep a copy of the first append's etcd transaction, to deliver it again after the compaction.
     let duplicate = log.append(token.clone(), batch(1, &["ma=old"]), 4096).unwrap().command();
     append(&mut etcd, &token, &mut log, batch(1, &["ma=old"]));
     append(&mut etcd, &token, &mut log, batch(2, &["ma=2"]));
@@ -87,6 +96,7 @@ fn split_batch_is_loaded_only_if_all_its_parts_were_written() {
     let appended =
         etcd.run(log.append(new_token.clone(), batch(2, &["ma=1", "mb=22222222", "mc=33333333"]), 70).unwrap());
     log.finish_append(appended.unwrap());
+    // Position 0 is the empty entry, 1 and 2 are the incomplete batch, 3 is `md=1`, and 4 to 6 are the three parts.
     assert_eq!(log.next(), Seq(7));
     assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["ma=1", "mb=22222222", "mc=33333333", "md=1"]);
 }

@@ -1,5 +1,9 @@
-//! Which partitions each node claims or releases. The cluster has no leader: every node calls `assign` on its own view
-//! of the members and the owners.
+//! Which partitions each coordinator process, or *node*, claims or releases. The cluster has no leader: every node
+//! calls `assign` on its own *view*, a snapshot of the live nodes and the owners.
+//!
+//! The tests run against an in-memory etcd. `bootstrapped_etcd(16)` creates a cluster with 16 partitions, and
+//! `join(etcd, 1, ..)` registers node 1. The `LocalNode` passed to `assign` has the partitions that the node is working
+//! on (`busy`), and how many of those it is still `loading`.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +31,7 @@ fn changes_of(etcd: &mut Etcd, node_number: u128, is_calm: bool) -> Vec<Ownershi
 ///
 /// Returns the number of rounds with changes, and the number of partitions that each of `nodes` then owns.
 fn converge(etcd: &mut Etcd, nodes: &[u128]) -> (usize, Vec<usize>) {
+    // Each claim or release needs a unique value, its nonce.
     let mut nonce_number = 1000;
     for round in 0..100 {
         let mut has_converged = true;
@@ -67,6 +72,7 @@ fn free_partitions_are_spread_evenly_and_a_node_claims_at_most_four_at_once() {
         assign(&view, &LocalNode { node: node(number), busy: &no_partitions, loading, is_calm: true })
     };
     assert_eq!([1, 2, 3].map(|number| claims_of(number, 0).len()), [4, 4, 4]);
+    // Each partition that the node is still loading counts against its limit of four.
     assert_eq!([0, 3, 4, 9].map(|loading| claims_of(1, loading).len()), [4, 1, 0, 0]);
     let distinct: BTreeSet<_> = [1, 2, 3].into_iter().flat_map(|number| claims_of(number, 0)).collect();
     assert_eq!(distinct.len(), 12, "two nodes must not claim the same partition");
@@ -130,6 +136,7 @@ fn leaving_node_releases_all_its_partitions_and_claims_none() {
 fn node_releases_a_partition_that_it_owns_but_does_not_serve() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
+    // Node 1 claims partition 0, with the nonce 10.
     claim(&mut etcd, 0, 1, 10);
     let view = read_view(&mut etcd);
     let no_partitions = BTreeSet::new();

@@ -1,7 +1,13 @@
 //! Claiming, confirming and releasing a partition, and the checks when a node starts.
 //!
-//! A partition's *claim* is the etcd value that names its owner. Its *load number*, the field `loads`, grows with each
-//! claim, like a leader epoch in Kafka.
+//! A partition's *claim* is the etcd value that names its owner. It contains a unique *nonce*, and a *load number*
+//! (`loads`), which grows with each claim like a leader epoch in Kafka. A node bases its claim on a *view*: its
+//! snapshot of the live nodes and the claims.
+//!
+//! The tests run against an in-memory etcd. `bootstrapped_etcd(2)` creates a cluster with two partitions, and
+//! `join(etcd, 1, ..)` registers node 1. `claim(etcd, 0, 1, 10)` claims partition 0 for node 1 with the nonce 10, and
+//! returns the owner's fencing token. `claim_machine` takes the same numbers, but only builds the operation, which
+//! `etcd.run` then runs.
 
 use ratified_cluster::{
     Seq,
@@ -22,6 +28,7 @@ fn only_the_first_claim_creates_the_log_and_the_compaction_state() {
     let token = claim(&mut etcd, 0, 1, 10);
     assert!(etcd.get(&keys().entry(partition(0), Seq(0))).is_some());
     assert!(etcd.get(&keys().compaction_state(partition(0))).is_some());
+    // Overwrite the compaction state with an arbitrary value, which the second claim must leave alone.
     etcd.set(keys().compaction_state(partition(0)), Some("counted".into()));
     etcd.run(ReleasePartition::new(token, nonce(11))).unwrap();
     claim(&mut etcd, 0, 1, 12);
@@ -133,7 +140,7 @@ fn probe_rejects_an_etcd_that_ignores_compares() {
     let mut etcd = bootstrapped_etcd(1);
     assert_eq!(etcd.run(ProbeCompares(keys())), Ok(()));
     let mut machine = ProbeCompares(keys());
-    // Make the reads of the failure branch succeed, as they would if the compare were ignored.
+    // Imitate an etcd that ignores the probe's condition: remove the condition, so that the transaction succeeds.
     let mut unconditional = machine.command();
     unconditional.compares.clear();
     unconditional.then = std::mem::take(&mut unconditional.otherwise);

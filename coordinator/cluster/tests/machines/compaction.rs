@@ -1,6 +1,15 @@
-//! Log compaction: it copies the latest value of each record from a partition's log to its *map*, then truncates the
-//! log. The map has one etcd key for each record, except that a client's `c<client>/...` records share one, its *cell*.
-//! The key `fold/<partition>` holds the compaction count.
+//! Log compaction: it copies the latest value of each record from a partition's log to a range of etcd keys, the *map*,
+//! and then truncates the log.
+//!
+//! `batch(2, &["ma=2", "ca/1"])` is batch number 2, which sets the record `ma` to 2 and deletes the record `ca/1`. The
+//! first letter of a record's key determines where partition 0's map stores it:
+//!
+//! - `ma` belongs to no client, and has its own etcd key, `r/map/00/ma`.
+//! - `pa/1` belongs to client `a`, and has its own etcd key, `r/map/00/pa/1`.
+//! - `ca/1` and `ca/2` belong to client `a`, and share one etcd value, the client's *cell*, at `r/map/00/\0a`.
+//!
+//! The etcd key `r/fold/00` counts the compaction writes. `load` reads the partition back, and returns its log and its
+//! records. `take_over(etcd, 2)` makes node 2 the owner.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +81,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     /// Each step writes or deletes a record (actions 0 to 5), runs a compaction (6 and 7), or interrupts a compaction
-    /// with a takeover (8).
+    /// with a takeover (8). A step is `(action, index of the key, value)`, and the value 0 deletes the record.
     #[test]
     fn load_always_returns_the_latest_written_values(steps in vec((0..9_u8, 0..5_usize, 0..3_u8), 1..60)) {
         let (mut etcd, mut token, mut log) = owned_partition();
@@ -96,6 +105,8 @@ proptest! {
                 (6..=7, Some(compaction)) => log.finish_compaction(etcd.run(compaction).unwrap()),
                 (6..=7, None) => {}
                 (_, compaction) => {
+                    // Here `value` sets how far the compaction gets before the takeover: at most `value + 1`
+                    // transactions.
                     if let Some(mut compaction) = compaction {
                         for _ in 0..=value {
                             let response = etcd.txn(&compaction.command()).unwrap();
@@ -123,6 +134,7 @@ fn batch_appended_during_a_compaction_stays_in_the_log() {
     let compaction = log.start_compaction(token.clone()).unwrap();
     append(&mut etcd, &token, &mut log, batch(3, &["ma=3", "mb"]));
     log.finish_compaction(etcd.run(compaction).unwrap());
+    // Only batch 3 is uncompacted. Its keys and values, `ma`, `3` and `mb`, have 5 bytes.
     assert_eq!((log_positions(&etcd), log.uncompacted_bytes()), (vec![Seq(2), Seq(3)], 5));
     assert_eq!(load(&mut etcd, &token).unwrap().1, ["ma=3"]);
 }
@@ -190,6 +202,7 @@ fn retried_compaction_write_succeeds_if_the_first_attempt_was_applied() {
             break;
         }
     }
+    // One write updates the map, and one truncates the log.
     assert_eq!((writes, log.uncompacted_bytes()), (2, 0));
 }
 
@@ -234,6 +247,7 @@ fn compaction_writes_stay_within_the_transaction_limits() {
         }
     }
     assert_eq!(max_operations, MAX_TXN_OPERATIONS);
+    // The extra 100 bytes allow for the update of the compaction count.
     assert!(max_bytes <= MAX_COMPACTION_TXN_BYTES + 100, "a write had {max_bytes} bytes");
     assert_eq!(writes, 10, "expected 800 records in writes of 99, and the truncation");
 }
@@ -256,6 +270,7 @@ fn compaction_starts_at_a_threshold_and_appends_wait_at_four_times_that() {
     }
     let appends_until_true =
         [0, 1, 2, 3].map(|column| conditions.iter().position(|row| row[column]).map(|index| index + 1));
-    // Each batch has 4 bytes. The empty entry that starts a log counts as an entry.
+    // Each batch has 4 bytes, so 3 appends reach 10 bytes, and 10 appends reach 40 bytes. The log starts with one empty
+    // entry, so 2 appends reach 3 entries, and 11 appends reach 12 entries.
     assert_eq!(appends_until_true, [Some(3), Some(10), Some(2), Some(11)]);
 }

@@ -1,4 +1,8 @@
-//! The driver, which runs any machine: retries, backoff, timeouts, and the detection of a restored etcd.
+//! Tests `Driver`, which runs an operation on etcd: retries, backoff, timeouts, and the detection of a restored etcd.
+//!
+//! `command(now, known_revision)` returns the transaction to send, given the highest etcd revision seen so far.
+//! `handle_response(now, result)` returns the next action: `Ask` means to send the next transaction at once, and
+//! `AskAnother(delay)` means to retry on another endpoint after that delay.
 //!
 //! A response with an old revision means either a stale etcd member or a restore. The driver distinguishes them with a
 //! *barrier*: a no-op that passes through etcd's Raft log.
@@ -20,6 +24,7 @@ fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// Returns an etcd error with this gRPC status code.
 fn error(code: u32, message: &str) -> EtcdError {
     EtcdError::Error { code, message: message.to_owned() }
 }
@@ -28,6 +33,7 @@ fn error(code: u32, message: &str) -> EtcdError {
 fn confirmation_driver() -> (Etcd, Driver<ConfirmOwnership>) {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
+    // Node 1 claims partition 0, with the nonce 10.
     let token = claim(&mut etcd, 0, 1, 10);
     (etcd, Driver::new(ConfirmOwnership::new(token), TIMEOUT))
 }
@@ -63,6 +69,7 @@ fn invalid_auth_token_causes_a_login_and_permission_denied_is_permanent() {
 fn stale_read_is_retried_after_a_barrier_shows_no_data_loss() {
     let (mut etcd, mut driver) = confirmation_driver();
     let read = driver.command(millis(0), etcd.revision());
+    // Keep this response, and then advance etcd's revision, so that the response is stale.
     let stale = etcd.txn(&read);
     etcd.set("other".into(), Some("1".into()));
     let known_revision = etcd.revision();
@@ -81,6 +88,7 @@ fn stale_read_is_retried_after_a_barrier_shows_no_data_loss() {
 #[test]
 fn old_revision_confirmed_by_a_barrier_means_etcd_was_restored() {
     let (mut etcd, mut driver) = confirmation_driver();
+    // The process has seen a revision that etcd no longer has, as it would after a restore.
     let known_revision = Revision(etcd.revision().0 + 1);
     let read = driver.command(millis(0), known_revision);
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&read)), Ok(NextAction::Ask));
@@ -94,6 +102,7 @@ fn old_revision_confirmed_by_a_barrier_means_etcd_was_restored() {
 fn write_that_reuses_a_known_revision_means_etcd_was_restored() {
     let (mut etcd, token, log) = owned_partition();
     let mut driver = Driver::new(log.append(token, batch(1, &["ma=1"]), 4096).unwrap(), TIMEOUT);
+    // The process has already seen the revision that this write will get.
     let write = driver.command(millis(0), Revision(etcd.revision().0 + 1));
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&write)), Err(MachineError::REVISION_DECREASED));
 }

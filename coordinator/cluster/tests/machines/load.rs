@@ -1,6 +1,11 @@
 //! Loading a partition: paging, reading at one revision, fencing, and the detection of corrupt data.
 //!
-//! A load reads the partition's *map*, which holds its compacted records, and then replays its log over them.
+//! A new owner loads a partition by reading its *map*, the etcd keys that hold its compacted records, and then
+//! replaying its log over them. One page has at most 500 records of the map, or 256 log entries.
+//!
+//! `batch(1, &["ma=1"])` is batch number 1, which sets the record `ma` to 1. `take_over(etcd, 2)` makes node 2 the
+//! owner. `Progress::Goes` means that the load needs another request. `etcd.compact` is etcd's own compaction, which
+//! discards old revisions.
 
 use std::time::Duration;
 
@@ -56,6 +61,7 @@ fn paged_load_returns_everything_acknowledged_before_the_claim() {
     let (mut etcd, _, _) = partition_with(1200, 300);
     let new_token = take_over(&mut etcd, 2);
     let loaded = load(&mut etcd, &new_token).unwrap().1;
+    // There are 1200 compacted records, and one more from each of the batches 2 to 300.
     assert_eq!((loaded.len(), loaded[0].as_str(), loaded[1498].as_str()), (1499, "m0000=0", "n300=300"));
 }
 
@@ -75,6 +81,7 @@ fn small_partition_loads_in_one_request_even_if_old_revisions_are_always_compact
         let (etcd, token, _) = partition_with(records, entries);
         load_while_history_is_compacted(etcd, token)
     };
+    // Both partitions fill exactly one page, so one request returns all their records.
     assert_eq!([load(500, 1), load(1, 256)], [Some((1, 500)), Some((1, 256))]);
     assert_eq!([load(501, 1), load(1, 257)], [None, None], "a second page needs the revision of the first");
 }
@@ -112,7 +119,8 @@ fn load_reports_damage_with_the_affected_key() {
     }
     let entry_key = |seq| keys().entry(partition(0), Seq(seq));
     let key_text = |seq| format!("r/log/00/{seq:020}");
-    // Encodes an empty entry that ends a batch.
+    // Encodes an empty entry that ends a batch. The arguments are the writer's epoch, the batch number, the entry's
+    // index within the batch, and its log position.
     let encoded = |loads, number, index, seq| {
         let part = Part { loads, batch: number, index, is_last: true };
         Some(Entry { part, changes: Vec::new() }.encode(partition(0), Seq(seq)))
@@ -132,6 +140,7 @@ fn load_reports_damage_with_the_affected_key() {
         (entry_key(3), encoded(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", key_text(3))),
         (keys().compaction_state(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
         (
+            // A map key that starts with a zero byte holds several encoded records. `?` is 63, an invalid version byte.
             keys().record(partition(0), b"\0a"),
             Some("?".into()),
             "r/map/00/\\x00a: unknown version 63 of this record; upgrade ratifyd".to_owned(),
@@ -157,6 +166,7 @@ fn client_of_another_partition_is_reported_as_damage() {
     let (mut log, _) = load(&mut etcd, &token).unwrap();
     let partition_of = |name: &str| Partitions::new(2).unwrap().of(&name.parse().unwrap()).number();
     let foreign_client = ["a", "b", "c", "d"].into_iter().find(|name| partition_of(name) == 1).unwrap();
+    // A record whose key is `p<client>` belongs to that client. This one is written to partition 0.
     append(&mut etcd, &token, &mut log, batch(1, &[&format!("p{foreign_client}=1")]));
     let error = load(&mut etcd, &token).unwrap_err().to_string();
     assert!(error.ends_with(&format!("client {foreign_client} belongs to partition 1")), "{error}");

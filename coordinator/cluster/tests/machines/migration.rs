@@ -1,7 +1,12 @@
 //! Migrating a *store*, which is all of a coordinator's data, into etcd or out of it.
 //!
-//! A migration claims every partition, reads or writes the records, and then updates the cluster's state. A claim's
-//! *load number* (`loads`) grows with each owner, like a leader epoch, and must keep growing across a migration.
+//! A migration first takes ownership of every partition by writing its *claim*, the etcd value that names the owner. It
+//! then reads or writes the records, and finally sets the cluster's state: `Moved` after an export, and `Ready` after
+//! an import. A claim's *load number* (`loads`) grows with each owner, like a leader epoch, and must keep growing
+//! across a migration. Its *nonce* identifies the migration or node that wrote it.
+//!
+//! `claim(etcd, 0, 1, 10)` claims partition 0 for node 1 with the nonce 10. `batch(1, &["ma=old"])` is a log batch that
+//! sets the record `ma`. Records named `c<client>/...` stand for a client's outcomes, and share one etcd value.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +31,7 @@ fn meta_with_state(etcd: &mut Etcd, state: ClusterState) -> Meta {
     Meta { state, ..read_view(etcd).meta.record }
 }
 
-/// Claims every partition, as a migration does, with a load number of at least `loads`.
+/// Claims every partition, as a migration does, with this nonce and with a load number of at least `loads`.
 fn claim_all(etcd: &mut Etcd, nonce_number: u128, loads: u64) -> Vec<FencingToken> {
     let view = read_view(etcd);
     let mut claim_one = |partition| {
@@ -170,6 +175,7 @@ fn retried_reset_and_finish_succeed_if_the_first_attempt_was_applied() {
 #[test]
 fn prefix_is_vacant_only_for_the_exported_store_and_not_for_an_older_copy() {
     let mut etcd = exported_cluster();
+    // This is the id that `bootstrapped_etcd` gives every cluster.
     let cluster_id = Uuid::from_u128(9);
     let view = read_view(&mut etcd);
     let loads = view.claims[&partition(0)].record.loads;
@@ -185,6 +191,7 @@ fn prefix_is_vacant_only_for_the_exported_store_and_not_for_an_older_copy() {
 fn import_names_the_client_whose_outcomes_exceed_one_value() {
     let mut etcd = bootstrapped_etcd(1);
     let token = claim_all(&mut etcd, 50, 0).remove(0);
+    // One etcd value holds at most 1 MiB. Ten records of client `a` fit, and eleven do not.
     let record = |n: usize| (Bytes::from(format!("ca/{n}")), Bytes::from(vec![0; 100_000]));
     assert!(import_records(token.clone(), LAYOUT, &(0..10).map(record).collect()).is_ok());
     let error = import_records(token, LAYOUT, &(0..11).map(record).collect()).unwrap_err();

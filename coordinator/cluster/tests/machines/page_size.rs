@@ -1,5 +1,5 @@
-//! Loads and compactions behind an etcd gateway that limits the size of responses. When a response is too large, the
-//! machine must retry with fewer keys.
+//! Loading and compacting a partition through an etcd gateway that limits the size of responses. When a response is too
+//! large, the operation must be retried with fewer keys.
 
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ fn run_with_limit<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Resu
         let result = if bytes > limit {
             rejected += 1;
             let message = format!("grpc: received message larger than max ({bytes} vs. {limit})");
+            // 8 is gRPC's RESOURCE_EXHAUSTED.
             Err(EtcdError::Error { code: 8, message })
         } else {
             Ok(response)
@@ -37,22 +38,26 @@ fn run_with_limit<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Resu
     }
 }
 
-/// A *cell* is the etcd value that holds all compacted `c<client>/...` records of one client.
+/// Compaction gives each record `p<client>/...` its own etcd key. It packs all of a client's records `c<client>/...`
+/// into one value, a *cell*, which the next compaction must read in order to update it.
 #[test]
 fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
     let (mut etcd, token, mut log) = owned_partition();
     let value = "x".repeat(400_000);
     let mut batch_numbers = 1..;
     for round in 1..=2 {
+        // Append two large records for each of 12 clients. Together they far exceed one response.
         for client in 0..12 {
             let changes = [format!("c{client}/{round}={value}"), format!("p{client}/{round}={value}")];
             let batch = batch(batch_numbers.next().unwrap(), &[&changes[0], &changes[1]]);
             log.finish_append(etcd.run(log.append(token.clone(), batch, MAX_ENTRY_BYTES).unwrap()).unwrap());
         }
+        // A load succeeds after a few rejected pages.
         let load = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT);
         let (before, rejected) = run_with_limit(&mut etcd, load.clone(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(before.records.len(), 24 * round);
         assert!((1..=5).contains(&rejected), "{rejected}");
+        // So does a compaction, and a load after it returns the same records.
         let (finished, rejected) =
             run_with_limit(&mut etcd, log.start_compaction(token.clone()).unwrap(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(rejected > 0, round == 2, "only the second compaction reads existing cells");

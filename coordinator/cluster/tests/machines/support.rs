@@ -1,6 +1,9 @@
-//! Helpers that build a cluster in the model of etcd, and that run its machines to completion.
+//! Helpers that build a cluster in an in-memory model of etcd. `etcd.run` runs one operation, such as an append, to
+//! completion.
 //!
-//! Nodes and nonces are given as small numbers. A node's number is also the id of its lease.
+//! A *node* is a coordinator process. It takes a partition by writing a *claim*, the etcd value that names the owner. A
+//! *nonce* makes each claim unique. The tests give nodes and nonces as small numbers, and a node's number is also the
+//! id of its etcd lease.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +37,7 @@ pub(crate) fn partition(number: u16) -> Partition {
     Partitions::new(64).unwrap().get(number).unwrap()
 }
 
+/// Returns the registration of a node that accepts every partition.
 pub(crate) fn member(number: u128) -> Member {
     Member { url: format!("http://{number}"), version: "1".to_owned(), is_leaving: false, refuses: BTreeSet::new() }
 }
@@ -59,11 +63,12 @@ pub(crate) fn expire_lease(etcd: &mut Etcd, number: u128) {
     etcd.expire_lease(LeaseId(number as i64));
 }
 
+/// Reads a snapshot of the cluster: its metadata, its live nodes and the claims.
 pub(crate) fn read_view(etcd: &mut Etcd) -> View {
     etcd.run(ReadView::new(keys())).unwrap()
 }
 
-/// Returns the machine with which a node claims a partition, based on `view`.
+/// Returns the operation with which a node claims a partition, based on `view`.
 pub(crate) fn claim_machine(
     view: &View,
     partition_number: u16,
@@ -83,7 +88,7 @@ pub(crate) fn claim(etcd: &mut Etcd, partition_number: u16, node_number: u128, n
     }
 }
 
-/// The record keys of these tests:
+/// Determines from a record's key which client it belongs to, and how compaction stores it:
 ///
 /// - `p<client>/...` belongs to a client, and has its own etcd key after compaction.
 /// - `c<client>/...` belongs to a client, and is compacted into its *cell*: one etcd value that holds many records.
@@ -138,8 +143,10 @@ pub(crate) fn owned_partition() -> (Etcd, FencingToken, Log) {
 /// Expires the leases of all members, then lets a new node claim partition 0. Returns the new owner's token.
 pub(crate) fn take_over(etcd: &mut Etcd, node_number: u128) -> FencingToken {
     for (node, _) in read_view(etcd).members {
+        // Convert the node's id back to its number, which is the id of its lease.
         etcd.expire_lease(LeaseId(u128::from_be_bytes(*node.as_bytes()) as i64));
     }
     join(etcd, node_number, &member(node_number));
+    // The last argument is a nonce that differs for each node.
     claim(etcd, 0, node_number, node_number * 100)
 }

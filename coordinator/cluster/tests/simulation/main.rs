@@ -1,11 +1,13 @@
-//! A deterministic simulation of three nodes, two partitions and a model of etcd. The same seed gives the same run.
+//! A deterministic simulation of three coordinator nodes, two partitions and a model of etcd. The same random seed
+//! gives the same run.
 //!
 //! 1. Nodes claim and serve partitions while users send requests (`model/`).
 //! 2. Messages are lost, delayed and duplicated, nodes crash or pause, and etcd is restored (`faults/`).
 //! 3. Each response is checked against all earlier ones (`invariants/`).
 //! 4. The faults stop, and every outcome must be readable again.
 //!
-//! To show that the checks work, a second test gives the nodes one deliberate bug at a time. Each must be detected.
+//! To show that the checks work, a second test gives the nodes one deliberate bug, or *planted defect*, at a time. Each
+//! must be detected.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,15 +1,12 @@
-//! Removes outcomes from the preserver, which keeps them for retried commits and aborts.
+//! Removes outcomes from the preserver, the table that keeps them for retried commits and aborts.
 //!
-//! Three rules apply to each client's commits, and separately to its aborts. Each removes the oldest outcome first:
+//! Once every participant has acknowledged an outcome, it is *terminal* and enters one of its client's two queues, or
+//! *rings*: one for commits and one for aborts. Only terminal outcomes are removed. Three rules apply to each ring
+//! separately, and each removes the oldest outcome first:
 //!
 //! - Expiry removes an outcome after `persist_time_ms`. It spares the newest `min_committed_per_client` commits.
 //! - Eviction removes outcomes beyond the newest `persist_count`, once they are older than `gc_retention_ms`.
 //! - Trimming removes outcomes beyond `max_outcomes_per_client` at once, whatever their age.
-//!
-//! An outcome that still awaits acknowledgements is never removed.
-//!
-//! Each client has two *rings*: queues of its finished commits and of its finished aborts, oldest first. An outcome is
-//! *terminal* once every participant has acknowledged it, and *flushed* once it is handed to the store for writing.
 
 use ratified_protocol::{ClientName, Outcome, TxnId};
 
@@ -28,6 +25,7 @@ pub(crate) struct RemovedOutcome {
 impl TransactionMetadataPreserver {
     /// Removes the next outcome that is due for expiry, if there is one.
     pub(crate) fn expire_next(&mut self, now: Uptime) -> Option<RemovedOutcome> {
+        // The first index entry names the ring whose oldest outcome ended earliest. `outcome` is the ring's kind.
         let (ended, client, outcome) = self.expiry_index.first()?.clone();
         if now.millis_since(ended) < self.limits.persist_time_ms {
             return None;
@@ -105,11 +103,11 @@ impl TransactionMetadataPreserver {
     fn remove_oldest(&mut self, client: &ClientName, outcome: Outcome) -> Option<RemovedOutcome> {
         let (id, entry) = self.update_ring(client, outcome, OutcomeRing::pop_oldest).flatten()?;
         if let Some(outcomes) = self.clients.get(client).filter(|outcomes| outcomes.is_empty()) {
-            // An empty ring may still have capacity.
+            // That was the client's last outcome. Its empty rings may still have capacity, so subtract that memory too.
             self.bytes -= (outcomes.committed.bytes() + outcomes.aborted.bytes()) as u64;
             self.clients.remove(client);
         }
-        // The outcome may be removed before its first flush, and then it is never written.
+        // If the outcome is still waiting to be written to the store, cancel that write.
         if let Some(ids) = self.unflushed.get_mut(client) {
             ids.remove(&id);
             if ids.is_empty() {

@@ -1,6 +1,7 @@
-//! Reads from the preserver, which keeps each client's recent outcomes.
+//! Reads from the preserver, the table of each client's recent transaction outcomes.
 //!
-//! A repeated commit or abort of a finished transaction gets its outcome from here. So do the listings.
+//! A repeated commit or abort of a finished transaction gets its outcome from here. So do the endpoints that list
+//! outcomes.
 //!
 //! An entry's `terminal` record is set once every participant has acknowledged the decision. In a response, *preserved*
 //! means that the transaction has finished and only its outcome remains.

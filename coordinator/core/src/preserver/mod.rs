@@ -1,20 +1,17 @@
-//! The preserver keeps each client's newest outcomes, so that a repeated commit gets its outcome, not "not found".
+//! The *preserver* is the table of each client's newest transaction outcomes. It lets a repeated commit get its outcome
+//! instead of "not found".
 //!
 //! It follows Pulsar's PIP-255. An outcome goes through these stages:
 //!
 //! 1. `append` adds it in memory when the transaction is decided. From then on, `lookup.rs` finds it.
-//! 2. `mark_terminal` moves it into the client's ring buffer (`ring.rs`) once every participant has acknowledged.
+//! 2. Once every participant has acknowledged, the outcome is *terminal*. `mark_terminal` then moves it into one of the
+//!    client's two ring buffers (`ring.rs`), for commits or for aborts.
 //! 3. `flush` returns it for writing. This is separate from `append`, so that one write covers many outcomes.
-//! 4. `expiry.rs` removes it when it is too old, or when the client has too many newer ones.
+//! 4. `expiry.rs` removes it when it is too old (*expiry*), or when the client has too many newer ones (*eviction*).
 //!
 //! PIP-255 keeps the newest N outcomes of both kinds together. Here N (`persist_count`) applies to commits and aborts
 //! separately. Otherwise a client that crashes in a loop would, with its many aborts, evict a commit that it still
 //! has to retry when it restores its last checkpoint.
-//!
-//! An outcome is *terminal* once every participant has acknowledged it. Its *termination* number is its position in the
-//! order in which transactions finished. *Expiry* removes outcomes by age, and *eviction* by count. A *revision*
-//! numbers a step of the state machine that changed stored data. A response is held until the revision that it depends
-//! on is durable.
 
 mod expiry;
 mod lookup;
@@ -44,7 +41,8 @@ pub(crate) struct OutcomeEntry {
     pub(crate) terminal: Option<OutcomeRecord>,
     /// Whether the store holds the outcome, or will hold it after the current batch.
     pub(crate) flushed: bool,
-    /// The revision of its latest change, which must be durable before a response reports the outcome.
+    /// The sequence number of the outcome's latest change. That change must be durable before a response reports the
+    /// outcome.
     pub(crate) revision: Revision,
 }
 
@@ -226,7 +224,8 @@ impl TransactionMetadataPreserver {
         records
     }
 
-    /// Makes responses about this outcome wait until `revision` is durable, because that revision changes them.
+    /// Makes responses about this outcome wait until `revision` is durable. Call it when that revision changes the
+    /// content of those responses.
     pub(crate) fn set_revision(&mut self, client: &ClientName, id: TxnId, revision: Revision) {
         let Some(outcomes) = self.clients.get_mut(client) else { return };
         if let Some(entry) = outcomes.pending.get_mut(&id) {
@@ -260,10 +259,12 @@ impl TransactionMetadataPreserver {
         let result = change(ring);
         let after = RingSummary::of(ring);
 
+        // Replace the ring's old share of the totals with its new one.
         self.bytes = self.bytes - before.bytes + after.bytes;
         let total = self.totals.get_mut(outcome);
         *total = *total - before.len as u64 + after.len as u64;
 
+        // Each index lists the ring only while that index's rule may remove the ring's oldest outcome.
         let key = |ended: Uptime| (ended, name.clone(), outcome);
         let persist_count = self.limits.persist_count;
         update_index(&mut self.eviction_index, before.removable(persist_count), after.removable(persist_count), key);

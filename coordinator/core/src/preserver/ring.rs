@@ -19,6 +19,7 @@ struct PackedEntry {
     id: TxnId,
     /// The position among all of the store's finished transactions. It is unrelated to the ring's sequence numbers.
     termination: u64,
+    /// When the transaction finished, on the coordinator's own clock. `end_time` is the same moment in wall-clock time.
     ended: Uptime,
     end_time: WallTime,
     /// Valid only if `has_checkpoint` is set. An `Option` would take 8 more bytes.
@@ -311,6 +312,7 @@ mod tests {
         }
         assert_eq!(ring.pop_oldest().map(|(id, _)| id), Some(id(1)));
         ring.push(id(0), &record(5), Revision(0));
+        // Look up the position in which each of the ids 0 to 4 finished. Id 0 was the fifth, and id 1 was removed.
         let found: Vec<_> = (0..=4).map(|n| ring.get(id(n)).map(|e| e.terminal.unwrap().termination)).collect();
         assert_eq!(found, [Some(5), None, Some(2), Some(3), Some(4)]);
     }
@@ -331,6 +333,7 @@ mod tests {
     #[test]
     fn memory_use_tracks_the_number_of_outcomes() {
         let mut ring = ring(&(0..200).collect::<Vec<_>>());
+        // An outcome may take up to 100 bytes. A nearly empty ring may keep the space for 16 outcomes.
         assert!(ring.bytes() <= 200 * 100, "{} bytes", ring.bytes());
         while ring.len() > 4 {
             ring.pop_oldest();

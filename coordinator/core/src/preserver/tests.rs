@@ -1,9 +1,11 @@
-//! Tests of the preserver, which keeps recent transaction outcomes: when it writes them, and when it removes them.
+//! Tests of the preserver, the table of recent transaction outcomes: when it writes them, and when it removes them.
 //!
-//! `expiry.rs` describes the three rules of removal: expiry, eviction and trimming.
+//! Three rules remove outcomes, separately for commits and aborts. With the `limits()` of these tests:
 //!
-//! Expiry removes an outcome after `persist_time_ms`. Eviction removes those beyond the newest `persist_count`, after
-//! `gc_retention_ms`. Trimming removes those beyond `max_outcomes_per_client` at once.
+//! - *Expiry* removes an outcome after 1000 ms (`persist_time_ms`).
+//! - *Eviction* removes those beyond the newest 2 (`persist_count`), after 100 ms (`gc_retention_ms`).
+//! - *Trimming* removes those beyond the newest 4 (`max_outcomes_per_client`) at once.
+//!
 //! `finish(.., 2, Outcome::Committed, 5)` finishes transaction 2 at 5 ms.
 
 use super::*;
@@ -26,12 +28,14 @@ fn client() -> ClientName {
 /// Returns a valid UUIDv7 that sorts by `n`.
 pub(super) fn id(n: u8) -> TxnId {
     let mut bytes = [0; 16];
+    // Bytes 6 and 8 hold the UUID's version and variant.
     bytes[6] = 0x70;
     bytes[8] = 0x80;
     bytes[15] = n;
     TxnId::from_bytes(bytes).unwrap()
 }
 
+/// Returns an outcome that still awaits acknowledgements.
 fn pending_entry(outcome: Outcome) -> OutcomeEntry {
     OutcomeEntry {
         outcome,
@@ -58,6 +62,7 @@ fn flush_returns_each_finished_outcome_once() {
     let mut preserver = TransactionMetadataPreserver::new(limits());
     finish(&mut preserver, 1, Outcome::Committed, 1);
     finish(&mut preserver, 2, Outcome::Committed, 1);
+    // `termination` numbers the transactions in the order in which they finished.
     let written: Vec<_> = preserver.flush(&client()).into_iter().map(|(id, record)| (id, record.termination)).collect();
     assert_eq!(written, [(id(1), 1), (id(2), 2)]);
     assert_eq!(preserver.flush(&client()), []);
@@ -106,6 +111,7 @@ fn trimming_removes_the_earliest_finished_outcome_immediately() {
         assert_eq!(finish(&mut preserver, n, Outcome::Committed, 0), []);
     }
     assert_eq!(finish(&mut preserver, 4, Outcome::Committed, 0), [id(9)]);
+    // Four commits remain, and no aborts.
     assert_eq!(preserver.totals(), [4, 0]);
 }
 

@@ -1,14 +1,13 @@
 //! Rebuilds the state machine from stored records at startup.
 //!
+//! Transactions belong to *clients*, which are named writers like Kafka's transactional ids. A transaction is
+//! *unfinished* until it is decided and every participant has acknowledged. After that, only its *outcome* is stored.
+//!
 //! 1. [`Recovery::add`] collects the records.
 //! 2. [`Recovery::finish`] validates and loads them: first clients, then outcomes, then unfinished transactions. The
 //!    order is fixed, so that an old outcome can never replace the decision of an unfinished transaction.
 //! 3. COMMITTING and ABORTING transactions resume waiting for their missing acknowledgements. Every timeout restarts in
 //!    full, because downtime does not count against it.
-//!
-//! A *client* is a named writer, like Kafka's transactional id. A transaction is *unfinished* until it is decided and
-//! every participant has acknowledged. Then only its *outcome* is stored. A client's *last commit* is its committed
-//! transaction with the greatest id, whose payload is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +30,7 @@ type TxnKey = (ClientName, TxnId);
 /// The outcomes of one client, sorted by transaction id.
 type Outcomes = Vec<(TxnId, OutcomeRecord)>;
 
-/// The stored records cannot have been written by a correct coordinator. The server must not start.
+/// The stored records cannot have been written by a correct coordinator. The coordinator must not start.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{place}: {problem}")]
 pub struct RecoveryError {
@@ -92,7 +91,7 @@ impl Recovery {
     /// Adds one record. Any order works, but key order is the fastest.
     ///
     /// # Errors
-    /// Fails if a record with the same key was already added. The server must report the error and not start.
+    /// Fails if a record with the same key was already added. The coordinator must report the error and not start.
     pub fn add(&mut self, record: Record) -> Result<(), RecoveryError> {
         let duplicate_key = match record {
             Record::Client(name, record) => {
@@ -141,11 +140,11 @@ impl Recovery {
 
     /// Validates the records and builds the state machine.
     ///
-    /// Also returns the effects that the server must make durable before it serves requests. They finish the decided
-    /// transactions that need no further acknowledgement.
+    /// Also returns the effects that the coordinator must make durable before it serves requests. They finish the
+    /// decided transactions that need no further acknowledgement.
     ///
     /// # Errors
-    /// Fails if the records contradict each other. The server must report the error and not start.
+    /// Fails if the records contradict each other. The coordinator must report the error and not start.
     pub fn finish(mut self, now: Now) -> Result<(StateMachine, Vec<Effect>), RecoveryError> {
         let mut state = State::empty(self.limits, self.load_number, std::mem::take(&mut self.lineage), now);
         for (name, record) in std::mem::take(&mut self.participants) {
@@ -167,6 +166,7 @@ impl Recovery {
         for (name, record) in std::mem::take(&mut self.clients) {
             check_client(&record)
                 .map_err(|problem| RecoveryError { place: format!("client {name}"), problem: problem.to_owned() })?;
+            // A client keeps the payload of its *last commit*: its committed transaction with the greatest id.
             let mut last_payload = None;
             let mut is_payload_shared = false;
             if let Some(last) = record.last_committed {

@@ -6,7 +6,7 @@
 //! node, with the current load number.
 //!
 //! A caller sends the store id and nonce that it last saw (`KnownStore`) with its requests. If that load is not in the
-//! store's history, the store may have lost the caller's transactions, so the server rejects the request before it
+//! store's history, the store may have lost the caller's transactions, so the coordinator rejects the request before it
 //! reaches the state machine.
 //!
 //! For example, a caller saw load 5, and the store is then replaced with a copy from load 4. The next start is load 5
@@ -59,7 +59,7 @@ impl LoadHistory {
     ///
     /// # Errors
     /// Fails if the stored history is too long, unsorted or empty, or if its newest load is not older than the new one.
-    /// The server must not start.
+    /// The coordinator must not start.
     pub fn resume(
         cluster_id: Uuid,
         remembered: Vec<(u64, LoadNonce)>,
@@ -86,7 +86,8 @@ impl LoadHistory {
 
     /// Merges the histories of several partitions that become one store. The inputs and the result are oldest first.
     ///
-    /// Takes loads from the partitions in turn, newest first, and leaves space for one more load.
+    /// If not all loads fit, each partition keeps its newest: this takes the newest load of every partition, then the
+    /// second newest, and so on. It leaves space for one more load.
     pub fn join(parts: &[Vec<(u64, LoadNonce)>]) -> Vec<(u64, LoadNonce)> {
         let longest = parts.iter().map(Vec::len).max().unwrap_or_default();
         let newest_first = (0..longest).flat_map(|age| parts.iter().filter_map(move |part| part.iter().nth_back(age)));
@@ -135,7 +136,8 @@ impl LoadHistory {
     /// Checks the load that a caller last saw, and returns the request for the state machine to run.
     ///
     /// A caller that last used a store which this one was restored from may send only `open`. That request becomes
-    /// [`Request::OpenRestored`], which succeeds once an operator has accepted the client.
+    /// [`Request::OpenRestored`], which succeeds once an operator has accepted that the backup may lack some of the
+    /// client's commits.
     ///
     /// # Errors
     /// See [`Self::check`].
@@ -152,7 +154,7 @@ impl LoadHistory {
     ///
     /// # Errors
     /// Returns `STORE_CHANGED` if the load belongs to another store, is newer than the current load, or is not in the
-    /// history with that nonce. The server must not run the caller's request.
+    /// history with that nonce. The coordinator must not run the caller's request.
     pub fn check(&self, known: &KnownStore) -> Result<(), Problem> {
         let store_changed = |reason: &str| {
             let detail = format!(
@@ -169,7 +171,7 @@ impl LoadHistory {
         if known.store.cluster_id() != self.cluster_id {
             return store_changed("another store");
         }
-        // A load of another partition proves nothing about this one.
+        // A load of another partition proves nothing about this one, so such a request passes.
         let is_other_partition = |partition: Option<u16>| match (partition, self.partition) {
             (Some(theirs), Some(ours)) => theirs != ours,
             _ => false,
@@ -285,12 +287,14 @@ mod tests {
 
     #[test]
     fn joined_history_keeps_the_newest_loads_of_each_partition() {
+        // Both partitions inherited load 1. Each then had its own load 7, with a different nonce.
         let joined = LoadHistory::join(&[vec![(1, nonce(1)), (7, nonce(7))], vec![(1, nonce(1)), (7, nonce(8))]]);
         assert_eq!(joined, [(1, nonce(1)), (7, nonce(7)), (7, nonce(8))]);
         let history = LoadHistory::resume(CLUSTER, joined, 8, nonce(9)).unwrap();
         assert_eq!((history.check(&known(CLUSTER, 7, 7)), history.check(&known(CLUSTER, 7, 8))), (Ok(()), Ok(())));
         assert_eq!(rejection_reason(&history, known(CLUSTER, 7, 9)), "a diverged copy of the store");
 
+        // A partition with many loads does not crowd out one with few.
         let many: Vec<_> = (1..=1024).map(|n| (n, nonce(n.into()))).collect();
         let few = vec![(1, nonce(3000)), (2, nonce(3001))];
         let joined = LoadHistory::join(&[many, few.clone()]);

@@ -1,12 +1,14 @@
 //! Converts records for a migration: splits one store into the partitions of a cluster, or joins partitions into one.
 //!
-//! All records of a client stay together. Three sequences span clients: the termination numbers of outcomes, the
-//! decision numbers and the audit numbers. A join renumbers all three, and keeps the order within each partition.
-//! A split renumbers only the audit records, whose numbers must have no gaps.
+//! All records of a client stay together. However, three kinds of sequence number span clients:
 //!
-//! A *termination number* is an outcome's position in the order in which transactions finished, and old outcomes are
-//! evicted in that order. A *decision number* orders the delivery of decisions to participants. *Uptime* is a store's
-//! own clock, which advances only while a coordinator runs on it.
+//! - An outcome's `termination` number is its position in the order in which transactions finished. Old outcomes are
+//!   evicted in that order.
+//! - A decision's number orders the delivery of decisions to participants.
+//! - An audit record's number is its position in the audit log.
+//!
+//! A join renumbers all three, and keeps the order within each partition. A split renumbers only the audit records,
+//! whose numbers must have no gaps.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,8 @@ use crate::types::{ParticipantRecord, Record, SubjectRecord, Uptime};
 /// The contents of a store or of one partition, without metadata such as its id and history of starts.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StorePart {
-    /// The part's clock at its last write. All uptimes in `records` are on this clock.
+    /// The part's own clock at its last write. This clock, the *uptime*, advances only while a coordinator runs on the
+    /// part. All uptimes in `records` are on this clock.
     pub uptime: Uptime,
     /// The records, in any order.
     pub records: Vec<Record>,
@@ -55,6 +58,7 @@ impl StorePart {
                 }
             }
         }
+        // Number each partition's audit records from 1, in their original order.
         for (partition, audit_log) in partitions.iter_mut().zip(audit_logs) {
             for (number, action) in (1..).zip(audit_log.into_values()) {
                 partition.records.push(Record::Audit(number, action));
@@ -111,6 +115,7 @@ struct Joiner {
 impl Joiner {
     /// Adds the records of a partition whose clock is `clock_lag_ms` behind that of the joined store.
     fn add_partition(&mut self, records: Vec<Record>, clock_lag_ms: u64) {
+        // Collect the records of each numbered sequence, so that `finish` can renumber them.
         let mut outcomes = Vec::new();
         let mut decisions = Vec::new();
         let mut audit_log = Vec::new();

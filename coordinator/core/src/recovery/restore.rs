@@ -1,13 +1,15 @@
 //! Adjusts the records of a backup before a coordinator serves them.
 //!
-//! After the backup, the lost store continued to issue epochs, begin transactions and report outcomes. The restored
-//! store knows none of these. It must not issue them again, or report that such a transaction never began. A restore
-//! therefore raises every client's epoch and id watermark, and makes the client read-only until an operator accepts it.
+//! After the backup was taken, the original store continued to issue epochs, begin transactions and report outcomes,
+//! until it was lost. The restored store knows none of these. It must not issue them again, or report that such a
+//! transaction never began. A restore therefore makes three changes to every client:
 //!
-//! A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id
-//! at or below it is reported as expired, because it may have been used. An *incarnation* is the idempotency key of an
-//! `open`, and identifies the client's owner. The *lineage* lists the earlier stores from whose backups a store was
-//! restored.
+//! - It raises the epoch, which fences every previous owner.
+//! - It raises the *watermark* (`evicted_through`). A missing transaction id at or below the watermark is reported as
+//!   expired, because it may have been used.
+//! - It makes the client read-only until an operator accepts the possible loss.
+//!
+//! A restored store may itself be backed up and restored. Its *lineage* lists all the stores that it descends from.
 
 use ratified_protocol::{
     Epoch, Incarnation, OperatorActionKind, ShortText, StoreId, SubjectState, TxnId, TxnState, WallTime,
@@ -21,8 +23,8 @@ use crate::{
 
 /// The margin for clock skew: one week.
 ///
-/// A transaction id contains a timestamp from its client's clock. A restore treats all ids as used up to this long
-/// after the present, and after the client's newest id.
+/// A transaction id contains a timestamp from its client's clock, which may be ahead. A restore therefore treats every
+/// id as used whose timestamp is at most this long after the restore, or after the client's newest id.
 const CLOCK_SKEW_MARGIN_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The store has been restored [`Lineage::MAX_STORES`] times in succession.
@@ -54,8 +56,9 @@ pub struct Restoration {
 impl Restoration {
     /// Prepares to restore a backup of the store `from`, whose own lineage was `lineage`.
     ///
-    /// `incarnation` must be newly generated, so that every previous owner of a client is fenced. `owner` is the name
-    /// that responses then report as each client's owner.
+    /// An *incarnation* is the idempotency key of a client's `open` request, and identifies the client's owner.
+    /// `incarnation` must be newly generated, so that every previous owner is fenced. `owner` is the name that
+    /// responses then report as each client's owner.
     ///
     /// # Errors
     /// Returns [`LineageFull`] after too many successive restores. The caller must abandon the restore.
@@ -135,6 +138,7 @@ impl Restoration {
         let surplus = client.incarnations.len().saturating_sub(MAX_INCARNATIONS);
         client.incarnations.drain(..surplus);
         client.previous_owner = client.owner.take();
+        // A forgotten client is only a tombstone, and has no owner.
         if !client.forgotten {
             client.owner = Some(self.owner.clone());
         }
@@ -145,6 +149,7 @@ impl Restoration {
         let newest = client.newest_txn_id.max(client.evicted_through);
         let client_bound = newest.map(|newest| newest.plus_millis(CLOCK_SKEW_MARGIN_MS));
         client.evicted_through = client_bound.max(Some(self.used_through));
+        // This makes the client read-only until an operator accepts it.
         client.origin = Origin::Restored;
         client
     }

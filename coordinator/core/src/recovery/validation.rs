@@ -2,12 +2,6 @@
 //!
 //! `load.rs` runs these checks at startup, and fails with the name of the record. Serving such a store could report a
 //! wrong outcome later, or panic in the middle of a request. `types/record.rs` describes the records.
-//!
-//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
-//! is used twice. A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed.
-//! A missing id at or below it is reported as expired, because it may have been used. A client's *last commit* is its
-//! committed transaction with the greatest id. A *check-back* asks a group of producers for the outcome of a PREPARED
-//! transaction. A *termination number* is an outcome's position in the order in which transactions finished, from 1.
 
 use std::collections::BTreeSet;
 
@@ -33,10 +27,14 @@ pub(super) struct StoredTxn<'a> {
     pub(super) has_payload: bool,
 }
 
-/// Checks that a forgotten client (a tombstone) has no last commit, and that none of its ids can begin again.
+/// Checks the record of a *forgotten* client: a tombstone, which remains only so that no epoch or transaction id is
+/// used twice.
+///
+/// Its history must be deleted, including its *last commit* (its committed transaction with the greatest id).
 pub(super) fn check_client(record: &ClientRecord) -> CheckResult {
     let has_last_commit = record.last_committed.is_some();
     reject_if(record.forgotten && has_last_commit, "a forgotten client has a last commit")?;
+    // Ids up to `evicted_through` cannot begin again, so that bound must cover every id that the client has used.
     let can_reuse_id = record.forgotten && record.evicted_through < record.newest_txn_id;
     reject_if(can_reuse_id, "a forgotten client's evictedThrough is below its newest transaction id")
 }
@@ -46,6 +44,7 @@ pub(super) fn check_outcome(client: &Client, id: TxnId, record: &OutcomeRecord) 
     // `None` sorts before every id, so `last < Some(id)` also holds if the client has no last commit.
     let last = client.record().last_committed.map(|last| last.txn_id);
     let is_commit = record.outcome == Outcome::Committed;
+    // `termination` numbers the transactions from 1, in the order in which they finished.
     reject_if(record.termination == 0, "termination sequence number is below the minimum")?;
     reject_if(record.termination == u64::MAX, "termination sequence number is at the maximum")?;
     reject_if(client.record().forgotten, "its client was forgotten")?;
@@ -79,6 +78,8 @@ pub(super) fn check_transaction(client: &Client, txn: &StoredTxn<'_>) -> CheckRe
     )?;
 
     reject_if(is_open && txn.has_payload, "an OPEN transaction has a payload")?;
+    // `prepare` can name a *check-back* group: producers that the coordinator asks for the outcome. It aborts the
+    // transaction after `maxChecks` inconclusive responses.
     reject_if(is_open && record.check_back.is_some(), "an OPEN transaction has a check-back group")?;
     let is_exhausted = record.check_back.as_ref().is_some_and(|check_back| check_back.is_exhausted());
     reject_if(!is_decided && is_exhausted, "the transaction reached maxChecks but is undecided")?;

@@ -1,11 +1,11 @@
-//! The batch endpoints: they run several transaction calls in one step, so that one durable write covers them all.
+//! The batch endpoints: they run several transaction calls in one step of the state machine, so that one durable write
+//! covers them all. The types `Batch*` belong to the endpoint for one client, and `Many*` to the endpoint for several.
 //!
-//! A batch is not atomic. Each item succeeds or fails on its own, and sees the effects of the items before it.
-//! Each function also returns a [`Revision`]: the latest change that must be durable before the response is sent.
+//! A batch is not atomic. Each item succeeds or fails on its own, and sees the effects of the items before it. The
+//! items share a `PayloadBudget`, which limits the total size of the payloads in the response.
 //!
-//! Here *batch* means a request with several items, not the server's write batch. The types `Batch*` belong to the
-//! endpoint for one client, and `Many*` to the endpoint for several clients. `PayloadBudget` limits the total size of
-//! the payloads in the response.
+//! Each function also returns a [`Revision`]: the sequence number of the latest change that must be durable before the
+//! response is sent.
 
 use ratified_protocol::{BatchAnswer, BatchItem, BatchOp, BatchResult, ClientName, ManyAnswer, ManyItem, Problem};
 
@@ -15,7 +15,7 @@ use crate::types::{Revision, TxnCall};
 impl Step<'_> {
     /// Handles `POST /v1/clients/{client}/batch`. If `ordered` is set, it stops at the first item that fails.
     ///
-    /// An item that the server could not parse arrives as an `Err`, and fails when its turn comes.
+    /// An item that the coordinator could not parse arrives as an `Err`, and fails when its turn comes.
     pub(crate) fn batch(
         &mut self,
         name: &ClientName,

@@ -1,7 +1,5 @@
-//! `GET /v1/preserver/{client}/{id}`: returns one transaction's outcome from the preserver, which keeps recent ones.
-//!
-//! A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN. A *revision* numbers a step
-//! of the state machine that changed stored data. A response is held until the revision that it depends on is durable.
+//! `GET /v1/preserver/{client}/{id}`: returns one transaction's outcome from the *preserver*, the table of recent
+//! outcomes.
 
 use ratified_protocol::{ClientName, Code, Outcome, PreservedOutcome, TxnId};
 
@@ -9,7 +7,7 @@ use super::context::{Rejection, Step};
 use crate::types::Revision;
 
 impl Step<'_> {
-    /// Returns the outcome, and the revision that must be durable before the response is sent.
+    /// Returns the outcome, and the revision (the number of a change) that must be durable before the response is sent.
     ///
     /// As in Pulsar's PIP-255, COMMITTING counts as COMMITTED, and ABORTING as ABORTED.
     pub(crate) fn get_outcome(
@@ -18,6 +16,7 @@ impl Step<'_> {
         id: TxnId,
     ) -> Result<(PreservedOutcome, Revision), Rejection> {
         self.require_client(name)?;
+        // If the transaction is past its deadline, or an older epoch left it OPEN, abort it first.
         self.abort_if_stale(name, id);
         if let Some(entry) = self.state().outcome(name, id) {
             let outcome = self.state().preserved_outcome(id, entry);

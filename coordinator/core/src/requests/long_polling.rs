@@ -1,11 +1,7 @@
-//! Parks and wakes long polls: requests that carry `waitMs` and wait for an event.
+//! Handles long polls: requests that carry `waitMs` and wait for an event.
 //!
-//! A parked request (`waiting/parked.rs`) is woken by its event or by its deadline. Either way, its response reports
-//! the state at that moment, so a timeout is not an error.
-//!
-//! A *ticket* is the server's id for a request, with which it routes the response. A *check-back* asks a group of
-//! producers for the outcome of a PREPARED transaction. The `replayed` flag marks a response to a request that repeated
-//! an earlier one.
+//! A waiting request is *parked* (`waiting/parked.rs`) under its id, the `Ticket`. Its event or its deadline wakes it.
+//! Either way, its response reports the state at that moment, so a timeout is not an error.
 
 use ratified_protocol::{ClientName, TxnId};
 
@@ -31,6 +27,8 @@ impl Step<'_> {
         let wants_to_wait = wait_ms > 0 && (is_commit_or_abort || matches!(call, TxnCall::Get));
         match result {
             Ok(response) if wants_to_wait && !response.txn.state.is_terminal() && self.can_park() => {
+                // `replayed` marks the response to a retry. Keep it for the response that is built when the request
+                // wakes.
                 let replayed = response.txn.replayed;
                 let wait_for = WaitFor::Terminal { client: name.clone(), txn_id: id, replayed, is_commit_or_abort };
                 self.park(ticket, wait_ms, wait_for);
@@ -39,9 +37,10 @@ impl Step<'_> {
         }
     }
 
-    /// Responds to a parked request with the current state. Only a poll for check-backs may be parked again.
+    /// Responds to a parked request with the current state.
     pub(crate) fn wake_parked(&mut self, ticket: Ticket, wait_for: &WaitFor) {
         match wait_for {
+            // The request waited for a transaction to finish.
             WaitFor::Terminal { client, txn_id, replayed, is_commit_or_abort } => {
                 let mut result = if *is_commit_or_abort {
                     self.decision_response(client, *txn_id)
@@ -53,10 +52,13 @@ impl Step<'_> {
                 }
                 self.reply_txn(ticket, result);
             }
+            // A participant waited for a commit or abort to apply.
             WaitFor::Decision { participant, after } => {
                 let response = self.pending_decisions(participant, *after);
                 self.reply_at_latest_revision(ticket, Answer::Decisions(response));
             }
+            // A producer waited for a *check-back*, in which the coordinator asks for the outcome of a PREPARED
+            // transaction. Only this kind of poll may be parked again.
             WaitFor::Check(poll) => self.reply_or_park_checks(ticket, poll.clone()),
         }
     }

@@ -5,7 +5,8 @@
 //! 1. `dispatch.rs` selects the handler.
 //! 2. The handler validates the request against the state (`context/preconditions.rs`).
 //! 3. It applies its change through `Step::update`, which also wakes the requests that wait for that change.
-//! 4. It responds (`context/response.rs`). The server holds the response until the changes that it reports are durable.
+//! 4. It responds (`context/response.rs`). The coordinator holds the response until the changes that it reports are
+//!    durable.
 //!
 //! A request may instead wait for an event (`long_polling.rs`) or continue in later steps (`paging.rs`).
 

@@ -1,15 +1,12 @@
 //! `open`: makes the caller the owner of a client, which is a named writer. It corresponds to Kafka's `InitProducerId`.
 //!
 //! 1. Claim. The client gets a new epoch, which fences its previous owner.
-//! 2. Fence. The transactions that older epochs left OPEN are aborted, over several steps if needed (`paging.rs`).
+//! 2. Fence. The transactions that older epochs left OPEN are aborted. Each step of the state machine handles a bounded
+//!    number of them, called a *page* (`paging.rs`).
 //! 3. Respond. The response has the epoch, the last commit, and the unfinished transactions, such as PREPARED ones.
 //!
 //! The request carries an *incarnation*, a random id that the caller reuses only to retry. A retry therefore gets the
 //! same epoch again. It may also carry a *generation*, a fencing token of the caller's own, such as an attempt number.
-//!
-//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
-//! is used twice. A *page* is the bounded work of one step of the state machine. A *ticket* is the server's id for a
-//! request, with which it routes the response.
 
 use std::ops::Bound;
 
@@ -26,7 +23,8 @@ use crate::{
 const MAX_UNFINISHED: usize = 1000;
 
 impl Step<'_> {
-    /// Handles `open`. `opened_by` describes the caller's credential and address, for operators.
+    /// Handles `open`. `ticket` is the request's id. `opened_by` describes the caller's credential and address, for
+    /// operators.
     pub(super) fn open(
         &mut self,
         ticket: Ticket,
@@ -54,7 +52,7 @@ impl Step<'_> {
         request: &OpenRequest,
         opened_by: Option<ShortText>,
     ) -> Result<Epoch, Rejection> {
-        // A forgotten client is only a tombstone, and counts as absent.
+        // A *forgotten* client counts as absent. It is only a tombstone, which keeps epochs and ids from being reused.
         let exists = self.client(name).is_some_and(|client| !client.record().forgotten);
         if !exists && !request.create {
             let detail = format!(
@@ -63,6 +61,7 @@ impl Step<'_> {
             );
             return Err(self.reject(name, Code::ClientNotFound, detail));
         }
+        // A client that was restored from a backup is read-only until an operator accepts it.
         self.check_accepted(name)?;
         self.check_generation(name, request)?;
         match self.client(name).and_then(|client| client.is_current_incarnation(request.incarnation)) {
@@ -88,7 +87,7 @@ impl Step<'_> {
         Ok(self.client(name).map_or(Epoch::new(0), |client| client.record().epoch))
     }
 
-    /// Checks an `open` from a caller that last used the store from whose backup this one was restored.
+    /// Checks an `open` in a store that was restored from a backup, if the caller last used the original store.
     ///
     /// The backup may lack that caller's latest commits, so an operator must first accept the client. This also applies
     /// if the client is missing from the backup, or was created again after the restore.

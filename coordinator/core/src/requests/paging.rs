@@ -1,12 +1,11 @@
-//! Runs the requests whose work grows with the data, one bounded page per step, so that none delays other requests.
+//! Spreads a request whose work grows with the data over several steps of the state machine, so that it does not delay
+//! other requests. One step's bounded share of the work is called a *page*.
 //!
-//! Between pages, a request waits in a queue (`waiting/paged.rs`). Each page's changes are written like those of any
-//! step, and the response follows the last page. A request without a ticket has no caller waiting, and runs in the
-//! background. That is how an interrupted `open` or `retire` continues after a restart.
+//! Between pages, the request waits in a queue (`waiting/paged.rs`). Each page's changes are written like those of any
+//! step, and the response follows the last page.
 //!
-//! A *step* of the state machine handles one request, or one bounded piece of background work. A *page* is one step's
-//! share of the work, not a page of a listing. A *ticket* is the server's id for a request, with which it routes the
-//! response. A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN.
+//! A request's *ticket* is the id by which its response is routed. A request without a ticket has no caller waiting,
+//! and runs in the background. That is how work that a restart interrupted continues.
 
 use std::ops::Bound;
 
@@ -26,6 +25,7 @@ impl Step<'_> {
                 if matches!(remainder, PagedRequest::ListOutcomes { .. }) {
                     return self.run_paged(remainder);
                 }
+                // Any other request gets an error now, and its work continues in the background.
                 let detail = "too many waiting requests (max_waiting); the operation continues, retry the same \
                      request for its result";
                 let problem = Problem::new(Code::Overloaded, detail);
@@ -49,6 +49,7 @@ impl Step<'_> {
     /// Runs one page and returns the remaining work. After the last page, it responds and returns `None`.
     fn run_one_page(&mut self, paged: PagedRequest) -> Option<PagedRequest> {
         match paged {
+            // A client has a new owner. Abort the transactions that older epochs left OPEN.
             PagedRequest::Open { ticket, client, epoch, request, from } => {
                 if let Some(from) = self.fence_next_page(&client, from) {
                     return Some(PagedRequest::Open { ticket, client, epoch, request, from });
@@ -60,6 +61,7 @@ impl Step<'_> {
                 }
                 None
             }
+            // An operator has declared a participant gone. Remove it from its transactions.
             PagedRequest::Retire { ticket, participant } => {
                 let has_more = self.retire_next_page(&participant);
                 if has_more {
@@ -71,6 +73,7 @@ impl Step<'_> {
                 }
                 None
             }
+            // An operator is deleting a client's history. First abort its timed-out and fenced transactions.
             PagedRequest::Forget { ticket, client, request } => {
                 let has_more = self.abort_some_stale(&client);
                 if has_more {

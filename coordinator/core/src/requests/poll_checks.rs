@@ -3,8 +3,8 @@
 //! A check-back asks a group of producers for the outcome of a transaction that one of them prepared but has not
 //! decided, for example because it crashed. Any member of the group may poll here, and respond through `txn/check.rs`.
 //!
-//! A poll with nothing to deliver is *parked*: it waits for the next check-back or its own deadline. A *ticket* is the
-//! server's id for a request, with which it routes the response.
+//! A poll with nothing to deliver is *parked*: it waits for the next check-back or its own deadline. Its *ticket* is
+//! the id by which the response is routed.
 
 use ratified_protocol::{Check, ChecksAnswer, ClientName, ParticipantName, TxnId};
 
@@ -73,6 +73,7 @@ impl Step<'_> {
                 checks.push(check);
             }
         }
+        // This metric counts the delivered check-backs.
         self.stats_mut().checks_told += checks.len() as u64;
         checks
     }
@@ -86,7 +87,8 @@ impl Step<'_> {
 
     fn build_check(&self, name: &ClientName, id: TxnId) -> Option<Check> {
         let record = self.unfinished_txn(name, id)?.record();
-        // Only an UNKNOWN response advances the number, so a redelivered check-back keeps its number.
+        // A transaction's check-backs are numbered from 1. The number advances only when a producer responds that the
+        // outcome is still UNKNOWN, so a redelivered check-back keeps its number.
         let number = record.check_back.as_ref()?.unknown_answers + 1;
         let mut check = Check::new(name.clone(), id, number);
         check.labels = record.labels.clone();

@@ -6,8 +6,8 @@
 //! Decisions have sequence numbers. A cursor is `<load number>.<decision number>`, where the load number counts the
 //! coordinator's starts.
 //!
-//! A poll with nothing to deliver is *parked*: it waits for a decision or its deadline. A *ticket* is the server's id
-//! for a request, with which it routes the response.
+//! A poll with nothing to deliver is *parked*: it waits for a decision or its deadline. Its *ticket* is the id by which
+//! the response is routed.
 
 use ratified_protocol::{
     Code, Decision, DecisionsAnswer, MAX_RESPONSE_PAYLOAD_BYTES, ParticipantName, Payload, Problem,

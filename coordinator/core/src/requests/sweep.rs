@@ -1,7 +1,7 @@
 //! Runs sweeps: background tasks such as aborting timed-out transactions and expiring old outcomes.
 //!
-//! The server submits a sweep to the state machine like a request, so the two never run concurrently. The cleanups read
-//! indexes that are ordered by time, so their cost depends on how much is due and not on the size of the state.
+//! The coordinator submits a sweep to the state machine like a request, so the two never run concurrently. The cleanups
+//! read indexes that are ordered by time, so their cost depends on how much is due and not on the size of the state.
 
 use super::context::Step;
 use crate::types::Sweep;
@@ -45,7 +45,8 @@ impl Step<'_> {
         if let Some(deadline) = self.state().first_passed_deadline() {
             let (_, name, id) = &deadline;
             if !self.abort_if_stale(name, *id) {
-                // Only a bug leaves such an index entry. Drop it, so that it cannot block the entries after it.
+                // The index has a deadline without a timed-out transaction, which only a bug can cause. Drop the entry,
+                // so that it cannot block the entries after it.
                 self.update(|state| state.drop_stray_deadline(&deadline));
             }
             return true;

@@ -1,9 +1,7 @@
 //! The audit log: one record for each operator action, numbered consecutively from 1.
 //!
-//! Records are removed oldest first, when the log is full or they pass their retention, but never within a day.
-//!
-//! `mark_dirty(key, may_be_stored)` schedules the write or delete of a record. Its flag is false for a new record,
-//! which the store cannot hold yet.
+//! Records are removed oldest first, when the log is full or they pass their retention, but never before they are a day
+//! old.
 
 use std::collections::VecDeque;
 
@@ -93,6 +91,7 @@ impl State {
             self.audit_log.first_number = number;
         }
         self.audit_log.records.push_back(record);
+        // Schedule the write. `false` means that the store cannot hold this record yet.
         self.mark_dirty(Key::Audit(number), false);
         number
     }
@@ -116,6 +115,7 @@ impl State {
         let number = self.audit_log.first_number;
         if self.audit_log.records.pop_front().is_some() {
             self.audit_log.first_number += 1;
+            // Schedule the delete. `true` means that the store may hold this record.
             self.mark_dirty(Key::Audit(number), true);
         }
     }

@@ -1,13 +1,15 @@
-//! One client in memory: its epoch, its id watermark, its last commit and its unfinished transactions.
+//! One client in memory. A client is a named writer, like Kafka's transactional id.
 //!
-//! A client is a named writer, like Kafka's transactional id. A process becomes its owner with `open`, which raises the
-//! epoch and so fences the previous owner. Each `open` carries an *incarnation*: a random id that its retries share.
-//! A *forgotten* client is a tombstone, which remains only so that no epoch or transaction id is used twice.
+//! A process becomes the client's owner with `open`, which raises the epoch and so fences the previous owner. Each
+//! `open` carries an *incarnation*: a random id that its retries share.
 //!
-//! A client's *watermark* (`evicted_through`) is the greatest transaction id whose records were removed. A missing id
-//! at or below it is reported as expired, because it may have been used. The *last commit* is the committed transaction
-//! with the greatest id. A *generation* is the caller's own fencing token, such as an attempt number. The *lineage*
-//! lists the earlier stores from whose backups this one was restored.
+//! The client holds its unfinished transactions. It also keeps its *last commit*, the committed transaction with the
+//! greatest id, from which a restarted job resumes.
+//!
+//! The records of other finished transactions are eventually removed. The *watermark* (`evicted_through`) is the
+//! greatest id that was removed. A missing id at or below it is reported as expired, because it may have been used.
+//!
+//! An unused client can be *forgotten*. It then remains only as a tombstone, so that no epoch or id is used twice.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +36,7 @@ pub(crate) struct Client {
     pub(super) unfinished_counts: [u64; 4],
     /// The number of transactions that an older epoch left OPEN. They have yet to be aborted.
     pub(super) superseded_open_count: u64,
-    /// The newest step that changed the client, its transactions or its outcomes.
+    /// The number of the state machine's newest step that changed the client, its transactions or its outcomes.
     pub(super) revision: Revision,
     /// The time of that step.
     pub(super) last_changed: Uptime,
@@ -65,6 +67,7 @@ impl Client {
     /// Creates a client that has never been opened in this store.
     ///
     /// After a restore from a backup, its epoch and watermark start above any that the earlier stores can have used.
+    /// `lineage` describes those stores.
     pub(super) fn unopened(now: Uptime, lineage: &Lineage) -> Self {
         Self::from_record(ClientRecord {
             epoch: lineage.initial_epoch(),
@@ -129,7 +132,7 @@ impl Client {
         self.record.origin == Origin::Restored
     }
 
-    /// Returns the newest step that changed the client, its transactions or its outcomes.
+    /// Returns the number of the newest step that changed the client, its transactions or its outcomes.
     pub(crate) const fn revision(&self) -> Revision {
         self.revision
     }
@@ -161,6 +164,9 @@ impl Client {
     }
 
     /// Hands the client to a new owner. `by` is the caller's credential name and address.
+    ///
+    /// The client keeps the greatest *generation* that it has seen. That is a fencing token of the caller's own, such
+    /// as an attempt number.
     pub(super) fn start_epoch(&mut self, epoch: Epoch, request: &OpenRequest, by: Option<ShortText>) {
         assert!(epoch > self.record.epoch, "a new epoch must exceed the current one");
         self.record.epoch = epoch;
@@ -233,7 +239,8 @@ impl Client {
         self.record.last_committed.map(|last| last_committed_view(&last, self.last_payload.clone()))
     }
 
-    /// Returns the last commit for a listing. Instead of the payload, it describes the job's position in that payload.
+    /// Returns the last commit for a listing. It omits the payload, and instead describes the job's position, which the
+    /// payload contains.
     pub(crate) fn last_committed_summary(&self) -> Option<LastCommitted> {
         let mut view = last_committed_view(self.record.last_committed.as_ref()?, None);
         view.position = self.last_payload.as_deref().and_then(describe_position);

@@ -1,11 +1,11 @@
-//! Every change to a client's record goes through this file: a new epoch, a new last commit, a higher watermark.
+//! Every change to the record of a client (a named writer, like Kafka's transactional id) goes through this file. The
+//! main changes are:
 //!
-//! The *last commit* is the client's committed transaction with the greatest id. The *watermark* (`evicted_through`) is
-//! the greatest id of which all records have been removed. It lets a lookup distinguish "expired" from "never began".
-//!
-//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
-//! is used twice. The *preserver* keeps the outcomes of recently decided transactions, for retried requests. `by`
-//! describes the credential and address of an `open`'s caller.
+//! - A new owner opens the client, and gets a new epoch.
+//! - A transaction becomes the *last commit*: the client's committed transaction with the greatest id.
+//! - The *watermark* (`evicted_through`) rises. It is the greatest transaction id of which all records have been
+//!   removed, and lets a lookup distinguish "expired" from "never began".
+//! - The client is *forgotten*. It remains only as a tombstone, so that no epoch or transaction id is used twice.
 //!
 //! `mark_dirty(key, may_be_stored)` schedules a record for the current write batch: a put if it is still in memory
 //! then, and otherwise a delete. The flag is false for a new record, which the store cannot hold yet.
@@ -28,6 +28,7 @@ impl State {
         let result = change(client);
 
         client.record.written = self.uptime;
+        // Replace the client's old share of the totals with its new one.
         self.payload_bytes -= old_payload_bytes.unwrap_or(0);
         self.payload_bytes += client.unshared_payload_bytes().unwrap_or(0);
         if was_forgotten {
@@ -36,11 +37,14 @@ impl State {
         if client.record.forgotten {
             self.tombstone_count += 1;
         }
+        // Find out whether the change has replaced the last commit.
         let replaced_commit = old_last_commit.filter(|old| client.last_committed_id() != Some(*old));
         // A replaced commit that is still unfinished keeps its records until it finishes.
         let commit_to_clean_up = replaced_commit.filter(|old| !client.unfinished.contains_key(old));
         self.mark_dirty(Key::Client(name.clone()), true);
         self.mark_client_changed(name);
+        // The replaced commit is now an ordinary entry in the *preserver*, the table of recent outcomes, unless it has
+        // already expired there. Delete its payload.
         if let Some(id) = commit_to_clean_up {
             if old_payload_bytes.is_some() {
                 self.mark_dirty(Key::Payload(name.clone(), id), true);
@@ -72,6 +76,7 @@ impl State {
     }
 
     /// Hands a client to a new owner with a greater epoch. Creates the client, or revives its tombstone, if necessary.
+    /// `by` describes the caller's credential and address.
     pub(crate) fn start_epoch(
         &mut self,
         name: &ClientName,

@@ -3,10 +3,6 @@
 //! A compaction *round* writes every record again from memory, a few per step. The store can then delete all that it
 //! wrote before the round began. Requests continue during a round: a record that they create is written by its own
 //! step, and one that they remove is skipped.
-//!
-//! Marking a key as *dirty* makes the current write batch store its record. A client's *last commit* is its committed
-//! transaction with the greatest id, whose payload is kept. The *preserver* keeps the outcomes of recently decided
-//! transactions, for retried requests.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -26,7 +22,7 @@ pub(super) enum CompactionCursor {
     Transaction(ClientName, TxnId),
     /// The outcome of a transaction.
     Outcome(ClientName, TxnId),
-    /// The payload of a client's last commit.
+    /// The payload of a client's *last commit*, which is its committed transaction with the greatest id.
     ///
     /// This must come after the client's transactions. One of them may commit and finish before the round reaches it.
     /// Its payload, which was last written by `prepare`, is then found only here.
@@ -44,8 +40,8 @@ impl State {
         let Some(cursor) = &self.compaction_cursor else { return false };
         for key in self.keys_at(cursor) {
             if self.record_at(&key).is_some() {
-                // Unlike `mark_dirty`, this does not raise the revision (the change number that responses wait for),
-                // because no value changes. `true` says that the store may already hold the record.
+                // Add the key to the current write batch. `true` says that the store may already hold the record. No
+                // value changes, so this bypasses `mark_dirty`, which would make responses wait for the write.
                 self.dirty.add(key, true);
             }
         }
@@ -85,6 +81,7 @@ impl State {
 
     fn outcome_after(&self, name: &ClientName, previous: Option<TxnId>) -> Option<CompactionCursor> {
         let start = previous.map_or(Unbounded, Excluded);
+        // The preserver is the table of recently decided transactions' outcomes.
         if let Some(id) = self.preserver.first_id(name, (start, Unbounded)) {
             return Some(CompactionCursor::Outcome(name.clone(), id));
         }

@@ -1,10 +1,7 @@
-//! Finds clients that have been idle for `client_retention_hours`, and *forgets* them: reduces them to tombstones.
+//! Finds clients that have been idle for `client_retention_hours`, and *forgets* them. A client is a named writer, like
+//! Kafka's transactional id.
 //!
-//! A tombstone keeps the epoch and the `evicted_through` watermark, so that no epoch or transaction id is used twice.
-//!
-//! A *client* is a named writer, like Kafka's transactional id. A client's *watermark* (`evicted_through`) is the
-//! greatest transaction id whose records were removed. A missing id at or below it is reported as expired, because it
-//! may have been used. The *preserver* keeps the outcomes of recently decided transactions, for retried requests.
+//! A forgotten client remains as a tombstone. It keeps only enough to prevent the reuse of an epoch or transaction id.
 
 use ratified_protocol::ClientName;
 
@@ -21,7 +18,8 @@ impl State {
         if self.is_idle(&name) {
             self.forget_client(&name);
         } else {
-            // Only a bug leaves such an entry. Remove it, so that it cannot block the entries after it.
+            // The index lists a client that is not idle, which only a bug can cause. Remove the entry, so that it
+            // cannot block the entries after it.
             self.stats.stray_index_entries += 1;
             self.timers.set_idle(Some(since), None, &name);
         }
@@ -29,6 +27,7 @@ impl State {
     }
 
     /// Returns whether a client has no transactions, outcomes or last commit, so that forgetting it loses none of them.
+    /// Its outcomes would be in the *preserver*, the table of recent outcomes.
     ///
     /// A tombstone is not idle. Neither is a client that was restored from a backup and awaits an operator's `accept`.
     pub(super) fn is_idle(&self, name: &ClientName) -> bool {

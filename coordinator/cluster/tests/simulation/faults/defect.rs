@@ -1,8 +1,9 @@
-//! Deliberate bugs in the simulated nodes. Each one removes a safety rule of the protocol, and an invariant must detect
-//! the result.
+//! Planted defects: deliberate bugs in the simulated coordinator nodes. Each one removes a safety rule of the protocol,
+//! and an invariant must detect the result.
 //!
-//! A *claim* is the etcd value that names a partition's owner, and every write compares it. A *load* is one owner's
-//! start on a partition, numbered like a leader epoch. The owner's first append, the *load record*, stores that number.
+//! In the correct protocol, a node takes a partition by writing its *claim*, a unique etcd value that names the owner.
+//! Every later write is conditional on (*compares*) the claim. The node then *loads* the partition's data. Its first
+//! append, the *load record*, stores its *load number*, which is an owner epoch like a Raft term.
 
 use ratified_cluster::etcd::{Compare, Op, Revision, Txn};
 
@@ -15,7 +16,7 @@ pub(crate) enum Defect {
     NoClaimCompare,
     /// Writes compare the claim's revision instead of its value. A restored etcd reuses revisions.
     ComparesRevision,
-    /// A node reuses its nonce and load number, so two of its claims have the same value.
+    /// A node reuses its load number and the random part of its claim, so two of its claims have the same value.
     EqualClaims,
     /// A load reads at a revision from before the claim, and can miss the previous owner's last writes.
     ReadsBeforeClaim,
@@ -35,7 +36,8 @@ pub(crate) enum Defect {
     TruncatesEarly,
     /// A compaction's writes do not compare the compaction count, so a delayed duplicate can be applied.
     NoCompactionCountCompare,
-    /// An append that began before a request arrived counts as confirmation of ownership for that request.
+    /// An owner takes an append that began before a request arrived as proof that it still owned the partition when it
+    /// handled that request.
     ConfirmsByEarlierAppend,
     /// A node forwards a request that another node forwarded to it.
     ForwardsTwice,
@@ -43,15 +45,15 @@ pub(crate) enum Defect {
     WrongPartitionCount,
     /// A merged page of clients omits a partition that did not respond.
     PartialPage,
-    /// An owner accepts a decision cursor from another load, which numbered the decisions differently.
+    /// An owner accepts a poll cursor from another owner, which numbered the decisions differently.
     CursorOfOtherLoad,
     /// A response reports its load number for the wrong partition.
     WrongStoreId,
 }
 
 impl Defect {
-    /// Each defect with a seed that detects it. If that seed stops working, the test searches for another one and
-    /// prints it.
+    /// Each defect with a random seed whose run detects it. If that seed stops working, the test searches for another
+    /// one and prints it.
     pub(crate) const ALL: [(Self, u64); 18] = [
         (Self::NoClaimCompare, 5),
         (Self::ComparesRevision, 3),
@@ -84,6 +86,7 @@ pub(crate) fn apply_defect(
     revision_before_claim: Option<Revision>,
     txn: &mut Txn,
 ) {
+    // `r` is the cluster's key prefix. `r/fold/` holds the count of compaction writes.
     match (defect, kind) {
         (Some(Defect::NoClaimCompare), TaskKind::Append | TaskKind::Compact) => drop_compares(txn, "r/claims/"),
         (Some(Defect::NoPredecessorCompare), TaskKind::Append) => drop_compares(txn, "r/log/"),

@@ -1,5 +1,5 @@
-//! Implements the defect `TruncatesEarly`: a compaction that truncates the log before it has written the compacted
-//! records. If the owner crashes in between, those records are lost.
+//! Implements the planted defect `TruncatesEarly`: a compaction that truncates the log before it has written the
+//! compacted records. If the owner crashes in between, those records are lost.
 
 use ratified_cluster::{
     Seq,
@@ -15,6 +15,7 @@ pub(crate) fn truncation_txn(token: &FencingToken, next_seq: Seq) -> Txn {
     let keys = token.keys();
     let partition = token.partition();
     let range = KeyRange { to: Some(keys.entry(partition, Seq(next_seq.0 - 1))), ..keys.log(partition) };
+    // Like every write, it requires that the token's node still owns the partition.
     let compares = vec![Compare::Equals(keys.claim(partition), token.claim().encode())];
     Txn { compares, then: vec![Op::Delete(range)], otherwise: vec![Op::get(keys.claim(partition))] }
 }
@@ -34,6 +35,7 @@ impl Machine for EarlyTruncation {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
+        // Ignore the response to the truncation. `Goes` means that another transaction follows.
         if self.truncation.take().is_some() {
             return Ok(Progress::Goes);
         }

@@ -1,5 +1,9 @@
 //! Faults that a correct cluster must survive: an unreliable network, crashes, pauses, expired leases and a restored
 //! etcd.
+//!
+//! The simulation has coordinator *nodes*, which *claim* partitions in etcd, and *users*, which send requests and
+//! record the responses in a history. A run ends with a *final phase*, in which no new faults occur and the cluster
+//! must recover.
 
 use ratified_cluster::{
     Partitions,
@@ -30,11 +34,12 @@ impl Simulation {
         let partition = partitions[self.rng.below(partitions.len())];
         let Some(claim_revision) = self.etcd.mod_revision(&keys().claim(partition)) else { return };
         // Go back about as many revisions as the new nodes need to claim the partition. The new claim may then have the
-        // same revision as the old one.
+        // same revision as the old one, which exposes fencing that compares revisions instead of values.
         let target = claim_revision.0.saturating_sub(3 + self.rng.below(6) as u64);
         let Some(leases) = self.etcd.restore(Revision(target.max(BOOTSTRAP_REVISION.0))) else { return };
         // The restored leases belong to nodes that no longer run, so `inject_fault` will expire them.
         self.leases = leases.into_iter().map(|lease| (lease.0 as u128, lease)).collect();
+        // Of the old nodes' requests, keep only the appends, and deliver them late.
         self.delayed.append(&mut self.in_flight);
         self.delayed.retain(|request| request.kind == TaskKind::Append);
         self.cluster = Cluster::default();

@@ -1,7 +1,7 @@
-//! Implements the defect `LoadsIncompleteBatch`.
+//! Implements the planted defect `LoadsIncompleteBatch`, a deliberate bug that the simulation must detect.
 //!
-//! A large batch is split into several log entries, its *parts*. A correct load ignores a batch whose last part is
-//! missing. This one applies the parts that exist.
+//! A large batch of changes is split into several log entries, its *parts*. When a new owner loads the partition, it
+//! must ignore a batch whose last part is missing. The load in this file applies the parts that exist.
 
 use ratified_cluster::{
     Partition,
@@ -32,6 +32,7 @@ impl IncompleteBatchLoad {
         for (key, bytes) in key_values {
             let Some(seq) = keys().parse_entry(self.partition, key) else { continue };
             let Ok(Entry { part, changes }) = Entry::decode(self.partition, seq, key, bytes) else { continue };
+            // A first part starts a new batch. A last part completes the batch, which the real load then applies.
             if part.index == 0 || part.is_last {
                 self.incomplete_changes.clear();
             }
@@ -65,6 +66,7 @@ impl Machine for IncompleteBatchLoad {
         })
     }
 
+    /// Starts over, because etcd has discarded the revision that the load was reading.
     fn compacted(&mut self) -> Result<(), MachineError> {
         self.incomplete_changes.clear();
         self.load.compacted()

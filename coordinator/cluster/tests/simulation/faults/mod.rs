@@ -1,8 +1,8 @@
-//! What goes wrong in a run.
+//! What goes wrong in a run of the cluster simulation.
 //!
-//! Every run has the faults of `environment.rs`, which the protocol must survive. A run may also have one *defect*: a
-//! deliberate bug in the nodes, which an invariant must detect. `defect.rs` lists them. Two need a machine of their
-//! own, in `early_truncation.rs` and `incomplete_batch.rs`.
+//! Every run has the faults of `environment.rs`, which the protocol must survive. A run may also have one *planted
+//! defect*: a deliberate bug in the simulated coordinators, which an invariant must detect. `defect.rs` lists them. Two
+//! of them wrap a real operation, and are implemented in `early_truncation.rs` and `incomplete_batch.rs`.
 
 mod defect;
 mod early_truncation;

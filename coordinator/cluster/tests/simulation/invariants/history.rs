@@ -1,4 +1,10 @@
-//! What the users have observed so far. Each new response is checked against it.
+//! What the simulated users have observed so far. Each new response is checked against this history.
+//!
+//! There are three kinds of user. *Clients* decide transactions and read their outcomes. One *participant* polls for
+//! all decisions. One user lists the clients.
+//!
+//! A run ends with a *final phase* without faults. It lasts until a client has read every known outcome again, the
+//! participant has received every decision, and one more listing has finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +27,7 @@ pub(crate) struct History {
     pub(crate) issued_epochs: BTreeSet<(ClientName, u64)>,
     /// The highest load number of each partition. A load number grows with each new owner, like a leader epoch.
     pub(crate) loads: BTreeMap<Partition, u64>,
-    /// The transactions whose decision the participant, which polls for decisions, has received.
+    /// The transactions whose decision the participant has received.
     pub(crate) delivered_decisions: BTreeSet<(ClientName, TxnId)>,
     /// The transactions whose outcome was returned to a client. The final phase clears this when it begins.
     pub(crate) reread_outcomes: BTreeSet<TxnKey>,

@@ -17,7 +17,10 @@ impl User {
     /// # Errors
     /// The response violates an invariant.
     pub(crate) fn check_response(&mut self, merged: MergedResponse, history: &mut History) -> Result<(), String> {
+        // `at_send` is the history when the request was sent. The response must be at least that recent.
         let Some((_, at_send)) = self.request.take() else { return Ok(()) };
+        // The response reports the load number of each owner that took part. That is an owner epoch, so it must not
+        // decrease.
         for (partition, load) in merged.loads {
             let min_load = at_send.loads.get(&partition).copied().unwrap_or_default();
             if load < min_load {
@@ -27,12 +30,13 @@ impl User {
             *highest_load = load.max(*highest_load);
         }
         if merged.response == Response::Unknown {
-            // `self.call` stays set, so the user retries it.
+            // The request failed or timed out. `self.call` stays set, so the user retries it.
             return Ok(());
         }
         let Some(call) = self.call.take() else { return Ok(()) };
         let client = self.client.clone();
         match (merged.response, &client, call) {
+            // Opening a client must return an epoch that is higher than before, and that no other user got.
             (Response::Epoch(epoch), Some(client), _) => {
                 if epoch <= at_send.epoch {
                     return Err(format!("{client} got epoch {epoch} after it had epoch {}", at_send.epoch));
@@ -43,10 +47,12 @@ impl User {
                 let highest_epoch = history.epochs.entry(client.clone()).or_default();
                 *highest_epoch = epoch.max(*highest_epoch);
             }
+            // An outcome must agree with any earlier one.
             (Response::Outcome(is_committed), Some(client), Call::Get(txn) | Call::Decide(txn, _)) => {
                 history.reread_outcomes.insert((client.clone(), txn));
                 history.check_outcome((client.clone(), txn), is_committed)?;
             }
+            // A transaction may be reported as undecided only if no user knew its outcome when the request was sent.
             (Response::Absent, Some(client), Call::Get(txn)) => {
                 if let Some(was_committed) = at_send.outcome {
                     return Err(format!("{client}/{txn} is absent, but had the outcome committed={was_committed}"));
@@ -82,6 +88,7 @@ impl User {
     /// Checks each polled decision against the known outcomes, and advances the cursor.
     fn check_decisions(&mut self, response: DecisionsAnswer, history: &mut History) -> Result<(), String> {
         for decision in response.decisions {
+            // Convert the transaction's id back to its number.
             let txn = (0..TXNS_PER_CLIENT).find(|txn| txn_id(*txn) == decision.txn_id).unwrap();
             let is_committed = decision.outcome.known() == Some(Outcome::Committed);
             history.check_outcome((decision.client_name.clone(), txn), is_committed)?;

@@ -1,9 +1,13 @@
-//! A simulated coordinator process. It runs the real machines of `ratified-cluster`, each as a task (`task.rs`).
+//! A simulated coordinator process. It runs the real etcd operations of `ratified-cluster`, each as a *task*
+//! (`task.rs`).
 //!
-//! 1. It polls etcd continuously for a *view* of the cluster: the members and the owner of each partition.
+//! 1. It polls etcd continuously for a *view* of the cluster: the live nodes and the owner of each partition.
 //! 2. From each view, it computes which partitions to claim or release.
-//! 3. After a successful claim, it loads the partition and serves it (`ownership_term.rs`).
+//! 3. After a successful claim, it loads the partition and serves it. That period of ownership is a *term*
+//!    (`ownership_term.rs`).
 //! 4. It releases a partition to rebalance, or when one of the partition's tasks is fenced or times out.
+//!
+//! A run may enable one `Defect`: a deliberate bug that the simulation must detect. A correct node has none.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -63,7 +67,7 @@ pub(crate) struct Node {
     pub(crate) poll_count: u64,
     /// The responses from etcd that the next step will handle.
     pub(crate) etcd_responses: Vec<EtcdResponse>,
-    /// The replies to users that the simulation has yet to collect, each with the ticket of its request.
+    /// The replies to users that the simulation has yet to collect, each with the id (*ticket*) of its request.
     pub(crate) replies: Vec<(u64, Reply)>,
     defect: Option<Defect>,
     partitions: Partitions,
@@ -115,6 +119,8 @@ impl Node {
         self.last_id
     }
 
+    /// Returns the value that makes a claim unique. With the defect `EqualClaims`, the node always returns the same
+    /// one.
     fn next_nonce(&mut self) -> LoadNonce {
         let id = if self.defect == Some(Defect::EqualClaims) { 0 } else { self.next_id() };
         LoadNonce::new(Uuid::from_u128(self.number * 1_000_000 + u128::from(id)))
@@ -145,10 +151,12 @@ impl Node {
     /// # Errors
     /// A task failed for a reason other than fencing or a timeout.
     pub(crate) fn step(&mut self, now: Duration, rng: &mut Rng) -> Result<Vec<EtcdRequest>, String> {
+        // Handle the responses that have arrived.
         for response in std::mem::take(&mut self.etcd_responses) {
             self.handle_etcd_response(now, rng, response)?;
         }
 
+        // Time out the requests that have had no response.
         let is_overdue = |task: &Task| task.in_flight.is_some_and(|(_, sent_at)| now - sent_at > REQUEST_TIMEOUT);
         let overdue: Vec<_> = self.tasks.iter().filter(|(_, task)| is_overdue(task)).map(|(id, _)| *id).collect();
         for task_id in overdue {
@@ -158,6 +166,7 @@ impl Node {
             self.handle_etcd_response(now, rng, EtcdResponse { task_id, request_id, result })?;
         }
 
+        // Keep one poll of the cluster running, and advance the work of each partition.
         let is_polling = self.tasks.values().any(|task| task.kind == TaskKind::ReadView);
         if !is_polling {
             self.start_task(TaskKind::ReadView, None, new_driver(ReadView::new(keys())));
@@ -174,6 +183,8 @@ impl Node {
         let Some(term) = &mut held.term else { return };
         let term_id = held.term_id;
         let new_tasks = term.start_tasks();
+        // Each reply reports the partition and the owner's epoch, `loads`. The defect names the other of the two
+        // partitions.
         let reported_partition = match self.defect {
             Some(Defect::WrongStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
             _ => partition,
@@ -202,6 +213,7 @@ impl Node {
             let kind = task.kind;
             let mut txn = task.driver.next_txn(now, self.known_revision);
 
+            // The next lines matter only to defects, which alter the transaction or need the revision of the claim.
             let held = task.term.and_then(|(partition, _)| Some((partition, self.held.get(&partition)?)));
             let revision_before_claim = held.and_then(|(_, held)| held.revision_before_claim);
             apply_defect(self.defect, kind, revision_before_claim, &mut txn);
@@ -307,7 +319,8 @@ impl Node {
     fn start_claim(&mut self, view: &View, partition: Partition) {
         let mut claim_view = view.clone();
         if self.defect == Some(Defect::EqualClaims) {
-            // The new load number is derived from these two values. Zero them, so that it is always the same.
+            // The new claim's epoch, `loads`, is derived from these two values. Zero them, so that it is always the
+            // same.
             claim_view.revision = Revision(0);
             if let Some(claim) = claim_view.claims.get_mut(&partition) {
                 claim.record.loads = 0;

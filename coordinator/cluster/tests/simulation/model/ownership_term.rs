@@ -1,11 +1,16 @@
-//! An *ownership term*: one node's service of one partition, from the end of the load until the release.
+//! An *ownership term*: the period in which one simulated node serves one partition. It starts when the node has loaded
+//! the partition's data from etcd, and ends when the node releases the partition.
 //!
 //! 1. The owner appends a *load record* with its load number, which acts as a leader epoch. Then it starts to serve.
 //! 2. It applies each request to the in-memory state machine, and holds the response back.
 //! 3. It appends the changes to the log, one batch at a time, and compacts the log when it is long.
-//! 4. It returns a response once the batch that the response depends on is durable. A response with mutable state also
-//!    needs *confirmation* that this node was still the owner after the request arrived. Any append that starts later
-//!    provides that, and so does a read of the claim.
+//! 4. It returns a response once the batch that the response depends on is durable.
+//!
+//! If a newer owner could have changed the state in a response, the response also needs *confirmation* that this node
+//! was still the owner after the request arrived. Any append that starts later provides that. So does a read of the
+//! *claim*, the etcd value that names the owner.
+//!
+//! A run may enable one `Defect`: a deliberate bug that the simulation must detect. A correct owner has none.
 
 use ratified_cluster::{
     Log,
@@ -43,7 +48,7 @@ struct PendingResponse {
 
 /// An append that has started and not finished.
 struct RunningAppend {
-    /// A copy of the machine in its initial state. Defects use it to fake the append's success.
+    /// A copy of the append operation in its initial state. Defects use it to fake the append's success.
     machine: AppendBatch,
     batch: Batch,
     /// The number of requests handled before the append started. Its success confirms ownership for those.
@@ -72,7 +77,7 @@ pub(crate) struct OwnershipTerm {
 
 /// A user's request as the owner receives it.
 pub(crate) struct OwnerRequest<'a> {
-    /// Matches the reply to the request.
+    /// The request's id, which matches the reply to it.
     pub(crate) ticket: u64,
     /// `None` for a call that spans all clients.
     pub(crate) client: Option<&'a ClientName>,
@@ -105,8 +110,8 @@ impl OwnershipTerm {
     /// Applies a request to the state machine, and holds its response back.
     pub(crate) fn handle_request(&mut self, request: &OwnerRequest<'_>) {
         self.request_count += 1;
-        // Either the store has lost that load, or this owner is fenced. In the second case the confirmation fails, so
-        // the caller never gets the rejection.
+        // Reject a caller that has seen a load number of which this owner has no record. Either data was lost, or this
+        // owner is fenced. In the second case the confirmation fails, so the caller never gets the rejection.
         let is_unknown_load = request.known_load.is_some_and(|load| !self.state_machine.has_load(load));
         let StepResult { response, required_batch, needs_confirmation } = if is_unknown_load {
             let required_batch = self.state_machine.newest_batch();

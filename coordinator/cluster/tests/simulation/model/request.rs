@@ -1,9 +1,12 @@
-//! Routes a user's request through the simulated nodes, with the real [`RequestRouter`].
+//! Routes a user's request through the simulated coordinator nodes, with the real [`RequestRouter`].
 //!
 //! 1. The request arrives at any node, its *entry node*.
-//! 2. It becomes one subrequest for its client's partition. A listing or a poll becomes one for every partition.
+//! 2. It becomes one subrequest for its client's partition. A listing of clients, or a poll for decisions, becomes one
+//!    subrequest for every partition.
 //! 3. The entry node serves each subrequest, or forwards it to the partition's owner.
 //! 4. Once all subrequests have a reply, the replies are merged into one response.
+//!
+//! A run may enable one `Defect`: a deliberate bug that the simulation must detect.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -70,7 +73,7 @@ enum Stage {
     AwaitingReply { node: u128, ticket: u64 },
 }
 
-/// One attempt at a call.
+/// One attempt at a user's operation (`Call`). A retry is a new `Request`.
 pub(crate) struct Request {
     entry_node: u128,
     client: Option<ClientName>,
@@ -202,6 +205,7 @@ impl Subrequest {
         defect: Option<Defect>,
     ) -> Result<Option<Reply>, String> {
         let Cluster { nodes, replies, last_ticket } = cluster;
+        // Find the node that has the subrequest. If an owner has already executed it, only look for the reply.
         let node_number = match &self.stage {
             Stage::AtEntryNode => entry_node,
             Stage::Forwarded { node, .. } => *node,
@@ -224,6 +228,7 @@ impl Subrequest {
         } else {
             node.locate(self.partition)
         };
+        // Let that node's router choose the next step, and carry it out.
         let router = if let Stage::Forwarded { router, .. } = &mut self.stage { router } else { &mut self.router };
         match router.next(&location, node.poll_count, is_past_deadline) {
             RoutingStep::Wait => Ok(None),

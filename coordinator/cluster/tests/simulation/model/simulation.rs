@@ -1,4 +1,5 @@
-//! The event loop. Each tick advances the clock by 1 ms and runs one random event: a node takes a step, etcd receives a
+//! The event loop of the cluster simulation, which has coordinator nodes, a model of etcd, and users that send
+//! requests. Each tick advances the clock by 1 ms and runs one random event: a node takes a step, etcd receives a
 //! request, a user takes a step, or a fault occurs.
 //!
 //! A run has two phases. The first injects faults. The *final phase* stops them, and lasts until the users have read
@@ -31,7 +32,7 @@ const FAULTY_TICKS: u32 = 5000;
 /// The maximum length of the final phase.
 const MAX_FINAL_TICKS: u32 = 20_000;
 pub(crate) const NODES: usize = 3;
-/// One in this many seeds restores etcd during the first phase.
+/// One run in four restores etcd from a snapshot during the first phase.
 const RESTORE_EVERY: u64 = 4;
 pub(crate) const USERS: [Role; 6] =
     [Role::Client, Role::Client, Role::Client, Role::Client, Role::Participant, Role::Lister];
@@ -64,7 +65,8 @@ impl Simulation {
     /// A description of the first invariant that was violated.
     pub(crate) fn run(seed: u64, defect: Option<Defect>) -> Result<(), String> {
         let mut simulation = Self::new(seed, defect);
-        // Only a restore can expose `ComparesRevision`, so every run with that defect has one.
+        // The defect `ComparesRevision` fences by etcd revision instead of by value. Only a restore can expose it, so
+        // every run with that defect has one.
         let has_restore = seed % RESTORE_EVERY == RESTORE_EVERY - 1 || defect == Some(Defect::ComparesRevision);
         // The tick comes from a separate generator, so choosing it does not shift the run's other draws.
         let restore_tick = has_restore.then(|| Rng::new(!seed).below(FAULTY_TICKS as usize) as u32);
@@ -159,7 +161,8 @@ impl Simulation {
     /// Applies a node's request to etcd, and returns etcd's response.
     pub(crate) fn apply_to_etcd(&mut self, request: &EtcdRequest) -> Result<TxnResponse, EtcdError> {
         let mut txn = request.txn.clone();
-        // `Compare` cannot express a comparison of revisions, so this defect's compare is evaluated here.
+        // With this defect, a write checks the revision of the claim (the key that names the owner) instead of its
+        // value. `Compare` cannot express that, so remove the real condition and evaluate the faulty one here.
         if self.defect == Some(Defect::ComparesRevision)
             && let Some((partition, claim_revision)) = request.claim_revision
         {
@@ -184,6 +187,7 @@ impl Simulation {
         }
         let Some(request) = self.users[index].pending_request() else { return Ok(()) };
         request.advance(&mut self.cluster, self.now, self.defect)?;
+        // Choose which of the two partitions comes first in a merged poll.
         let rotation = self.rng.below(2);
         let Some(response) = request.merged_response(self.defect, rotation) else { return Ok(()) };
         self.users[index].check_response(response, &mut self.history)

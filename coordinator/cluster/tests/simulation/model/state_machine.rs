@@ -1,14 +1,20 @@
 //! A small stand-in for the coordinator's state machine of one partition. A *client*, like a Kafka `transactional.id`,
 //! has an epoch and a few transactions, each of which is decided once.
 //!
+//! Changes are written to the partition's log in numbered *batches*. Each new owner *loads* the partition from etcd
+//! under a new load number, which acts as a leader epoch.
+//!
 //! The state is a map of text records:
 //!
 //! | Key | Value |
 //! |---|---|
 //! | `p<client>` | The client's epoch |
 //! | `c<client>/<txn>` | `true` if the transaction committed, `false` if it aborted |
-//! | `mloads/<number>` | Empty. It records a *load*: one owner's start on the partition, numbered like a leader epoch |
-//! | `mbatch` | The number of the newest batch of changes |
+//! | `mloads/<number>` | Empty. The key records that a load with this number took place |
+//! | `mbatch` | The number of the newest batch |
+//!
+//! The first letter is a tag for `LAYOUT`: `p` is a client's record with its own etcd key, `c` is a record in a
+//! client's cell, and `m` is metadata of the partition.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -142,7 +148,7 @@ impl StateMachine {
         if self.pending_changes.is_empty() { self.next_batch - 1 } else { self.next_batch }
     }
 
-    /// Applies a call. `client` is `None` for a listing or a poll.
+    /// Applies a call. `client` is `None` for a listing or a poll. `defect` is the run's deliberate bug, if any.
     pub(crate) fn step(&mut self, client: Option<&ClientName>, call: &Call, defect: Option<Defect>) -> StepResult {
         let name = client.map_or("", ClientName::as_str);
         let response = match call {

@@ -1,6 +1,6 @@
-//! A *task* is a running machine of `ratified-cluster`: one operation, such as a claim or an append, that a node
-//! performs as a series of etcd transactions. This file erases the machines' types, so that a node can keep all of its
-//! tasks in one map.
+//! A *task* is one operation, such as an append to a partition's log, that a simulated coordinator node performs as a
+//! series of etcd transactions. `ratified-cluster` implements each operation as a `Machine`, whose `Driver` handles
+//! retries. This file erases the machines' types, so that a node can keep all of its tasks in one map.
 
 use std::time::Duration;
 
@@ -65,6 +65,7 @@ where
         now: Duration,
         result: Result<TxnResponse, EtcdError>,
     ) -> Result<Option<TaskResult>, MachineError> {
+        // This calls the inherent method `Driver::handle_response`, not this trait method.
         Ok(match self.handle_response(now, result)? {
             NextAction::Done(output) => Some(output.into()),
             NextAction::Ask | NextAction::AskAnother(_) | NextAction::Login(_) => None,
@@ -119,8 +120,8 @@ impl From<()> for TaskResult {
 /// A machine that a node is running.
 pub(crate) struct Task {
     pub(crate) kind: TaskKind,
-    /// The partition and the id of the ownership term that the task belongs to. The task ends with that term. Polls and
-    /// releases belong to no term.
+    /// The partition that the task belongs to, and the id of the node's *term*: its current period as that partition's
+    /// owner. The task ends with that term. Polls and releases belong to no term.
     pub(crate) term: Option<(Partition, u64)>,
     pub(crate) driver: Box<dyn AnyDriver>,
     /// The id of the request that awaits a response, and when it was sent. `None` if the task is ready to send.
@@ -137,8 +138,8 @@ pub(crate) struct EtcdRequest {
     pub(crate) request_id: u64,
     pub(crate) txn: Txn,
     pub(crate) kind: TaskKind,
-    /// For an append or a compaction: the partition, and the revision at which the node claimed it. Only the defect
-    /// `ComparesRevision` uses this.
+    /// For an append or a compaction: the partition, and the revision at which the node claimed it. Only the planted
+    /// defect `ComparesRevision` uses this.
     pub(crate) claim_revision: Option<(Partition, Revision)>,
 }
 

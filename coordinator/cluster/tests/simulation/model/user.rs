@@ -1,5 +1,5 @@
-//! The workload. Each user has one request pending at a time, and retries its call until it gets a definite response.
-//! `invariants/responses.rs` checks the responses.
+//! The workload of the cluster simulation. Each user makes one *call*, such as a commit, at a time. It sends requests
+//! for that call until it gets a definite response. `invariants/responses.rs` checks the responses.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -66,7 +66,8 @@ impl User {
         }
     }
 
-    /// Sets the next call. In the final phase, clients read the known outcomes again and decide no new transactions.
+    /// Sets the next call. In the run's final phase, which has no faults, clients read the known outcomes again and
+    /// decide no new transactions.
     fn choose_call(&mut self, rng: &mut Rng, history: &History, is_final_phase: bool) {
         match self.role {
             Role::Participant => self.call = Some(Call::PollDecisions(self.cursor.clone())),
@@ -78,6 +79,7 @@ impl User {
                 self.call = Some(Call::ListClients(self.page_token.clone()));
             }
             Role::Client => {
+                // In the final phase, first read each known outcome that has not been read again.
                 let to_reread: Vec<_> =
                     history.outcomes.keys().filter(|txn| !history.reread_outcomes.contains(*txn)).collect();
                 if is_final_phase && !to_reread.is_empty() {
@@ -86,6 +88,8 @@ impl User {
                     self.call = Some(Call::Get(txn));
                     return;
                 }
+                // Otherwise pick a random client and transaction. Open the client (30%), commit or abort the
+                // transaction (30%), or read its outcome.
                 let names = client_names();
                 self.client = Some(names[rng.below(names.len())].clone());
                 let txn = rng.below(usize::from(TXNS_PER_CLIENT)) as u8;

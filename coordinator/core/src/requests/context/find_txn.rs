@@ -1,8 +1,9 @@
 //! Finds a transaction by its id, and explains a miss. The lookup tries three places:
 //!
 //! 1. The client's unfinished transactions, which are undecided or await acknowledgements.
-//! 2. The preserver, which keeps the outcomes of recently finished transactions.
-//! 3. The client's last commit, which is kept even after its outcome has expired from the preserver.
+//! 2. The preserver, a table with the outcomes of recently finished transactions.
+//! 3. The client's last commit (its committed transaction with the greatest id), which is kept even after its outcome
+//!    has expired from the preserver.
 
 use ratified_protocol::{ClientName, Code, Outcome, Payload, Txn, TxnId};
 
@@ -10,7 +11,8 @@ use super::{Step, response::Rejection};
 use crate::{preserver::preserved_txn, types::Revision};
 
 impl Step<'_> {
-    /// Returns the transaction's current state, and the revision that must be durable before a response reports it.
+    /// Returns the transaction's current state, and the revision (the number of a change) that must be durable before a
+    /// response reports it.
     pub(crate) fn find_txn(&self, name: &ClientName, id: TxnId) -> Option<(Txn, Revision)> {
         let client = self.client(name)?;
         if let Some(txn) = client.unfinished().get(&id) {

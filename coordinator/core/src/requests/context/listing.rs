@@ -1,6 +1,6 @@
 //! Helpers for listings: page sizes, page tokens, and skipping the names that the caller has no permission to see.
 //!
-//! The server passes each listing a [`NameSet`] called `visible`: the names and prefixes that the caller may read.
+//! The coordinator passes each listing a [`NameSet`] called `visible`: the names and prefixes that the caller may read.
 
 use std::{borrow::Borrow, ops::Bound};
 

@@ -2,11 +2,13 @@
 //!
 //! A handler reads the state through `Step::state`. It changes the state through `Step::update`, which then logs the
 //! transitions and wakes the long polls that wait for them. A handler does no I/O: it appends responses and log events
-//! to a list of effects, which the server carries out.
+//! to a list of effects, which the coordinator carries out.
 //!
-//! A long poll is *parked* until its event or its deadline. A *paged* request, such as an `open` that aborts many
-//! transactions, does one bounded page of work per step. A *ticket* is the server's id for a request, with which it
-//! routes the response. A *check-back* asks a group of producers for the outcome of a PREPARED transaction.
+//! Each request has an id, its *ticket*, by which its response is routed. Most requests get their response in the same
+//! step. Two kinds outlast it:
+//!
+//! - A long poll is *parked* until its event occurs or its deadline passes.
+//! - A *paged* request, such as an `open` that aborts many transactions, does one bounded piece of its work per step.
 
 mod find_txn;
 mod listing;
@@ -29,7 +31,7 @@ use crate::{
     waiting::{PagedQueue, PagedRequest, ParkedRequests, WaitFor},
 };
 
-/// The context of one step of the state machine, which handles one request or one page of background work.
+/// The context of one step of the state machine, which handles one request or one bounded piece of background work.
 pub(crate) struct Step<'a> {
     state: &'a mut State,
     /// Long polls that wait for an event or their deadline.
@@ -108,7 +110,8 @@ impl<'a> Step<'a> {
         self.effects.push(Effect::Audit(number, Box::new(record)));
     }
 
-    /// Logs a producer's response to a check-back.
+    /// Logs a producer's response to a check-back, in which the coordinator asked for the outcome of a PREPARED
+    /// transaction.
     pub(crate) fn log_check(&mut self, event: CheckBackEvent) {
         self.effects.push(Effect::Checked(Box::new(event)));
     }

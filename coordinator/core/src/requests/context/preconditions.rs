@@ -2,8 +2,6 @@
 //!
 //! A client is a named writer, like Kafka's transactional id. Each new owner `open`s it and gets a higher epoch, which
 //! fences the previous owner.
-//!
-//! Here *accepted* refers only to the operator's `accept`, which makes a client writable after a restore from a backup.
 
 use ratified_protocol::{ClientName, Code, Epoch};
 

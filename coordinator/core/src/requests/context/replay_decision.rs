@@ -2,9 +2,6 @@
 //!
 //! A caller whose response was lost sends the same request again. That retry changes nothing, and gets the outcome even
 //! if the caller's epoch has been fenced since. Handlers therefore call `replay_decision` before they check the epoch.
-//!
-//! A *revision* numbers a step of the state machine that changed stored data. A response is held until the revision
-//! that it depends on is durable.
 
 use ratified_protocol::{ClientName, Code, EndReason, Outcome, TxnId};
 
@@ -30,6 +27,7 @@ impl Step<'_> {
         if self.unfinished_txn(name, id).is_some_and(|txn| txn.state().outcome().is_none()) {
             return Ok(None);
         }
+        // `revision` numbers the transaction's latest change. The response is held until that change is durable.
         let Some((mut txn, revision)) = self.find_txn(name, id) else { return Err(self.reject_missing(name, id)) };
         let Some(outcome) = txn.state.outcome() else { return Ok(None) };
         self.stats_mut().lookup_hits += 1;
@@ -40,6 +38,7 @@ impl Step<'_> {
             return Ok(Some(TxnResponse { success, txn, depends_on: revision }));
         }
 
+        // The transaction has the opposite outcome, so reject the request.
         let code = match outcome {
             Outcome::Committed => Code::OutcomeCommitted,
             Outcome::Aborted => Code::OutcomeAborted,

@@ -1,8 +1,8 @@
-//! Builds responses and rejections, and hands them to the server.
+//! Builds responses and rejections, and emits them as effects for the coordinator to send.
 //!
 //! Memory is ahead of the disk, so a response may report a change that a crash would undo. Each response therefore
-//! carries a [`Revision`], the sequence number of the latest change that it depends on. The server holds the response
-//! until that revision is durable. A [`Ticket`] identifies the request that it belongs to.
+//! carries a [`Revision`], the sequence number of the latest change that it depends on. The coordinator holds the
+//! response until that revision is durable. A [`Ticket`] identifies the request that it belongs to.
 
 use ratified_protocol::{ClientName, Code, Problem, Txn, TxnId};
 

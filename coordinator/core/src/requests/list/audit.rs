@@ -55,6 +55,8 @@ impl Step<'_> {
             }
         }
         let mut feed = Feed::new(items, cursor.to_string(), has_gap);
+        // Report the caller's name patterns if they may have hidden some records. The empty prefix stands for all
+        // names.
         feed.visible = visible.visible_patterns("");
         feed
     }
@@ -77,6 +79,7 @@ impl Step<'_> {
             }
         }
         items.reverse();
+        // With this cursor, the caller can follow the log forwards from the newest record that the scan covered.
         let cursor = end.saturating_sub(1);
         let has_gap = false;
         let mut feed = Feed::new(items, cursor.to_string(), has_gap);

@@ -1,9 +1,7 @@
 //! `GET /v1/clients`: lists clients, the named writers that own transactions, in name order.
 //!
-//! The listing includes the tombstones of forgotten clients. The page token is the last name scanned.
-//!
-//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
-//! is used twice.
+//! The listing includes *forgotten* clients. These are tombstones: their history is deleted, and they remain only so
+//! that no epoch or transaction id is used twice. The page token is the last name scanned.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -62,11 +60,14 @@ impl Step<'_> {
         Ok(list_page(items, None, visible_patterns))
     }
 
-    /// Summarizes a client. An unknown client appears as one that was never opened. That happens in a dry run of
-    /// `accept`, the operator action that makes a client writable after a restore, if the backup lacks the client.
+    /// Summarizes a client. An unknown client appears as one that was never opened.
+    ///
+    /// The client can be unknown after a restore from a backup that lacks it. An operator may then preview `accept`,
+    /// the action that lets the client resume.
     pub(crate) fn client_item(&self, name: &ClientName) -> ClientItem {
         let unopened = self.state().unopened_client();
         let client = self.client(name).unwrap_or(&unopened);
+        // Count the client's transactions by state. `unfinished_counts` returns its counts in this order.
         let unfinished_states = [TxnState::Open, TxnState::Prepared, TxnState::Committing, TxnState::Aborting];
         let mut counts: BTreeMap<_, _> = unfinished_states.into_iter().zip(client.unfinished_counts()).collect();
         for outcome in Outcome::ALL {

@@ -1,11 +1,7 @@
-//! `GET /v1/preserver/{client}`: lists a client's outcomes from the preserver, which keeps the recent ones.
+//! `GET /v1/preserver/{client}`: lists a client's outcomes from the *preserver*, the table of recent outcomes.
 //!
 //! One response holds all of them. To avoid delaying other requests, `requests/paging.rs` collects them over several
-//! steps of the state machine.
-//!
-//! Here a *page* is the work of one step, not a part of the response. A *ticket* is the server's id for a request, with
-//! which it routes the response. A *revision* numbers a step of the state machine that changed stored data. A response
-//! is held until the revision that it depends on is durable.
+//! steps of the state machine. The share of one step is called a *page*.
 
 use std::{cmp::Reverse, ops::Bound};
 
@@ -18,7 +14,8 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// Starts the listing. It calls [`Self::collect_outcomes`] for each page, and then [`Self::outcomes_response`].
+    /// Starts the listing for the request with the id `ticket`. `run_paged` then calls [`Self::collect_outcomes`] for
+    /// each page, and finally [`Self::outcomes_response`].
     pub(crate) fn list_outcomes(&mut self, ticket: Ticket, client: ClientName) {
         if let Err(rejection) = self.require_client(&client) {
             return self.reply(ticket, Err(rejection));
@@ -40,14 +37,16 @@ impl Step<'_> {
                 return next_cursor;
             }
             next_cursor = Some(Bound::Excluded(id));
-            // An outcome that still awaits acknowledgements sorts as newer than every finished one.
+            // `termination` numbers the transactions in the order in which they finished. An outcome that still awaits
+            // acknowledgements has no such number, and sorts as the newest.
             let finish_order = entry.terminal.map_or(u64::MAX, |record| record.termination);
             collected.push((finish_order, self.state().preserved_outcome(id, entry)));
         }
         None
     }
 
-    /// Returns the collected outcomes, newest first, and the revision that must be durable before they are sent.
+    /// Returns the collected outcomes, newest first, and the revision (the number of a change) that must be durable
+    /// before they are sent.
     pub(crate) fn outcomes_response(
         &self,
         name: &ClientName,

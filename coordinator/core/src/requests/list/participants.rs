@@ -1,9 +1,8 @@
 //! `GET /v1/participants`: lists participants with their pending acknowledgements, in name order.
 //!
 //! A participant, such as a sink, applies the outcomes of transactions and acknowledges them. It is listed if it is in
-//! an unfinished transaction, has polled recently, or has ever been retired. The page token is the last name returned.
-//!
-//! An operator *retires* a participant that is permanently gone, so that no transaction waits for it.
+//! an unfinished transaction, has polled recently, or has ever been *retired*, which means that an operator declared it
+//! permanently gone. The page token is the last name returned.
 
 use ratified_protocol::{List, NameSet, ParticipantItem, ParticipantName};
 

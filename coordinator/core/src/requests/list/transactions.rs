@@ -1,7 +1,7 @@
 //! `GET /v1/txns`: lists transactions, ordered by client and then by id.
 //!
-//! It lists unfinished transactions, unless the filter's state is COMMITTED or ABORTED. Then it lists the recent
-//! outcomes that the preserver keeps. `visible` holds the clients that the caller has permission to see.
+//! It lists unfinished transactions, unless the filter's state is COMMITTED or ABORTED. Then it lists the entries of
+//! the *preserver*, the table of recent outcomes. `visible` holds the clients that the caller has permission to see.
 //! The page token is `<client>,<id>` of the last transaction scanned.
 //!
 //! A transaction is *stale* if it is past its deadline, or if an older epoch left it OPEN. The listing aborts each
@@ -121,6 +121,7 @@ impl Step<'_> {
             return Some((client.clone(), next));
         }
 
+        // Otherwise move on to the first transaction of the next client.
         let previous_client = position.map(|(client, _)| client);
         let client = self.next_client(filter, visible, previous_client)?;
         let id = self.next_id(filter, only_id, &client, None)?;
@@ -162,7 +163,8 @@ impl Step<'_> {
         after: Option<TxnId>,
     ) -> Option<TxnId> {
         if let Some(only_id) = only_id {
-            // The scan tries this id once for each client, whether or not the client has such a transaction.
+            // The listing is narrowed to one id. Return that id once for each client. `txn_if_matching` then checks
+            // whether the client has such a transaction.
             let is_scanned = after.is_some_and(|after| after >= only_id);
             return if is_scanned { None } else { Some(only_id) };
         }

@@ -19,17 +19,19 @@ impl Step<'_> {
             self.require_client(name)?;
         }
         let plan = self.plan_accept(name);
+        // A dry run only returns the plan as a preview. Otherwise this applies the change and returns `None`.
         let preview = self.apply_or_preview(request, plan, |state| state.accept_client(name))?;
         let mut item = self.client_item(name);
         item.dry_run = preview;
         Ok(item)
     }
 
-    /// Returns whether the store has a lineage: earlier stores from whose backups it was restored.
+    /// Returns whether this store was restored from a backup. Its *lineage* then lists the stores that it replaces.
     fn is_restored_store(&self) -> bool {
         !self.state().lineage().stores().is_empty()
     }
 
+    /// Describes the action's effect, for a dry run and for the audit log.
     fn plan_accept(&self, name: &ClientName) -> ActionPlan {
         let client = self.client(name);
         let affected = client.map_or(0, |client| client.unfinished().len() as u64);

@@ -1,7 +1,7 @@
-//! `backup`: records in the audit log that a backup has begun. The server writes the backup itself.
+//! `backup`: records in the audit log that a backup has begun. The backup file is written outside the state machine.
 //!
-//! The *subject* of this action is the whole store. The response reuses the audit listing's type, only to carry a
-//! cursor.
+//! The response only needs to carry a position in the audit log. It reuses the type of the audit listing, with no
+//! items.
 
 use ratified_protocol::{AuditItem, Feed, OperatorActionKind, SubjectState};
 
@@ -14,6 +14,7 @@ use crate::{
 impl Step<'_> {
     /// Appends the audit record. Returns an empty audit feed whose cursor is the number of the newest record.
     pub(super) fn record_backup(&mut self, request: &OperatorRequest) -> Result<Feed<AuditItem>, Rejection> {
+        // The plan supplies the audit record's fields. `before` and `after` describe the whole store.
         let plan = ActionPlan {
             kind: OperatorActionKind::Backup,
             before: SubjectState::Active,

@@ -3,7 +3,8 @@
 //! Dry runs and the list of stuck transactions return them, so the CLI and the dashboard show the same wording.
 //! Two kinds of transaction need their own sentences:
 //!
-//! - A *direct commit* is decided by a sink's own commit, which writes a marker there. The coordinator only records it.
+//! - In a *direct commit*, the job commits in the destination itself, and writes a *marker* there that names the
+//!   transaction. That commit decides the outcome, and the coordinator only records it.
 //! - A *half message* stays invisible until its producer's local transaction commits. The coordinator can request that
 //!   outcome from any producer in the same group, which is called a check-back.
 

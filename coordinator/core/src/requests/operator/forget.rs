@@ -16,6 +16,7 @@ use crate::{
 
 impl Step<'_> {
     pub(super) fn forget(&mut self, ticket: Ticket, name: &ClientName, request: &OperatorRequest) {
+        // The client must exist. If it was restored from a backup, an operator must have accepted it first.
         match self.require_client(name).and_then(|_| self.check_accepted(name)) {
             // This aborts the stale transactions, and then calls `finish_forget`.
             Ok(()) => self.run_paged(PagedRequest::Forget {

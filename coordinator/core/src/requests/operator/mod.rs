@@ -25,7 +25,7 @@ use crate::{
 
 /// Describes the effect of retiring a participant that has this many unfinished transactions.
 ///
-/// A server with several partitions uses it to describe the total of their counts.
+/// A coordinator with several partitions calls it with the sum of the partitions' counts.
 pub fn describe_retirement(name: &ParticipantName, transactions: u64) -> String {
     consequences::retire(std::slice::from_ref(name), Some(transactions))
 }

@@ -1,4 +1,5 @@
-//! `reinstate`: an operator allows new transactions to use a participant again, after `retire` declared it gone.
+//! `reinstate`: an operator allows new transactions to use a participant, such as a sink, again, after `retire`
+//! declared it gone.
 //!
 //! The participant does not rejoin the transactions from which `retire` removed it.
 
@@ -17,6 +18,8 @@ impl Step<'_> {
     ) -> Result<ParticipantAnswer, Rejection> {
         let record = ParticipantRecord { retired: false, reason: request.reason.clone() };
         let plan = self.plan_participant_action(name, OperatorActionKind::Reinstate);
+        // A dry run only returns the plan as a preview. Otherwise this stores the record, audits the action and returns
+        // `None`.
         let preview = self.apply_or_preview(request, plan, |state| state.set_participant(name, record))?;
         let mut response = self.participant_response(name);
         response.dry_run = preview;

@@ -29,6 +29,7 @@ impl Step<'_> {
     ) -> TxnResult {
         // If the transaction already has this outcome, return it. If it has the opposite or is unknown, `?` rejects.
         if let Some(mut response) = self.replay_decision(name, id, outcome)? {
+            // A dry run of a repeated decision previews that nothing would change.
             if request.is_dry_run {
                 response.success = Success::Ok;
                 response.txn.dry_run = response.txn.state.known().map(|state| no_change_plan(state).into_preview());
@@ -86,6 +87,8 @@ impl Step<'_> {
 
 /// Describes to the operator how forcing this outcome affects the transaction's job.
 pub(super) fn decision_consequence(txn: &Transaction, outcome: Outcome, participants: &[ParticipantName]) -> String {
+    // A transaction with a check-back group is a *half message*: it is published only if its producer's local
+    // transaction commits.
     if outcome == Outcome::Aborted
         && let Some(check_back) = &txn.record().check_back
     {

@@ -1,12 +1,10 @@
 //! `retire`: an operator declares that a participant, such as a sink, is permanently gone.
 //!
-//! 1. The participant is marked as retired, so that no new transaction can use it.
-//! 2. It is removed from its unfinished transactions, which stop waiting for its acknowledgement. This may take several
-//!    steps (`requests/paging.rs`), and the response follows the last one.
-//!
-//! A *membership* is the index entry for a participant in one unfinished transaction. A *page* is the bounded work of
-//! one step. `reinstate` is the operator action that reverses step 1. A *ticket* is the server's id for a request, with
-//! which it routes the response.
+//! 1. The participant is marked as retired, so that no new transaction can use it. The action `reinstate` reverses
+//!    this.
+//! 2. It is removed from its unfinished transactions, which stop waiting for its acknowledgement. Each step of the
+//!    state machine handles a bounded number of them, called a *page* (`requests/paging.rs`). The response follows the
+//!    last page.
 
 use ratified_protocol::{ClientName, OperatorActionKind, ParticipantAnswer, ParticipantName, SubjectState, TxnId};
 
@@ -18,10 +16,12 @@ use crate::{
 };
 
 impl Step<'_> {
+    /// Handles `retire`. `ticket` is the request's id, by which the response is routed.
     pub(super) fn retire(&mut self, ticket: Ticket, name: &ParticipantName, request: &OperatorRequest) {
         let record = ParticipantRecord { retired: true, reason: request.reason.clone() };
         let plan = self.plan_participant_action(name, OperatorActionKind::Retire);
         match self.apply_or_preview(request, plan, |state| state.set_participant(name, record)) {
+            // This is a dry run, so nothing has changed.
             Ok(Some(preview)) => {
                 let mut response = self.participant_response(name);
                 response.dry_run = Some(preview);
@@ -38,6 +38,7 @@ impl Step<'_> {
         let is_retiring = kind == OperatorActionKind::Retire;
         let before = if self.state().is_retired(name) { SubjectState::Retired } else { SubjectState::Active };
         let after = if is_retiring { SubjectState::Retired } else { SubjectState::Active };
+        // A *membership* is an index entry that links the participant to one of its unfinished transactions.
         let affected = if is_retiring { self.state().membership_count(name) as u64 } else { 0 };
         let consequence = if before == after {
             consequences::NO_CHANGE.to_owned()

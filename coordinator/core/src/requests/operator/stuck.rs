@@ -2,9 +2,6 @@
 //!
 //! Each item shows the transaction's owner, what it waits for, and the operator's choices with their consequences.
 //! The scan follows an index of [`TimedTxn`] keys: (waiting since, client, transaction id).
-//!
-//! A *check-back* asks a group of producers for the outcome of a PREPARED transaction. In a *direct commit*, one sink's
-//! own commit decides the outcome, and the coordinator only records it. That sink is the *deciding sink*.
 
 use std::ops::Bound;
 
@@ -77,6 +74,8 @@ impl Step<'_> {
         } else {
             (waits_for(txn, &missing_acks), choices(txn, &missing_acks))
         };
+        // This is set for a *direct commit*, whose outcome one sink's own commit decides. The coordinator only records
+        // it.
         waits_for.deciding_sink = deciding_sink_name(txn).map(str::to_owned);
         let mut item = StuckItem::new(view, now.millis_since(since), waits_for, choices);
         item.owner = client.owner();
@@ -86,9 +85,11 @@ impl Step<'_> {
     }
 }
 
+/// Returns what the transaction needs in order to make progress.
 fn waits_for(txn: &Transaction, missing_acks: &[ParticipantName]) -> WaitsFor {
     match txn.state() {
         TxnState::Open => WaitsFor::new(WaitsForKind::Job, Vec::new()),
+        // The coordinator asks a group of producers for this transaction's outcome, which is called a *check-back*.
         TxnState::Prepared if txn.record().check_back.is_some() => WaitsFor::new(WaitsForKind::Check, Vec::new()),
         TxnState::Prepared => WaitsFor::new(WaitsForKind::JobCommit, Vec::new()),
         _ => WaitsFor::new(WaitsForKind::Acks, missing_acks.to_vec()),
@@ -132,8 +133,10 @@ fn start_consequence(txn: &Transaction, missing_acks: &[ParticipantName]) -> Str
     }
 }
 
-/// Returns the next position at which a visible client can appear: the next visible name with the same `since`, or else
-/// the next millisecond. The position may become a page token, so it must not contain the hidden name.
+/// Returns where the scan continues after `hidden`, a client that the caller has no permission to see.
+///
+/// That is the next visible name with the same `since`, or else the start of the next millisecond. The position may
+/// become a page token, so it must not contain the hidden name.
 fn skip_hidden_client(visible: &NameSet, since: Uptime, hidden: &ClientName) -> Bound<TimedTxn> {
     let next_visible: Option<ClientName> = match visible.seek(Bound::Included(hidden.as_str())) {
         Some(Bound::Included(name)) => name.parse().ok(),

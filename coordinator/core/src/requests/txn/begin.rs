@@ -1,11 +1,7 @@
 //! `begin`: creates an OPEN transaction with an id that the caller chose.
 //!
 //! An id identifies one transaction forever. A repeated `begin` therefore returns the existing transaction or its
-//! outcome, and never starts a second one.
-//!
-//! A *forgotten* client is a tombstone: its history is deleted, and it remains only so that no epoch or transaction id
-//! is used twice. A *retired* participant is one that an operator has declared permanently gone. The `replayed` flag
-//! marks the response to a retry.
+//! outcome, and never starts a second one. Its response has the flag `replayed`.
 
 use ratified_protocol::{BeginRequest, ClientName, Code, TxnId};
 
@@ -18,6 +14,7 @@ use crate::{
 impl Step<'_> {
     pub(super) fn begin(&mut self, name: &ClientName, id: TxnId, request: &BeginRequest) -> TxnResult {
         let client = self.require_client(name)?;
+        // A *forgotten* client is only a tombstone, which keeps its epochs and transaction ids from being reused.
         if client.record().forgotten {
             let detail = format!("client {name} was forgotten; open it with create:true to use it again");
             return Err(self.reject(name, Code::ClientNotFound, detail));
@@ -51,6 +48,7 @@ impl Step<'_> {
             return Err(self.reject(name, Code::TxnIdTooOld, detail));
         }
         self.check_epoch(name, request.epoch)?;
+        // A *retired* participant is one that an operator has declared permanently gone.
         let participants = request.participants.as_set();
         if let Some(gone) = participants.iter().find(|participant| self.state().is_retired(participant)) {
             let detail = format!("participants: {gone} is retired; reinstate it or leave it out");

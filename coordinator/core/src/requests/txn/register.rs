@@ -34,11 +34,12 @@ impl Step<'_> {
         if is_registered {
             return self.replayed_response(name, id);
         }
-        // A participant that joined while the transaction was ending would never be notified (Seata #1812).
+        // A participant that joined while the transaction was ending would never be notified of the outcome.
         if txn_state != TxnState::Open {
             let detail = "a participant can only join while the transaction is OPEN";
             return Err(self.reject_with_txn(name, id, Code::InvalidTxnState, detail));
         }
+        // A *retired* participant is one that an operator has declared permanently gone.
         if self.state().is_retired(participant) {
             let detail = format!("{participant} is retired; reinstate it first");
             return Err(self.reject(name, Code::ParticipantRetired, detail));
