@@ -1,4 +1,5 @@
-//! Exports the seeded `getrandom` of src/model/entropy.rs, so that libraries which resolve it at run time find it.
+//! The simulation replaces the C library's `getrandom` with a deterministic version, in `src/model/entropy.rs`. Some
+//! libraries look that function up at run time, so the executable must export it as a dynamic symbol.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,6 +1,7 @@
-//! The runtime switch for seeded defects, which are the deliberate bugs in `tests/simulation/defects.toml`.
+//! The runtime switch for planted ("seeded") defects: the deliberate bugs in `tests/simulation/defects.toml`.
 //!
-//! The edited copy of the workspace adds this module to each package that has defects. Each edit calls `is_on`.
+//! To check that the tests find these bugs, a tool copies the workspace and inserts all of them into the copy, each
+//! guarded by a call of `is_on`. It also adds this file as a module to each package that it edits.
 
 use std::{cell::Cell, env};
 

@@ -20,8 +20,9 @@
 //! | `faults` | The processes that are killed and when, and any malformed input |
 //! | `invariants` | The checks of the output, and their report |
 //!
-//! `bin/cluster` has its own fault loop. The single files in `bin/` only run a scenario of the kill matrix: see
-//! [`matrix`]. The kill schedule, the kill loop and the row comparison come from that matrix, in `ratified-crash`.
+//! The kill schedule, the kill loop and the row comparison come from the crate `ratified-crash`, whose own test suite
+//! is called the *kill matrix*. Two kinds of program differ from the steps above. `bin/cluster` has its own fault loop.
+//! The single files in `bin/` only launch a test of the kill matrix: see [`matrix`].
 
 pub mod cli;
 mod faults;

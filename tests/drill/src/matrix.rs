@@ -1,15 +1,14 @@
-//! The shared code of the `drill-*` programs that only launch a scenario of the kill matrix, such as `drill-kafka`.
+//! The shared code of the `drill-*` programs that only launch an existing crash test, such as `drill-kafka`.
 //!
-//! The kill matrix is the test suite of `ratified-crash`, and its long scenarios are the tests in
+//! Those tests belong to the *kill matrix*, the test suite of `ratified-crash`, and are in
 //! `tests/crash/tests/matrix/drills`. A program runs these steps:
 //!
-//! 1. Convert the command line to [`Settings`], and select a [`Scenario`].
-//! 2. Run each of its tests with `cargo test`. An environment variable carries the settings.
-//! 3. Read the summary file that the test wrote. Its last line must agree with Cargo's exit status.
-//! 4. Print the summaries, and exit like any other crash test.
-//!
-//! A run is *exact* if no row is lost, duplicated or wrong. A *pass* is one run of the job through its whole input.
-//! `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
+//! 1. Convert the command line to [`Settings`], and select a [`Scenario`], which is a list of those tests.
+//! 2. Run each test with `cargo test`. An environment variable carries the settings.
+//! 3. Read the summary file that the test wrote. Its last line is the result, which must agree with Cargo's exit
+//!    status.
+//! 4. Print the summaries. Exit with 0 if the output is *exact*, which means that no row is lost, duplicated or wrong.
+//!    Exit with 1 if a test failed, and with 3 if one did not finish.
 
 use std::{
     env, fmt, fs, io,
@@ -44,6 +43,7 @@ impl Scenario {
 
     /// Runs the tests until one fails, and leaves their joined summaries in the summary file.
     fn run(self, settings: &Settings) -> Result<Summary, CrashTestError> {
+        // The path of the summary file.
         let file = settings.summary();
         let mut texts = Vec::new();
         let mut is_exact = true;
@@ -81,6 +81,7 @@ impl Scenario {
         let status =
             cargo.stdout(io::stderr()).status().map_err(|source| CrashTestError::Process { name: "cargo", source })?;
         let text = fs::read_to_string(settings.summary()).unwrap_or_default();
+        // A test fails if a row is wrong (`NOT_EXACT`), or if its job exited or paused for too long (`NOT_AVAILABLE`).
         let expected_results: &[&str] =
             if status.success() { &[Settings::EXACT] } else { &[Settings::NOT_EXACT, Settings::NOT_AVAILABLE] };
         let last_line = text.lines().last().unwrap_or_default();

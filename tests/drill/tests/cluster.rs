@@ -1,7 +1,7 @@
 //! Runs `drill-cluster`: real coordinators on a real etcd must keep jobs exactly-once through more than 200 faults.
 //!
-//! `numbers` returns the numbers in the report's row with a given label. `src/bin/cluster/faults/mod.rs` describes the
-//! faults.
+//! The program injects faults into a cluster while jobs write, and prints a report. `numbers(report, label)` returns
+//! the numbers in the report's row with that label.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::thread;
@@ -10,10 +10,20 @@ use ratified_servers::program::{numbers, run, text};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_drill-cluster");
 
-/// The faults that end quickly. They cover processes, leases, clocks, etcd members and network links.
+/// The faults that end quickly. A "node" is a coordinator, and the "leader" is etcd's.
+///
+/// - `killed`, `ended`, `stopped`: the process gets SIGKILL, SIGTERM or SIGSTOP, respectively.
+/// - `answers-lost`: etcd's responses to a coordinator are lost.
+/// - `unheard-by-others`: a coordinator's responses to its peers are delayed.
+/// - `deaf-to-others`: its peers' requests to it are delayed.
 const SHORT_FAULTS: &str = "node-killed,node-ended,leader-killed,leader-stopped,lease-revoked,clock-jumped,answers-lost,\
                      unheard-by-others,deaf-to-others,cut-off-from-others";
 /// The faults that take longer.
+///
+/// - `disk-lost`: an etcd member loses its disk, and joins as a new member.
+/// - `deaf-to-etcd`: etcd's responses to a coordinator are delayed.
+/// - `unheard-by-etcd`: a coordinator's requests to etcd are delayed.
+/// - `token-expired`, `token-revoked`: the authentication tokens for etcd become invalid.
 const LONG_FAULTS: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-compacted,deaf-to-etcd,unheard-by-etcd,cut-off-from-etcd,\
                     token-expired,token-revoked";
 /// The number of clusters that run in parallel, since most of a fault's time is spent waiting.
@@ -25,6 +35,7 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let faults_text = faults.to_string();
     let seed = seed.to_string();
+    // `--pace` is the pause between commits, in milliseconds.
     let light_load = ["--jobs", "1", "--pace", "1000", "--seed", &seed];
     let output =
         run(PROGRAM, dir.path(), &[&["--faults", &faults_text, "--kinds", kinds], &light_load[..], security].concat());
@@ -32,6 +43,7 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     assert_eq!(output.status.code(), Some(0), "{report}");
     assert_eq!(numbers(&report, "faults survived"), [faults], "{report}");
     assert_eq!((numbers(&report, "lost"), numbers(&report, "duplicated")), (vec![0], vec![0]), "{report}");
+    // The run must also exercise the dead-letter path.
     assert!(numbers(&report, "dead letters").iter().any(|count| *count > 0), "{report}");
     assert_eq!(numbers(&report, "reopens of the jobs"), [0], "a failover must not interrupt a job: {report}");
     assert!(report.contains("exactly once; "), "{report}");
@@ -44,7 +56,8 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
 fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
     thread::scope(|scope| {
         for seed in 1..=CLUSTERS {
-            // TLS and logins double the CPU time, and hide from the proxy which responses belong to writes.
+            // Only one cluster uses TLS and authentication, which double the CPU time. TLS also keeps the test's proxy,
+            // which injects the network faults, from recognizing the responses to writes.
             let security: &[_] = if seed == 1 { &["--secure"] } else { &[] };
             scope.spawn(move || assert_survives(seed, FAULTS_PER_CLUSTER, SHORT_FAULTS, security));
         }

@@ -1,8 +1,9 @@
 //! Runs `drill-earthquakes`. It must pass with the real sink, and fail with sinks that are broken on purpose.
 //!
-//! The program kills a job repeatedly, and prints a report. It exits with 0 if the output is exact, 1 if it is not, and
-//! 3 if it could not finish. `numbers` returns the numbers in the report's row with a given label. A *pass* is one run
-//! of the job through its whole input. `tally::seed` only records the seed for the test report.
+//! The program runs an example job through its whole input several times, and each such run is a *pass*. Meanwhile it
+//! kills the job repeatedly. It then prints a report, and exits with 0 if the output is exactly once, with 1 if it is
+//! not, and with 3 if it could not finish. `numbers(report, label)` returns the numbers in the report's row with that
+//! label.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::{fs, path::Path, process::Output};
@@ -24,10 +25,13 @@ fn twelve_kills_lose_and_duplicate_nothing() {
     for name in ["lost", "duplicated", "corrupt or unexpected"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
+    // Every pass must have the same counts, so each total is a multiple of the count of one pass.
     for name in ["records in", "out", "filtered", "rejected"] {
         let [one_pass, all_passes] = numbers(&report, name)[..] else { panic!("{report}") };
         assert!(one_pass > 0 && all_passes.is_multiple_of(one_pass) && all_passes > one_pass, "{name}: {report}");
     }
+    // The report has a row for each step of a commit at which the job can be killed. Its last number is the total of
+    // the kills at that step.
     for point in [
         "after begin",
         "after pre_commit",
@@ -40,12 +44,14 @@ fn twelve_kills_lose_and_duplicate_nothing() {
         assert!(numbers(&report, point).last().is_some_and(|kills| *kills > 0), "{point}: {report}");
     }
     assert_eq!(numbers(&report, "all").last(), Some(&12), "{report}");
+    // Records the random seed for the report of the whole test run.
     tally::seed("drill", 7);
 }
 
 #[test]
 fn slow_detects_a_sink_that_publishes_before_the_decision() {
     let dir = tempfile::tempdir().unwrap();
+    // The `eager` sink publishes its files during the pre-commit.
     let output = run_with_sabotage(dir.path(), "eager");
     let report = text(&output);
     // The restarted job may detect the undecided files itself, and stop before it duplicates anything. The crash test
@@ -61,6 +67,7 @@ fn slow_detects_a_sink_that_publishes_before_the_decision() {
 
 #[test]
 fn slow_detects_a_sink_that_skips_replayed_commits() {
+    // The `forgetful` sink reports success for a commit that is replayed after a restart, but does not apply it.
     let report = expect_not_exact("forgetful");
     assert!(numbers(&report, "lost")[0] > 0, "{report}");
 }
@@ -80,6 +87,7 @@ fn slow_a_directory_with_foreign_files_is_not_deleted() {
 #[test]
 fn slow_an_unusable_checkpoint_size_is_reported() {
     let dir = tempfile::tempdir().unwrap();
+    // A checkpoint of 1 record is below the minimum. With 100,000 records, a pass has too few commits for its kills.
     for (records, message) in [("1", "at least 2"), ("100000", "use a smaller --checkpoint-records")] {
         let args = ["--dir", "drill", "--kills", "6", "--seed", "7", "--checkpoint-records", records];
         let output = run(PROGRAM, dir.path(), &args);

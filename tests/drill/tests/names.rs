@@ -1,10 +1,10 @@
-//! Tests the exit code of the `drill-*` programs that launch a scenario of the kill matrix with `cargo test`.
+//! Tests the exit code of the `drill-*` programs that only launch a crash test of `ratified-crash` with `cargo test`.
 //!
-//! A shell script stands in for Cargo: it writes a summary and exits with a given code. `scripts/campaign` runs the
-//! real scenarios.
+//! The launched test writes its result to a summary file. The program must exit with 0 if the test passed, with 1 if it
+//! failed, and with 3 if it did not finish. Cargo's status alone cannot distinguish these, because Cargo exits with 101
+//! after both a failed test and a failed build.
 //!
-//! The *kill matrix* is the crash test suite of `ratified-crash`. A program exits with 0 if its scenario passed, 1 if
-//! it failed, and 3 if it did not finish. Cargo exits with 101 after a failed test or build.
+//! A shell script stands in for Cargo here. `scripts/campaign` runs the real crash tests.
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
@@ -15,6 +15,8 @@ use ratified_servers::program::text;
 fn slow_the_exit_code_depends_on_both_the_summary_and_the_status_of_cargo() {
     let dir = tempfile::tempdir().unwrap();
     let cargo = dir.path().join("cargo");
+    // The script prints its arguments and `$TEST_DRILL`, in which the program passes its settings as JSON. It then
+    // writes `$VERDICT` as the summary, and exits with `$CODE`.
     fs::write(&cargo, "#!/bin/sh\necho \"$* $TEST_DRILL\"\necho \"$VERDICT\" >run/summary.txt\nexit \"$CODE\"\n")
         .unwrap();
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
@@ -33,6 +35,7 @@ fn slow_the_exit_code_depends_on_both_the_summary_and_the_status_of_cargo() {
             program.env("CARGO", &cargo).env("VERDICT", summary).env("CODE", cargo_code.to_string()).output().unwrap();
         let report = text(&output);
         assert_eq!(output.status.code(), Some(expected), "{report}");
+        // The program must select the NATS test, pass `--kills` on to it, and warn about the deprecated `--input`.
         for fragment in ["--exact drills::relay::topics::slow_nats", r#""kills":4"#, "--input is ignored"] {
             assert!(report.contains(fragment), "{report}");
         }

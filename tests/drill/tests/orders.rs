@@ -1,10 +1,12 @@
-//! Runs `drill-orders` and `drill-outbox`. Each must pass with the real job, and fail with a deliberate bug.
+//! Runs two crash tests. Each must pass with the real job, and fail with a planted defect.
 //!
-//! The expected sums were computed with `awk` from examples/data/transactions.csv.
+//! - The job of `drill-orders` groups purchased items into shopping baskets. It writes to PostgreSQL and to an object
+//!   store (SeaweedFS) in one transaction.
+//! - The job of `drill-outbox` stores orders in PostgreSQL, and must publish one message for each order.
 //!
-//! Each program kills a job repeatedly, and prints a report. The last argument of `run_crash_test` is the expected exit
-//! code: 0 for an exact output, and 1 for a wrong one. `numbers` returns the numbers in the report's row with a given
-//! label. A *pass* is one run of the job through its whole input. These tests have two passes.
+//! Each program runs its job through the whole input twice (two *passes*), kills it repeatedly, and prints a report.
+//! `numbers(report, label)` returns the numbers in the report's row with that label. The last argument of
+//! `run_crash_test` is the expected exit code: 0 for a correct output, and 1 for a wrong one.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod common;
@@ -31,6 +33,8 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
     assert!(report.contains("servers: postgres (PostgreSQL) ") && report.contains(", SeaweedFS 4."), "{report}");
+    // The first column is the amount of one pass, as computed with `awk` from examples/data/transactions.csv. The other
+    // columns cover both passes, so they are twice that.
     assert_eq!(numbers(&report, "baskets"), [202, 404, 404]);
     assert_eq!(numbers(&report, "items"), [2000, 4000, 4000, 4000]);
     assert_eq!(amounts(&report, "sales"), ["5766.73", "11533.46", "11533.46", "11533.46"]);
@@ -40,6 +44,7 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
     let rejected = numbers(&report, "rejected rows");
     assert!(rejected[0] > 100 && rejected[1] == 2 * rejected[0] && rejected[2] == rejected[1], "{report}");
     for point in [
+        // Each label is a step of a commit, and the job must be killed once at each. The "store" is the object store.
         "after begin",
         "prepared in PostgreSQL, not in the store",
         "after pre_commit",
@@ -59,7 +64,8 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
 
 #[test]
 fn slow_detects_a_sink_that_skips_replayed_commits() {
-    // This seed kills the job after a commit is decided, and while a commit is visible only in PostgreSQL.
+    // The `forgetful` sink reports success for a commit that is replayed after a restart, but does not apply it. This
+    // seed kills the job after a commit is decided, and while a commit is visible only in PostgreSQL.
     let args = ["--kills", "4", "--seed", "165", "--checkpoint-baskets", "8", "--sabotage", "forgetful"];
     let report = run_crash_test(ORDERS, &args, 1);
     assert!(report.contains("NOT exactly once; seed 165"), "{report}");
@@ -70,10 +76,12 @@ fn slow_detects_a_sink_that_skips_replayed_commits() {
 fn slow_each_order_has_one_message_whichever_process_is_killed() {
     let report = run_crash_test(OUTBOX, &["--kills", "11", "--seed", "8", "--orders", "500"], 0);
     assert!(report.contains("\neach order has its message; seed 8"), "{report}");
+    // Two passes of 500 orders.
     assert_eq!((numbers(&report, "orders"), numbers(&report, "messages")), (vec![1000], vec![1000]), "{report}");
     for name in ["lost", "duplicated", "phantom"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
+    // At this step, the order is committed in PostgreSQL, but its message is not yet committed at the coordinator.
     let undecided = "committed locally, message undecided";
     for point in ["after begin", "prepared", undecided, "decided, before sink.commit", "visible, before the ack"] {
         assert_eq!(numbers(&report, point).last(), Some(&1), "{point}: {report}");
@@ -83,6 +91,8 @@ fn slow_each_order_has_one_message_whichever_process_is_killed() {
 
 #[test]
 fn slow_detects_a_check_back_that_treats_a_missing_row_as_an_abort() {
+    // In a check-back, the coordinator requests the outcome of an undecided message from the job. With this defect, the
+    // job responds with abort if PostgreSQL has no outcome yet, although the order may still commit.
     let report = run_crash_test(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
     assert!(report.contains("NOT each order has its message; seed 8"), "{report}");
     assert!(numbers(&report, "lost")[0] > 0, "{report}");

@@ -20,6 +20,7 @@ fn slow_kills_and_rescaling_do_not_change_the_output() {
     assert!(report.contains(" 2 of 2 passes\n"), "{report}");
     let [one_pass, all_passes] = numbers(&report, "rows")[..] else { panic!("{report}") };
     assert!(one_pass > 0 && all_passes == 2 * one_pass, "{report}");
+    // Each label is a step of a commit. The last number in its row is the total of the kills at that step.
     for point in ["after begin", "prepared", "decided, before sink.commit", "visible, before the ack"] {
         assert!(numbers(&report, point).last().is_some_and(|kills| *kills > 0), "{point}: {report}");
     }
@@ -29,6 +30,7 @@ fn slow_kills_and_rescaling_do_not_change_the_output() {
 
 #[test]
 fn slow_detects_a_sink_that_skips_replayed_commits() {
+    // The `forgetful` sink reports success for a commit that is replayed after a restart, but does not apply it.
     let report = run_crash_test(PROGRAM, &["--kills", "12", "--seed", "3", "--sabotage", "forgetful"], 1);
     assert!(report.contains("NOT exactly once; seed 3"), "{report}");
 }

@@ -9,9 +9,10 @@
 //! 4. Apply its operations. If they change anything, they share one new revision.
 //!
 //! The model is linearizable and always available. Tests add the faults: they drop, delay and duplicate requests, or
-//! call [`Etcd::restore`]. [`Etcd::run`] drives a machine without faults.
+//! call [`Etcd::restore`].
 //!
-//! A *machine* is one of `ratified-cluster`'s operations: a state machine that returns etcd transactions to send.
+//! `ratified-cluster` implements each of its operations as a `Machine`: a state machine that returns the etcd
+//! transactions to send. [`Etcd::run`] executes such a machine without faults.
 #![allow(clippy::panic, clippy::indexing_slicing, reason = "a test harness: a failure here is a failed test")]
 
 use std::{
@@ -77,7 +78,8 @@ impl Default for Etcd {
     }
 }
 
-/// Builds an error with a gRPC status code, worded as etcd words it.
+/// Builds an error with a gRPC status code, worded as etcd words it. The codes in use are 3 (`INVALID_ARGUMENT`), 5
+/// (`NOT_FOUND`), 8 (`RESOURCE_EXHAUSTED`) and 11 (`OUT_OF_RANGE`).
 fn error(code: u32, message: &str) -> EtcdError {
     EtcdError::Error { code, message: format!("etcdserver: {message}") }
 }

@@ -1,7 +1,7 @@
-//! Deliberate bugs that a run can switch on. `tests/canaries.rs` checks that the simulation detects them, because a
-//! simulation that misses these would also miss real ones.
+//! Planted defects: deliberate bugs that a run of the simulation can switch on. `tests/canaries.rs` checks that the
+//! simulation detects them, because a simulation that misses these would also miss real ones.
 
-/// The deliberate bug of a run.
+/// The planted defect of a run. "Seeded" means planted, and does not refer to the run's random seed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SeededDefect {
     /// No bug.
@@ -10,17 +10,19 @@ pub enum SeededDefect {
     PublishesStaged,
     /// The coordinator responds before its write is synced.
     RepliesBeforeSync,
-    /// The coordinator serves the state that it loaded without making it durable first (KAFKA-21349).
+    /// A restarted coordinator serves data that it read from its store, but that was never synced. A second crash can
+    /// then lose that data (KAFKA-21349).
     LoadNotRewritten,
     /// A participant acknowledges a decision before applying it.
     AcksBeforeApplied,
     /// The sink does not recognise a retried commit, and publishes its records again.
     CommitsTwice,
-    /// The engine starts an attempt while an older one is still opening.
+    /// A stream engine starts a new attempt of a job while an older attempt is still opening its sinks. The older one
+    /// can then abort transactions that a completed checkpoint needs.
     ///
-    /// It is not in [`Self::ALL`], because the SDK guards against the loss: `open` fails with `RuntimeError::Unnamed`
-    /// if no snapshot names a transaction that was prepared for the restored checkpoint. An engine that numbers its
-    /// attempts also fences the older one.
+    /// This defect is not in [`Self::ALL`], because the SDK has two guards against the loss. `open` fails with
+    /// `RuntimeError::Unnamed` if a transaction was prepared for the restored checkpoint but is missing from its
+    /// snapshots. An engine that numbers its attempts also fences the older one.
     SupersededAttemptOpens,
 }
 

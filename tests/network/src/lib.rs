@@ -1,5 +1,5 @@
-//! A deterministic simulation of the whole system: the coordinator's real router and writer, and the SDK's real runtime
-//! and client. Sockets (turmoil), disks and clocks are simulated, and they fail.
+//! A deterministic simulation of the whole system: the coordinator's real HTTP router and group commit, and the SDK's
+//! real runtime and client. Sockets (with the crate turmoil), disks and clocks are simulated, and they fail.
 //!
 //! One seed is one run, in `run.rs`:
 //!

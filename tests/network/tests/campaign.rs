@@ -11,7 +11,8 @@ const SEEDS: u64 = 30;
 /// The seeds that are multiples of this run twice.
 const RUN_TWICE_EVERY: u64 = 5;
 
-/// The events that must occur at least once per hundred seeds. A fault that never occurs tests nothing.
+/// The events that must occur at least once per hundred seeds. A fault that never occurs tests nothing. Each string is
+/// a name that the simulation passes to `WorldState::count`, so a search for it finds the fault.
 const REQUIRED_EVENTS: [&str; 30] = [
     "answers replaced",
     "answers silenced",
@@ -48,6 +49,7 @@ const REQUIRED_EVENTS: [&str; 30] = [
 #[test]
 fn records_are_published_once_and_responses_stay_consistent_under_faults() {
     let seeds = std::env::var("RATIFIED_NET_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("a number of seeds"));
+    // One process takes the even seeds, and the other the odd ones. `--again` selects the seeds that run twice.
     let start = |base: u64| {
         Command::new(env!("CARGO_BIN_EXE_ratified-network"))
             .args(["--base", &base.to_string(), "--seeds", &(seeds - base).to_string(), "--step", "2"])
@@ -62,6 +64,7 @@ fn records_are_published_once_and_responses_stay_consistent_under_faults() {
     for process in running {
         let output = process.wait_with_output().expect("the simulator's output");
         all_passed &= output.status.success();
+        // Sum the lines of the form `count NUMBER EVENT`, and print all others.
         for line in String::from_utf8_lossy(&output.stdout).lines() {
             match line.strip_prefix("count ").and_then(|rest| rest.trim().split_once(' ')) {
                 Some((count, event)) => {

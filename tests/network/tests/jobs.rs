@@ -1,11 +1,11 @@
-//! The seeds of the job simulation that CI runs. `scripts/campaign jobs` runs more.
+//! Runs the job simulation in CI. `scripts/campaign jobs` runs more seeds.
 //!
-//! `job-seeds.txt` lists regression seeds, which once found a bug. Each entry has patterns for the trace lines that
-//! prove that the seed still reaches the bug's scenario.
+//! The program `job-simulation` runs whole jobs through random faults, and compares their output with a model. Each
+//! random seed selects a set of *choices*: properties of the job, and kinds of event such as a failover. A run of many
+//! seeds, a *campaign*, fails unless every pair of compatible choices occurs.
 //!
-//! The job simulation runs whole jobs through random faults, and compares their output with a model. Each seed has a
-//! set of *choices*: properties of the job, and kinds of event such as a failover. A run of many seeds, a *campaign*,
-//! must cover every pair of compatible choices.
+//! `job-seeds.txt` lists regression seeds, which once found a bug. A code change can make a seed take a different path.
+//! Each entry therefore has patterns for the trace lines that prove that the seed still reaches the bug's scenario.
 
 use std::process::Command;
 
@@ -38,8 +38,10 @@ fn line_matches(line: &str, pattern: &str) -> bool {
 /// Returns whether the trace has a line for each pattern, in order. A pattern that starts with `!` must match no line
 /// between the lines of its neighbours.
 fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
+    // Split the patterns into the leading `!` patterns, the next pattern that must match, and the rest.
     let forbidden: Vec<_> = patterns.iter().map_while(|pattern| pattern.strip_prefix('!')).collect();
     let Some((next, later)) = patterns[forbidden.len()..].split_first() else { return true };
+    // Try each line that matches `next`, up to the first forbidden line.
     for (index, line) in trace.iter().enumerate() {
         if line_matches(line, next) && trace_matches(&trace[index + 1..], later) {
             return true;
@@ -61,6 +63,7 @@ fn regression_seeds_still_reach_their_scenario_and_pass() {
             panic!("not replay arguments: {arguments}")
         };
         let saved_seed: u64 = seed.parse().unwrap();
+        // If the saved seed no longer reaches the scenario, try the following seeds with the same choices.
         let found = (saved_seed..=saved_seed + MAX_REPLACEMENTS).find(|seed| {
             let trace = simulate(&["--trace", &seed.to_string(), "--choices", choices]);
             trace_matches(&Vec::from_iter(trace.lines()), patterns)

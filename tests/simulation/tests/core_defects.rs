@@ -1,5 +1,6 @@
-//! Checks that the simulation and model checking find each deliberate bug that `defects.toml` seeds in the state
-//! machine. These tests pass only in the copy of the workspace that contains those bugs:
+//! Checks that the simulation and model checking find each defect that `defects.toml` plants in the coordinator's state
+//! machine. These tests pass only in a copy of the workspace that contains those defects, which the program `seeded`
+//! creates:
 //!
 //! ```sh
 //! cargo run -p ratified-simulation -F programs --bin seeded -- test --test core_defects

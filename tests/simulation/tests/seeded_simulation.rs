@@ -69,6 +69,7 @@ fn fresh_seeds_pass() {
     let count = env_number("RATIFIED_SIM_SEEDS").unwrap_or(FRESH_SEEDS);
     let base = env_number("RATIFIED_SIM_BASE").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        // The shift gives each second its own range of about a million seeds.
         now.as_secs() << 20
     });
     println!("{count} seeds from {base} (RATIFIED_SIM_SEEDS, RATIFIED_SIM_BASE)");
@@ -91,5 +92,6 @@ fn the_same_seed_gives_the_same_trace() {
 fn a_disk_that_skips_syncs_violates_durability() {
     let campaign = run_campaign(0..500, SeededDefect::Model(ModelDefect::SyncSkipped), threads());
     let (_, violation) = campaign.failure.expect("the simulation must notice a disk that skips its syncs");
+    // The durability violations read "... survives a crash".
     assert!(violation.contains("survives"), "{violation}");
 }

@@ -1,7 +1,11 @@
-//! Checks the seeded defects (deliberate bugs) as far as that is possible without building the edited workspace.
+//! Checks the planted defects: deliberate bugs that prove that the simulation can fail. There are two kinds.
 //!
-//! The simulation must find every defect of the simulated disk, writer and jobs. The edits in `defects.toml` must still
-//! match the product's sources. `core_defects.rs` checks that the state machine's defects are found.
+//! A `ModelDefect` is a branch in the simulated disk, writer or jobs. The simulation must find each one, and
+//! `faults.txt` records a random seed that does.
+//!
+//! A defect of the product is a text edit in `defects.toml`, which is applied only to a copy of the workspace. This
+//! file checks only that those edits still match the sources. `core_defects.rs` runs in the copy, and checks that the
+//! state machine's defects are found.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test harness: a failure here is a failed test")]
 
 use std::{collections::BTreeMap, fs, path::Path};

@@ -1,14 +1,15 @@
-//! Injects the kills into a [`CrashTest`], with the kill loop of `ratified-crash`.
+//! Runs the kills of a [`CrashTest`].
 //!
-//! The loop works in rounds. Here each round is one [`Pass`]: a run of the job through its whole input.
+//! The crate `ratified-crash` has a generic kill loop: start a job, kill it, restart it, and repeat. A kill comes at a
+//! random time, or while the job is held at a *kill point*, which is a named step of a commit. The loop controls the
+//! system under test through the trait `Subject`, which `PassRunner` implements here.
+//!
+//! The kills are spread over several passes. A [`Pass`] is one run of the job through its whole input, and `Subject`
+//! calls it a round.
 //!
 //! * `targets.rs`: the kill points and processes from which the schedule is drawn.
 //! * `stats.rs`: counts the kills for the report.
 //! * `progress.rs`: the progress bar.
-//!
-//! The loop calls back through its trait `Subject`, the system under test. `JobProcess` is one process of the job, from its
-//! start to its exit. A *kill point* is a named step of a commit, at which the test holds the process and then injects
-//! a kill. `other_error` wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod progress;
 mod stats;
@@ -59,7 +60,8 @@ impl Plan {
         let start = Instant::now();
         let targets = test.kill_targets();
         let faults = targets.possible_faults();
-        // Without an `origin`, a random delay counts from the job's start, so kills also hit its recovery.
+        // A random kill comes after a delay of at most `longest`. Without an `origin`, that delay counts from the job's
+        // start, so kills also hit its recovery.
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
         let schedule = plan(self.seed, self.kills, choices);
         let mut runner = PassRunner::new(self, test, self.kills)?;
@@ -156,6 +158,7 @@ impl Subject for PassRunner<'_> {
         Ok(())
     }
 
+    // The job may exit with an error when a server that it writes to is killed. The loop then restarts it.
     fn may_exit_with_server(&self) -> bool {
         true
     }
@@ -173,6 +176,7 @@ impl Subject for PassRunner<'_> {
     fn end_round(&mut self) -> Result<(), CrashTestError> {
         self.coordinator = None;
         self.stats.passes += 1;
+        // A job that reaches the end of its input reports a one-line summary before it exits.
         let summary = self.trial.ended.take().and_then(|mut job| job.summary.take());
         let summary = summary.ok_or_else(|| other_error("the job exited before the end of its input; see job.log"))?;
         self.test.check_pass(&self.pass, &summary)

@@ -1,9 +1,8 @@
 //! Counts the kills of a crash test, and prints them as a table.
 //!
-//! The table has a row for each kill point, which is a named step of a commit, and a column for each kind of victim.
-//!
-//! In some runs the coordinator is *embedded* in the job's process, so that one kill hits both. `Trial` is the state of
-//! the kill loop.
+//! The table has a row for each kill point, which is a named step of a commit. It has a column for each kind of victim:
+//! the job, its coordinator, both, or a server that the job uses, such as PostgreSQL. The column `embedded` counts the
+//! kills of a job that runs the coordinator inside its own process.
 
 use std::{fmt, time::Duration};
 
@@ -52,13 +51,14 @@ impl KillStats {
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
             Moment::After { .. } => None,
         };
+        // With an embedded coordinator, every planned kill of the job or the coordinator hits the same process.
         let is_embedded =
             pass.has_embedded_coordinator() && planned.fault.with_embedded_coordinator() == Fault::KillJob;
         let victim = if is_embedded { Victim::Embedded } else { Victim::KilledBy(planned.fault) };
         self.kills.push((point, victim));
     }
 
-    /// Adds the totals that the kill loop has collected.
+    /// Copies the totals from `trial`, which is the state of the finished kill loop.
     pub(crate) fn finish(&mut self, trial: &Trial, elapsed: Duration) {
         self.replays.clone_from(&trial.replays);
         self.exits = trial.exits;
@@ -88,11 +88,13 @@ impl KillStats {
 impl fmt::Display for KillStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.columns();
+        // The headings.
         write!(f, "{:<44}", "kills survived")?;
         for (_, name) in &columns {
             write!(f, "{name:>width$}", width = column_width(name))?;
         }
         writeln!(f, "{:>7}", "all")?;
+        // One row per kill point, and one for the kills at a random time (`None`).
         for point in self.points.iter().copied().map(Some).chain([None]) {
             write!(f, "  {:<42}", point.map_or("at a random moment", |point| point.description))?;
             for (victim, name) in &columns {
@@ -101,6 +103,7 @@ impl fmt::Display for KillStats {
             }
             writeln!(f, "{:>7}", self.count(|kill_point, _| kill_point == point))?;
         }
+        // The totals of the columns.
         write!(f, "  {:<42}", "all")?;
         for (victim, name) in &columns {
             let count = self.count(|_, kill_victim| kill_victim == *victim);

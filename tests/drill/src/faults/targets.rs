@@ -1,7 +1,7 @@
 //! The kill points and the processes from which a kill schedule is drawn.
 //!
-//! A *kill point* is a named step of a commit, at which the test holds the process and then injects a kill. A *pass* is
-//! one run of the job through its whole input.
+//! A crash test kills a job, its coordinator, or a *server*: a system that the job uses, such as PostgreSQL. The kill
+//! comes at a random time, or while the job is held at a *kill point*, which is a named step of a commit.
 
 use std::time::Duration;
 
@@ -12,14 +12,16 @@ use crate::{Fault, KillPoint};
 pub struct KillTargets {
     /// The steps of a commit at which the job is held for a kill. Other kills come at random times.
     pub points: &'static [KillPoint],
-    /// The kinds of kill. One that is listed twice is drawn twice as often. A kill of a server that `servers` does not
-    /// list is ignored.
+    /// The kinds of kill. One that is listed twice is drawn twice as often. `KillServer(i)` kills `servers[i]`, and is
+    /// ignored if there is no such entry.
     pub faults: &'static [Fault],
     /// The names of the servers that are killed.
     pub servers: Vec<&'static str>,
-    /// The longest random delay: about the time from the job's start to its first commits.
+    /// The longest delay from the job's start to a kill at a random time. It should be about the time that the job
+    /// needs for its first commits.
     pub longest_delay: Duration,
-    /// The flag that an error suggests lowering if a pass has too few commits for its kills.
+    /// The command-line flag that sets the checkpoint size. If the job finishes its input in too few commits for the
+    /// planned kills, the error message suggests lowering it.
     pub checkpoint_flag: &'static str,
 }
 

@@ -1,11 +1,10 @@
-//! The code that runs inside the job's process: its kill points, its coordinator client and its pending store.
+//! The part of a crash test that runs inside the job's process.
 //!
-//! A kill point is a named step of a commit, at which the parent process can hold the job and kill it. The pending
-//! store is the directory in which the SDK records the ids of unfinished transactions, for recovery.
+//! The test is the parent process. It must be able to hold the job at a *kill point*, which is a named step of a
+//! commit, and kill it there. `CommonArgs::start` therefore opens a channel to the parent (`Control`), and connects to
+//! a coordinator. The resulting `InstrumentedJob` adds the kill points to an unmodified example job.
 //!
-//! `Control` is the channel to the parent process. *Sabotage* is a deliberate defect that `InstrumentedSink`, a wrapper of
-//! the real sink, adds to prove that the test detects it. `other_error` wraps any error or message in a `CrashTestError`,
-//! which ends the test.
+//! To prove that the test can fail, the option `--sabotage` plants a defect in the job's sink.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -25,7 +24,7 @@ const RETRY_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10)
 /// The options of every job in a crash test.
 #[derive(Debug, Clone, Args)]
 pub struct CommonArgs {
-    /// The directory of the pending store and of an embedded coordinator.
+    /// The directory for the SDK's list of unfinished transactions, and for an embedded coordinator's store.
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
     /// The coordinator's URL. Without one, the job embeds a coordinator.
@@ -80,6 +79,7 @@ pub struct InstrumentedJob {
     pub api: CoordinatorApi,
     /// The coordinator, if it runs inside this process.
     embedded: Option<Handle>,
+    /// The directory of the *pending store*, in which the SDK records the ids of unfinished transactions for recovery.
     pending_dir: PathBuf,
     sabotage: Option<Sabotage>,
 }
@@ -97,7 +97,7 @@ impl InstrumentedJob {
         self.sink_wrapper()(sink)
     }
 
-    /// Returns a function that sets the pending store and the kill points of the runtime.
+    /// Returns a function that gives a sink builder the pending store, and a hook that runs at each kill point.
     pub fn sink_options<S, D>(&self) -> impl Fn(SinkBuilder<S, D>) -> SinkBuilder<S, D> + Send + Sync + use<S, D> {
         let control = self.control.clone();
         let pending_dir = self.pending_dir.clone();
@@ -107,7 +107,7 @@ impl InstrumentedJob {
         }
     }
 
-    /// Runs a `Job::named` with the coordinator and the [`sink_options`](Self::sink_options).
+    /// Runs a job that was built with `Job::named`, with this coordinator and the [`sink_options`](Self::sink_options).
     ///
     /// # Errors
     /// The job fails.

@@ -1,4 +1,4 @@
-//! The system under test: an example job, its servers and the reader of its output.
+//! The system under test: an example job, the servers that it uses (such as PostgreSQL), and the reader of its output.
 //!
 //! This file is the interface that each crash test implements. `job.rs` runs inside the job's process.
 
@@ -38,7 +38,7 @@ pub trait CrashTest {
 /// One run of the job through its whole input, into a new output.
 #[derive(Debug, Clone, Default)]
 pub struct Pass {
-    /// Counted from 1. The uninterrupted run is 0.
+    /// Counted from 1. Number 0 is the reference run, which has no kills.
     pub number: usize,
     /// The directory for its state, logs and local output.
     pub dir: PathBuf,

@@ -1,12 +1,14 @@
-//! A client that calls the coordinator's API directly, without a sink.
+//! A simulated program that calls the coordinator's API directly, without a sink. The trace calls it `ledger`.
 //!
-//! It ends its transactions in every possible way: by commit or abort, with or without a prepare, near a timeout, with
-//! two racing requests, and after a crash. The hosts `p-0` and `p-1` are the transactions' participants, which poll for
-//! the decisions. The client checks nothing itself: `invariants/responses.rs` checks each response that it receives.
+//! It first opens its *client*, which is a name like a Kafka transactional id. That raises the client's epoch and
+//! fences its previous owner. It then ends transactions in every possible way: by commit or abort, with or without a
+//! prepare, near a timeout, with two racing requests, and after a crash.
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must apply and acknowledge a transaction's outcome before the transaction finishes.
-//! The *oracle* records all responses, to detect contradictions. In the trace, this client is called `ledger`.
+//! The hosts `p-0` and `p-1` are the transactions' *participants*. They poll for each decision, and a transaction
+//! finishes only when its participants have acknowledged it.
+//!
+//! This file checks nothing itself. The *oracle* in `invariants/responses.rs` records every response, and reports any
+//! contradiction.
 
 use std::time::Duration;
 
@@ -60,6 +62,7 @@ pub async fn run(world: World, host: Host) {
             world.sleep_up_to(200).await;
         }
     }
+    // Keep the simulated host alive.
     std::future::pending::<()>().await;
 }
 
@@ -71,6 +74,7 @@ async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
     let epoch = coordinator.open(&client, &request).await?.epoch;
     world.api_client().has_opened = true;
+    // Finish the transactions of earlier sessions, run the remaining ones, and then finish those too.
     let session = Session { world: world.clone(), coordinator, client, epoch };
     session.finish_all().await?;
     while world.api_client().txns.len() < TRANSACTIONS {
@@ -124,6 +128,7 @@ impl Session {
         if plan == 8 {
             return self.run_as_one_batch(id).await;
         }
+        // The argument is the transaction's timeout in milliseconds. Plan 5 needs a short one.
         let request = self.begin_request(if plan == 5 { 300 } else { 4000 });
         self.coordinator.begin(&self.client, id, &request).await?;
         if self.world.random_below(3) == 0 {

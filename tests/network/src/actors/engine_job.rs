@@ -1,16 +1,13 @@
 //! A job under a checkpointing engine such as Flink. Each attempt restarts from the last completed checkpoint, with one
 //! to three workers that each have an [`EngineSink`].
 //!
-//! The engine's notifications to the sinks may be lost or late, and the workers of a failed attempt may keep running as
-//! zombies. The simulation assumes that the engine is otherwise correct:
+//! The engine's notifications to the sinks may be lost or late. The workers of a failed attempt may keep running, and
+//! are then called *zombies*. The simulation assumes that the engine is otherwise correct:
 //!
 //! - It stores a completed checkpoint once, and only for its newest attempt.
-//! - It starts no attempt while an older one may still be opening. The attempt that opens last owns the sink, so a
-//!   superseded one could abort transactions that were prepared for a checkpoint which it does not know.
-//!   [`SeededDefect::SupersededAttemptOpens`] breaks this rule.
-//!
-//! A *zombie* is a worker that keeps running after its attempt has failed. `world` is the state that all simulated
-//! hosts share. `world.placement(JOB)` is the host on which the job should run, and a failover changes it.
+//! - It starts no attempt while an older one may still be opening its sinks. The last attempt to open a sink fences all
+//!   others. If that were the older attempt, it would not know the newest checkpoint, and could abort that checkpoint's
+//!   transactions. The planted defect [`SeededDefect::SupersededAttemptOpens`] breaks this rule.
 
 use std::time::Duration;
 
@@ -77,7 +74,8 @@ struct Attempt {
     workers: Vec<EngineSink<MemorySink<Record>>>,
 }
 
-/// Runs attempts whenever the job is placed on this host, until it is done.
+/// Runs attempts until the job is done. Two hosts run this function, and each is active only while `world.placement`
+/// names it. A simulated failover changes the placement.
 pub async fn run(world: World, host: Host) {
     loop {
         let must_wait_for_open =
@@ -119,6 +117,7 @@ async fn run_attempt(
         let worker = world.random_below(u64::from(parallelism)) as usize;
         elements_by_worker[worker].push(element);
     }
+    // Open the sinks of all workers concurrently. Each recovers its share of the checkpoint.
     let opens = elements_by_worker.into_iter().zip(0..).map(|(elements, index)| {
         let snapshot = Snapshot::from_elements(elements);
         let worker = Worker::new(index, parallelism).expect("a worker");
@@ -212,11 +211,13 @@ impl Attempt {
         let is_savepoint = self.world.draw_fault_one_in(6);
         let barrier = if is_savepoint { Barrier::savepoint(id) } else { Barrier::checkpoint(id) };
         let snapshots = join_all(self.workers.iter_mut().map(|worker| worker.pre_commit(barrier))).await;
+        // Serialize each worker's snapshot and parse it again, which tests the encoding.
         let mut elements = Vec::new();
         for snapshot in snapshots {
             let snapshot = Snapshot::from_bytes(&snapshot?.to_bytes())?;
             elements.extend(snapshot.elements().iter().map(SnapshotElement::to_bytes));
         }
+        // Sometimes the engine declines the checkpoint. Otherwise it completes, unless a newer attempt has started.
         if !is_last && self.world.draw_fault_one_in(5) {
             self.world.count("checkpoints declined");
             for worker in &mut self.workers {
@@ -258,6 +259,7 @@ impl Attempt {
 /// Makes a late call on a worker of a failed attempt. Errors are expected, and the invariants catch any harm.
 async fn run_zombie(world: World, mut worker: EngineSink<MemorySink<Record>>) {
     world.sleep_up_to(1500).await;
+    // The zombie reports a completed checkpoint (0), writes (1), writes and prepares (2), or closes.
     match world.random_below(4) {
         0 => {
             let newest = CheckpointId::new(world.engine_job().last_completed.id);

@@ -1,10 +1,11 @@
-//! A job without an engine: it takes its own checkpoints, and stores its source position with each commit.
+//! A simulated job without a stream engine: it takes its own checkpoints, and stores its source position with each
+//! commit. The trace and the host names call it `split`.
 //!
-//! It runs on the host where it is placed. After a failover the old host keeps running too, until the coordinator
-//! fences it. Depending on the seed, the job uses `Job::named` with dead letters, or the lower-level `Job::new`.
+//! The job has two hosts, and runs on the one that `world.placement` names. After a failover the old host keeps running
+//! too, until the coordinator fences it.
 //!
-//! `Job::named` is supervised: it restarts itself after a temporary error. `Job::new` is *unsupervised*, and returns
-//! the error. The trace and the host names call this job `split`.
+//! The random seed selects one of the SDK's two job APIs. `Job::named` restarts itself after a temporary error, and
+//! sends bad records to a dead-letter sink. The lower-level `Job::new` is *unsupervised*: it returns every error.
 
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ const BATCH_RECORDS: usize = 3;
 /// The job's progress, which survives crashes of its hosts.
 #[derive(Debug, Default)]
 pub struct SelfCheckpointingJobState {
-    /// Whether an attempt has opened the job's client. Later attempts do not declare a first start.
+    /// Whether an attempt has registered the job at the coordinator. Until then, each attempt sets `first_start`, which
+    /// permits that registration.
     has_opened: bool,
     /// Whether an attempt has reached the end of the source.
     pub is_done: bool,
@@ -128,7 +130,7 @@ fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_f
 /// Traces the error of an attempt, and records a violation if no injected fault can explain it.
 fn check_error(world: &World, host: Host, was_first_start: bool, error: &JobError) {
     world.trace(format!("{host} fails: {}", error_for_trace(error)));
-    // A first start may create the job's client at the coordinator. After that, the coordinator must know it.
+    // A first start may find that the coordinator does not know the job. On any later start, that is a violation.
     let is_violation = match error {
         JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first_start,
         JobError::Runtime(error) => is_unexpected(error),

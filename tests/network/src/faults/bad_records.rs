@@ -1,6 +1,8 @@
-//! The self-checkpointing job's bad records, which must end up in its dead-letter sink instead of its output.
+//! The bad input records of the simulated job in `actors/self_checkpointing_job.rs`. They must end up in the job's
+//! dead-letter sink instead of its output.
 //!
-//! They have fixed offsets. An "unreadable" one fails to parse, and the sink rejects a "forbidden" one.
+//! The job's input is the offsets `0..RECORDS`, and fixed offsets are bad. An "unreadable" record fails to parse. A
+//! "forbidden" record parses, but the sink rejects it.
 
 use ratified_runtime::{BoxError, SinkError, job::DeadLetter};
 
@@ -13,7 +15,8 @@ use crate::{
     },
 };
 
-// The reasons of dead letters. In the dead-letter sink, a record has its reason in place of the job's name.
+// A `Record` is a label and an offset. In the output, the label is the job's name, `JOB`. In the dead-letter sink, it
+// is one of these reasons.
 const UNREADABLE: &str = "unreadable";
 const FORBIDDEN: &str = "forbidden";
 /// Any other reason, which no dead letter may have.
@@ -28,7 +31,8 @@ pub enum JobVariant {
     Named {
         /// How the sink reports a bad record.
         rejection_point: RejectionPoint,
-        /// Whether the job reads a rejected checkpoint again instead of keeping its outputs.
+        /// Whether the source can rewind. After a rejected checkpoint, the job then reads its records again instead of
+        /// keeping their outputs in memory.
         can_rewind: bool,
     },
 }
@@ -65,7 +69,7 @@ impl JobVariant {
     }
 }
 
-/// Returns the job's name for a good record, and the dead-letter reason for a bad one.
+/// Returns the label under which an offset must be published: `JOB` for a good record, or a dead-letter reason.
 fn destination(offset: u64) -> &'static str {
     match offset {
         3 | 10 | 11 | 20 => UNREADABLE,
@@ -106,7 +110,8 @@ pub fn reject_forbidden(world: &World, current_call: RejectionPoint, records: &[
 /// Converts a dead letter into a record of its reason and the offset of its input.
 pub fn to_record(letter: &DeadLetter) -> Record {
     let reason = [UNREADABLE, FORBIDDEN].into_iter().find(|reason| letter.reason.contains(reason));
-    // The job also converts a sample letter, which has no offset and is never written.
+    // A letter's content is its offset as text. The SDK also calls this function with a sample letter, which has no
+    // offset and is never written.
     Record(reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
 }
 

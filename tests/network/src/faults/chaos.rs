@@ -36,7 +36,7 @@ pub struct Chaos {
     /// The time between two faults ranges from half of this to twice this.
     fault_interval_ms: u64,
     next_fault_ms: u64,
-    /// Each pending repair, after the time in milliseconds at which it is due.
+    /// The pending repairs, as pairs of the due time in milliseconds and the action.
     repairs: Vec<(u64, Repair)>,
     crashed_hosts: Vec<Host>,
 }
@@ -105,7 +105,8 @@ impl Chaos {
 
     fn inject_fault(&mut self, sim: &mut Sim<'_>) {
         let host = self.rng.pick(&CLIENT_HOSTS);
-        // The arms that do not return break the host's link to the coordinator, and share the repair below.
+        // Some arms inject a fault and return. The others break the host's link to the coordinator, and evaluate to the
+        // fault's name for the trace. The code after the `match` schedules the repair of that link.
         let link_fault = match self.rng.below(11) {
             0 | 1 => {
                 self.crash(sim, COORDINATOR);

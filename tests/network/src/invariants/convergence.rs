@@ -1,4 +1,8 @@
-//! What must hold after the faults stop: all actors finish, and each record and outcome has been applied once.
+//! The checks at the end of a simulation run, after the faults have stopped.
+//!
+//! A run has three *actors* that must finish. Two are jobs, which must have published each of their records exactly
+//! once. The third calls the coordinator's API directly. Its transactions have *participants*, the hosts `p-0` and
+//! `p-1`, which must have applied the outcomes that the coordinator reported.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +25,7 @@ pub fn has_converged(world: &World) -> bool {
 /// Checks that each record is published once, that all transactions are finished, and that the participants applied
 /// the outcomes which the coordinator reported.
 pub fn check_final_state(world: &World) {
+    // Check the output and dead letters of the self-checkpointing job, and then the output of the engine job.
     bad_records::check_final_state(world);
     let visible = world.sink().visible_offsets(engine_job::JOB);
     if !visible.iter().copied().eq(0..RECORDS) {
@@ -36,6 +41,8 @@ pub fn check_final_state(world: &World) {
             unfinished_txns(world)
         ));
     }
+    // No participant may have applied a different outcome than the coordinator reported. `oracle()` is the record of
+    // all reported and applied outcomes.
     let reported: BTreeMap<_, _> = api_client::reported_outcomes(world).into_iter().collect();
     let applied = world.oracle().applied.clone();
     for ((host, (_, id)), outcome) in &applied {

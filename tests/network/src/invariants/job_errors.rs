@@ -1,4 +1,4 @@
-//! The errors with which a job may fail. Any other error is a violation.
+//! Classifies the errors of a simulated job. An error that no injected fault can explain fails the simulation run.
 
 use ratified_runtime::{ApiError, RuntimeError};
 

@@ -117,7 +117,8 @@ impl SentRequest {
         }
     }
 
-    /// Gives an operation of a batch a path like that of a single request. Its method only marks it in the trace.
+    /// Converts an operation of a batch to the equivalent single request. The made-up HTTP method `GATHERED` marks it
+    /// as batched in the trace.
     fn from_batch_operation(world: &World, host: Host, operation: &Value) -> Self {
         let field = |name: &str| operation[name].as_str().unwrap_or_default();
         let path = format!("/v1/clients/{}/txns/{}/{}", field("clientName"), field("txnId"), field("op"));
@@ -139,6 +140,7 @@ impl SentRequest {
         if let Err(violation) = self.check_against_oracle(world, status, body) {
             world.record_violation(violation);
         }
+        // A batch response has one result per operation, with either a transaction or an error (`problem`).
         let Some(results) = body["results"].as_array() else { return };
         for (operation, result) in self.operations.into_iter().zip(results) {
             world.count("calls gathered");
@@ -151,6 +153,8 @@ impl SentRequest {
         let mut oracle = world.oracle();
         let mut states = Vec::new();
         collect_txn_states(body, &mut states);
+        // Record each reported outcome. The request's own transaction must not appear undecided if its outcome was
+        // known when the request was sent.
         for (key, state) in &states {
             if let Some(outcome) = state.outcome() {
                 oracle.record_outcome(key.clone(), outcome)?;

@@ -1,12 +1,10 @@
-//! Checks each call that the SDK makes on the sink. The hooks in `model/sink.rs` run these checks.
+//! Checks each call that the SDK makes on the simulated sink. The hooks in `model/sink.rs` run these checks.
 //!
 //! - The SDK commits or aborts a transaction in the sink only after the coordinator has reported that outcome.
+//!   `world.oracle()` is the record of all reported outcomes.
 //! - The sink never receives both outcomes of a transaction.
-//! - The sink publishes no record twice, and none that a zombie worker wrote.
-//!
-//! The *oracle* records every outcome that the coordinator has reported. A *zombie* is a worker that keeps running
-//! after its attempt has failed. It writes only offsets beyond the end of the source, which is how its records are
-//! recognized.
+//! - The sink publishes no record twice.
+//! - The sink publishes no record of a *zombie*, which is a worker that keeps running after its attempt has failed.
 
 use std::collections::BTreeSet;
 
@@ -65,6 +63,7 @@ impl SinkHooks {
                 self.world.record_violation(format!("{record:?} is visible twice after {}", last_txn.txn_id));
             }
             let Record(_, offset) = record;
+            // Only zombies write offsets beyond the end of the source.
             if offset >= RECORDS {
                 self.world.record_violation(format!("{record:?} of an attempt that was given up is visible"));
             }

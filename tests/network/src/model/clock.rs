@@ -1,7 +1,8 @@
 //! The system's clocks, replaced by the simulated time on the thread of a run.
 //!
-//! Turmoil controls only tokio's clock. Transaction ids contain the wall clock, and `Uuid::now_v7` draws more random
-//! bytes when the millisecond has changed, so real time would change the rest of a run.
+//! Turmoil, the network simulator, controls only tokio's clock, so this file overrides the C library's `clock_gettime`.
+//! Otherwise two runs of one random seed would differ: transaction ids contain the wall clock, and `Uuid::now_v7` draws
+//! more random bytes when the millisecond has changed.
 
 use std::cell::Cell;
 
@@ -11,6 +12,7 @@ pub const START_UNIX_MS: u64 = 1_700_000_000_000;
 thread_local! {
     /// `None` on threads that use the real clocks.
     static ELAPSED_MS: Cell<Option<u64>> = const { Cell::new(None) };
+    /// How far each reading advances the clock. It is 0 outside `with_racing_clock`.
     static MS_PER_READING: Cell<u64> = const { Cell::new(0) };
 }
 

@@ -1,13 +1,11 @@
-//! The coordinator as a simulated process, with the real HTTP router, store loading and group commit pipeline.
+//! The coordinator as a simulated process, with the real HTTP router, store recovery and group commit.
 //!
-//! The real coordinator's writer applies requests and syncs them in batches, on two threads. The `Writer` in this file
-//! does the same with tasks, on the simulated clock and disk. It also runs the sweeps, which are the periodic scans for
-//! timeouts and expired outcomes.
+//! At startup, `load` rebuilds the coordinator's state from the simulated disk. The HTTP router then queues each
+//! request in an `Inbox`, from which the `Writer` feeds it to the `Pipeline`. The pipeline is the real group commit: it
+//! applies requests, collects their changes in a batch, and *releases* each response once its changes are synced.
 //!
-//! To *load* is to rebuild the coordinator's state from its store at startup. The `Pipeline` is the real group commit.
-//! It applies each request, and *releases* the response once the changes behind it are synced. A `Ticket` identifies a
-//! request in the pipeline, and to *seal* a batch is to close it for writing. A *turn* is one iteration of the writer's
-//! loop.
+//! The real coordinator's writer uses two threads. The one in this file does the same work with tasks, on the simulated
+//! clock. It also runs the *sweeps*, which are the periodic scans for timeouts and expired outcomes.
 
 use std::{
     collections::BTreeMap,
@@ -69,7 +67,8 @@ impl Clock for SimClock {
 pub(crate) fn new_frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
-    // The first metrics recorder of a process calibrates its clock for 200 ms.
+    // The first metrics recorder of a process busy-waits for 200 ms to calibrate its clock. Simulated time stands still
+    // here, so the wait ends only under a clock that advances at each reading.
     with_racing_clock(|| Frontend::new(&config)).expect("the configuration names no token file")
 }
 
@@ -149,11 +148,11 @@ struct Writer {
     inbox: Arc<Inbox>,
     sweeps: Sweeps,
     clock: Arc<SimClock>,
-    /// Where to send the response to each request in the pipeline.
+    /// Where to send the response to each request in the pipeline. A `Ticket` is the request's sequence number.
     replies: BTreeMap<Ticket, oneshot::Sender<Result<Answer, Code>>>,
     next_ticket: u64,
     disk: Disk,
-    /// The sync task leaves its result here, and the writer takes it in its next turn.
+    /// The sync task leaves its result here, and the writer takes it in the next iteration of its loop.
     sync_result: Arc<Mutex<Option<Result<(), StoreError>>>>,
 }
 
@@ -168,16 +167,20 @@ impl Writer {
         }
     }
 
+    /// Runs the writer's loop. One iteration is called a *turn*.
     async fn serve(&mut self) -> Result<std::convert::Infallible, StoreError> {
         loop {
             self.send_released();
+            // Take as many queued requests as fit in the next batch.
             let capacity = self.pipeline.remaining_capacity();
             let turn = self.inbox.take(capacity);
+            // If a sync has ended, the pipeline can release the responses that waited for it.
             let sync_result = self.sync_result.lock().expect("no panic").take();
             if let Some(sync_result) = sync_result {
                 sync_result?;
                 self.pipeline.synced();
             }
+            // Apply the sweeps that are due, and then the requests.
             if capacity.requests > 0 {
                 let deadline = self.pipeline.machine().next_deadline();
                 for sweep in self.sweeps.take_due(turn.sweep_at.uptime, deadline) {
@@ -212,6 +215,7 @@ impl Writer {
 
     /// Writes the next batch and spawns its sync, unless there is nothing to write or a sync is in flight.
     fn write_batch(&mut self) -> Result<(), StoreError> {
+        // `seal` closes the current batch, so that later changes join the next one.
         let Some(batch) = self.pipeline.seal()? else { return Ok(()) };
         self.world.count("batches");
         self.disk.write(self.claim, batch)?;
@@ -234,7 +238,6 @@ impl Writer {
                 world.sleep_up_to(12).await;
             }
             *sync_result.lock().expect("no panic") = Some(disk.sync());
-            // Wakes the writer.
             inbox.wake_writer();
         });
         Ok(())

@@ -1,13 +1,11 @@
-//! The coordinator's simulated store: a log of batches that survives the coordinator's process.
+//! The coordinator's simulated store: a log of write batches that survives the coordinator's process. It models three
+//! ways to lose data:
 //!
 //! - A crash may lose batches that were written but not synced.
-//! - An unsynced batch that survives one crash is still not durable. The next crash may lose it, unless the coordinator
-//!   rewrote it while loading.
-//! - When a compaction finishes, the disk deletes all batches from before its start. A record that the compaction
-//!   missed is then lost.
-//!
-//! A *load* reads the whole store when the coordinator starts. A *compaction* writes every current record again in new
-//! batches, so that the older ones can be deleted. The *tail* is the batches that are written but not yet durable.
+//! - An unsynced batch that survives one crash is still not durable, like data in the page cache. The next crash may
+//!   lose it. `load`, which reads the whole store when the coordinator starts, must therefore rewrite it.
+//! - In a compaction, the coordinator writes every current record again in new batches. The disk then deletes all
+//!   batches from before the compaction's start. A record that the compaction missed is lost.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,7 +29,7 @@ pub struct DiskState {
     /// The batches that produce `durable`. A load replaces them with one batch of all entries.
     durable_batches: Vec<Batch>,
     status: Arc<StoreStatus>,
-    /// The batches written after `durable_batches`, oldest first.
+    /// The batches that are written but not yet durable, oldest first. They follow `durable_batches`.
     tail: Vec<TailBatch>,
     /// How many batches at the start of `tail` an earlier process wrote. This process's syncs do not cover them.
     inherited_batches: usize,
@@ -65,6 +63,8 @@ impl DiskState {
             }
         }
         let bytes = self.durable_batches.iter().map(Batch::bytes).sum::<usize>() as u64;
+        // The coordinator decides from these sizes when to compact. The arguments are the log's size, and the bytes
+        // that a compaction would free.
         self.status.set_log_bytes(bytes, bytes);
         self.status.set_slack_bytes(SLACK_BYTES);
     }

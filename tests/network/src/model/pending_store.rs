@@ -1,11 +1,9 @@
-//! The jobs' simulated local disks. The SDK records a transaction's id there before it begins the transaction, so that
-//! a restarted job can finish it.
+//! The simulated local disks of the jobs' hosts.
+//!
+//! The SDK keeps a *pending log* on such a disk. It records a transaction's id there before it begins the transaction,
+//! so that a restarted job can finish it. A log belongs to one *client*, which is a job's name at the coordinator.
 //!
 //! Only `begin` and `begin_at_least_once` sync. A crash may undo all later changes, or lose the host's whole disk.
-//!
-//! The SDK calls this record the *pending log*. Besides the ids, it holds each transaction's *handle*, which is the
-//! data that the sink needs to finish it (`attach`). It also holds the identity of the coordinator's store
-//! (`note_store`), so that a job notices a replaced store.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -84,6 +82,7 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
+    // Records a transaction whose output is written at least once instead of exactly once.
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
         self.world.sleep_up_to(6).await;
         self.with_log(|log| {
@@ -93,6 +92,7 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
+    // Stores the transaction's *handle*: the data that the sink needs to finish it.
     async fn attach(&self, id: TxnId, handle: Vec<u8>) -> Result<(), PendingError> {
         self.with_log(|log| log.current.entries.insert(id, Some(handle)));
         Ok(())
@@ -106,6 +106,7 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
+    // Stores the identity of the coordinator's store, so that the job notices if that store is replaced.
     async fn note_store(&self, store: StoreIdentity) -> Result<(), PendingError> {
         self.with_log(|log| log.current.store = Some(store));
         Ok(())

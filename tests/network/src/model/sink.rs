@@ -117,8 +117,8 @@ impl MemoryHooks<Record> for SinkHooks {
 
 impl SinkHooks {
     fn into_sink(self) -> MemorySink<Record> {
-        // The clone shares its contents with the original. This sink stores no claims, which are the keys with which a
-        // job marks a destination as its own.
+        // The clone shares its contents with the original. `store_claims(false)` disables the keys with which a job
+        // marks a destination as its own.
         self.state().memory.clone().store_claims(false).hooks(self)
     }
 
@@ -130,7 +130,8 @@ impl SinkHooks {
         self.state().memory.with_contents(|contents| contents.is_committed(txn))
     }
 
-    /// Lets a superseded writer stage a transaction again after its abort, as a sink without fencing does.
+    /// Makes sure that the transaction has an entry for staged records, even if it was already aborted. A fenced writer
+    /// can then still stage records, as it can in a real sink without fencing.
     fn allow_late_staging(&self, txn: &TxnContext) {
         self.state().memory.with_contents(|contents| {
             contents.staged.entry(txn_key(txn)).or_default();

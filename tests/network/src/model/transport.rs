@@ -137,7 +137,8 @@ impl HttpTransport for SimTransport {
         }
         let mut response = self.send(request).await?;
         if self.world.draw_fault_one_in(40) {
-            // The coordinator has handled the request, but the SDK gets an error or a proxy's page instead.
+            // The coordinator has handled the request, but the SDK gets an error, or an HTML page from a gateway or a
+            // captive portal. The real response is read to its end first, so that it is checked.
             while let Ok(Some(_)) = response.chunk().await {}
             self.world.count("answers replaced");
             return match self.world.random_below(3) {

@@ -29,7 +29,8 @@ pub type Host = &'static str;
 
 /// The host of the coordinator.
 pub const COORDINATOR: Host = "coordinator";
-/// The hosts of the [actors](crate::actors).
+/// The hosts of the [actors](crate::actors): two for the self-checkpointing job (`split`), two for the job under a
+/// stream engine, one that calls the API directly (`ledger`), and two transaction participants.
 pub const CLIENT_HOSTS: [Host; 7] = ["split-a", "split-b", "engine-a", "engine-b", "ledger", "p-0", "p-1"];
 /// How many records each job's source has.
 pub const RECORDS: u64 = 24;

@@ -1,8 +1,9 @@
-//! The members of a check-back group (PIP-31).
+//! Simulated producers that respond to check-backs, as in RocketMQ's transactional messages (and Pulsar's PIP-31).
 //!
-//! A client can name a group when it prepares a transaction. If the transaction stays undecided, the coordinator issues
-//! numbered checks, and a member of the group responds with commit, abort or unknown. These simulated members misbehave
-//! on purpose: their responses are random, late, duplicated or unsolicited.
+//! A client can name a producer group when it prepares a transaction. If the transaction stays undecided, the
+//! coordinator requests its outcome from that group with numbered *checks*. A member of the group polls for the checks,
+//! and responds with commit, abort or unknown. These simulated members misbehave on purpose: their responses are
+//! random, late, duplicated or unsolicited.
 
 use std::rc::Rc;
 
@@ -12,10 +13,10 @@ use ratified_protocol::{CheckRequest, Verdict};
 use super::{participant_name, random_client::SharedHistory, txn_request};
 use crate::model::world::World;
 
-/// The group that the random clients name in their `prepare` calls.
+/// The group that the fuzzing clients of `random_client.rs` name in their `prepare` calls.
 pub const GROUP: &str = "g0";
 
-/// Starts one member of the group. It runs until the faults stop.
+/// Starts one member of the group. It runs until the faults stop. `history` lists the fuzzing clients' transactions.
 pub fn start(world: &Rc<World>, history: &Rc<SharedHistory>) {
     let process = world.new_killable_process();
     world.spawn(process, respond_to_checks(world.clone(), history.clone()));

@@ -47,7 +47,8 @@ pub struct Actors {
 }
 
 impl World {
-    /// Starts the run's actors. Also schedules the coordinator's start, the first fault and the end of all faults.
+    /// Starts the actors that `mix`, the run's random configuration, calls for. Also schedules the coordinator's start,
+    /// the first fault and the end of all faults (`Event::Heal`).
     pub fn start_actors(self: &Rc<Self>) {
         let mut actors = Actors::default();
         for number in 0..self.mix.jobs {

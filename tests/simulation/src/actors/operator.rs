@@ -1,14 +1,13 @@
 //! A simulated operator, who uses the coordinator's administrative actions:
 //!
 //! - *Resolve* forces the outcome of a prepared transaction.
-//! - *Retire* stops transactions from waiting for a participant's acknowledgement, and *reinstate* reverses that.
-//! - *Forget* reduces a client to a tombstone.
+//! - *Retire* declares a participant gone. A participant is a system that must acknowledge a transaction's outcome, and
+//!   transactions stop waiting for a retired one. *Reinstate* reverses that.
+//! - *Forget* deletes a client, which is a name like a Kafka transactional id. A tombstone remains, and prevents the
+//!   reuse of the client's epochs and transaction ids.
 //!
 //! While faults occur, the operator picks actions at random, even ones that harm a job ([`start`]). Afterwards it
 //! cleans up, so that every transaction can finish ([`start_cleanup`]).
-//!
-//! A *participant* is a system that must acknowledge a transaction's outcome. A *client* is a named writer, like a
-//! Kafka transactional id, and its *tombstone* keeps only enough to prevent the reuse of its epochs and ids.
 //!
 //! The simulation's names start with a letter for their kind: `p` for participants, `r` for fuzzing clients, `j` for
 //! jobs under a checkpointing engine, and `s` for jobs that take their own checkpoints.
@@ -96,8 +95,9 @@ async fn resolve_random_txn(world: &Rc<World>) {
     let Some(Answer::Txns(prepared)) = world.call_once(&list_prepared_request()).await else { return };
     let index = world.draw(|rng| rng.below(prepared.items.len() as u64)) as usize;
     let Some(txn) = prepared.items.get(index) else { return };
-    // The operator usually spares engine jobs: a forced outcome can halt the job, which then tests nothing more. A
-    // self-checkpointing job (`s`) needs no such care, because its direct commits are prepared only briefly.
+    // The operator spares an engine job's transaction 94% of the time: a forced outcome can fail the job permanently,
+    // and it then tests nothing more. A self-checkpointing job (`s`) needs no such care, because its transactions stay
+    // prepared only briefly.
     let is_engine_job = !txn.client_name.as_str().starts_with(['r', 's']);
     if is_engine_job && !world.draw(|rng| rng.permille(60)) {
         return;
@@ -108,7 +108,8 @@ async fn resolve_random_txn(world: &Rc<World>) {
     if stops_after_dry_run {
         return;
     }
-    // A job that halts because of this transaction is then not reported as a violation.
+    // Record the forced outcome in the reference model (`oracle`), so that a job that fails because of it is not
+    // reported as a violation.
     world.oracle.borrow_mut().mark_overridden((txn.client_name.clone(), txn.txn_id));
     world.call_once(&resolve_request(txn, outcome)).await;
 }

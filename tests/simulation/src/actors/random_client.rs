@@ -1,12 +1,11 @@
 //! A fuzzing client. It sends any call, with any transaction id and epoch, in any order.
 //!
-//! It checks no response itself: the oracle, the simulation's reference model, does that. Purely random requests would
-//! nearly all be rejected, so the random clients share a history, and usually reuse its ids and epochs.
+//! A valid sequence first opens a client name, which is like a Kafka transactional id, and uses the returned epoch in
+//! later calls. Purely random requests would nearly all be rejected. The fuzzing clients therefore share a history, and
+//! usually reuse its ids and epochs.
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must acknowledge a transaction's outcome. A *check-back* is the coordinator's
-//! request to a producer group for the outcome of a prepared transaction, as in RocketMQ. `rng.permille(n)` is true
-//! with a probability of n in 1,000.
+//! This file checks no response: the simulation's reference model does that. `rng.permille(n)` is true with a
+//! probability of n in 1,000.
 
 use std::{cell::RefCell, rc::Rc};
 
@@ -75,7 +74,7 @@ async fn send_random_requests(world: Rc<World>, name: ClientName, history: Rc<Sh
 fn random_request(rng: &mut Rng, name: &ClientName, history: &SharedHistory, participant_count: u64) -> Request {
     match rng.below(24) {
         0 => random_open(rng, name, history),
-        // These two query the preserver, which keeps the outcomes of finished transactions.
+        // These two read the table of finished transactions' outcomes, which is called the preserver.
         1 => Request::Preserver { client: name.clone() },
         2 => Request::PreserverLookup { client: name.clone(), txn_id: random_txn_id(rng, name, history) },
         3 => Request::Txns {
@@ -150,7 +149,8 @@ fn random_epoch(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Op
     }
 }
 
-/// Returns one of the run's participants, or the client's own name.
+/// Returns a participant, which is a system that must acknowledge a transaction's outcome: one of the run's external
+/// participants, or the client itself.
 fn random_participant(rng: &mut Rng, name: &ClientName, participant_count: u64) -> ParticipantName {
     let number = rng.below(participant_count + 2);
     if number >= participant_count { name.into() } else { participant_name(&format!("p{number}")) }
@@ -209,6 +209,7 @@ fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequ
     let number = txn_number(id);
     PrepareRequest {
         epoch,
+        // The ids are arbitrary. `random_commit` also uses 7, so 99 causes a mismatch.
         checkpoint_id: Some(CheckpointId::new(if rng.permille(30) { 99 } else { 7 })),
         payload: number.is_multiple_of(2).then(|| handle_payload(id)),
         prepared_timeout_ms: number.is_multiple_of(3).then(|| 90.try_into().unwrap()),
@@ -216,7 +217,8 @@ fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequ
     }
 }
 
-/// Returns the schedule on which the coordinator queries the check-back group for the transaction's outcome.
+/// Returns the settings for check-backs, in which the coordinator requests the outcome of a prepared transaction from a
+/// producer group, as in RocketMQ.
 fn check_back_settings(id: TxnId) -> CheckBack {
     CheckBack {
         after_ms: 20.try_into().unwrap(),

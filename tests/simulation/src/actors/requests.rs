@@ -11,6 +11,7 @@ use ratified_protocol::{
 
 /// Encodes a number as a transaction id, which is a UUIDv7. The ids sort in the order of their numbers.
 pub fn txn_id_from_number(number: u64) -> TxnId {
+    // The number's upper six bytes become the UUID's timestamp, and its lower two become the UUID's last bytes.
     let mut bytes = [0; 16];
     bytes[..6].copy_from_slice(&number.to_be_bytes()[..6]);
     // These are the UUID's version and variant.

@@ -1,5 +1,6 @@
-//! The actors' client for the coordinator. A call is either one attempt with a timeout, or is retried until a definite
-//! response arrives: a success, or an error that is not retryable. This file also generates the ids that calls need.
+//! The RPC client with which the simulated processes call the coordinator. A call is either one attempt with a timeout,
+//! or is retried until a definite response arrives: a success, or an error that is not retryable. An error response is
+//! called a `Problem`. This file also generates the ids that calls need.
 
 use std::rc::Rc;
 
@@ -52,9 +53,9 @@ impl World {
     /// Sends a request once, like [`World::call_once`], but with the given timeout.
     pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
         let call_id = self.expect_reply();
-        // `loads` counts how often a coordinator has started on this store, and each reply carries it. A reply must not
-        // carry a lower count than any actor had seen before the request was sent, because that would mean that the
-        // store was rolled back. A count of 0 marks a rejection by a coordinator that is starting, stopping or failing.
+        // Each reply carries `loads`, the number of times that a coordinator has started on this store. Like a Raft
+        // term, it never decreases. A reply with a lower number than any caller had seen before this request would mean
+        // that the store was rolled back. 0 is exempt: a coordinator that is starting, stopping or failing sends it.
         let min_loads = self.max_loads_seen.get();
         self.send_request(call_id, request);
         let deadline = self.now() + timeout_ms;
@@ -126,6 +127,7 @@ impl World {
     /// request: it lets the coordinator distinguish a retry from a new owner.
     pub fn new_incarnation(&self) -> Incarnation {
         let number = self.scheduler.borrow_mut().next_unique_id();
+        // The counter fills the upper half of the UUID. The constant is the UUID's variant bit.
         Incarnation::new(Uuid::from_u128(u128::from(number) << 64 | 0x8000_0000_0000_0000))
     }
 

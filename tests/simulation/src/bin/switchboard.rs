@@ -1,5 +1,5 @@
-//! Activates each deliberate bug in turn, and prints a Markdown table of how the simulation and model checking find it.
-//! Fails if neither finds a bug.
+//! Activates each planted defect (a deliberate bug) in turn, and prints a Markdown table of how the simulation and
+//! model checking find it. Fails if both methods miss a defect.
 //!
 //! The bugs of the coordinator's state machine exist only in an edited copy of the workspace. To include them, start
 //! this program through the `seeded` program.
@@ -28,6 +28,7 @@ fn main() -> ExitCode {
     // A defect may trip an assertion of the state machine. That counts as finding it, so the panic is not printed.
     std::panic::set_hook(Box::new(|_| {}));
     let mut all_found = true;
+    // `seed` is the first random seed that fails, and `steps` is the length of the model checker's counterexample.
     println!("| defect | found by | seed | steps | seen as |\n|---|---|---|---|---|");
     for defect in SeededDefect::all().filter(|defect| defect.name().contains(&args.only)) {
         let found = search::find_defect(defect, args.seeds, args.threads);

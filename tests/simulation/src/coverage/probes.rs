@@ -1,17 +1,7 @@
-//! The rare paths that the seeds must reach. A probe counts how often one of them was taken.
+//! The list of rare code paths that the simulation must reach. A *probe* counts how often one of them was taken. A path
+//! that no random seed reaches is untested, so `tests/seeded_simulation.rs` then fails.
 //!
-//! A path that no seed reaches is untested, so `tests/seeded_simulation.rs` fails. The ids C0 to C18 are the
-//! coordinator's crash points in the repository's `tests/failure-cases.md`.
-//!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must acknowledge a transaction's outcome. When a transaction ends, the coordinator
-//! replaces its record with a *preserved outcome*, so that a retried commit gets the same result. Old outcomes are
-//! *evicted* by count or *expire* by age. `lastCommitted` is the client's greatest committed transaction, which the
-//! client's record keeps even after that outcome is removed.
-//!
-//! A *step* applies one request or sweep to the state machine, and a *sweep* is periodic work such as timeouts. A
-//! *load* reads the store at startup, and then writes a *load record*, which counts the starts. A *tombstone* is what
-//! remains of a forgotten client.
+//! The probes are in groups, and a comment introduces the terms of each group.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +18,10 @@ macro_rules! probes {
 }
 
 probes! {
+    // Crashes and disk failures. C0 to C18 are the crash points in the repository's `tests/failure-cases.md`. A
+    // *participant* must acknowledge a transaction's decision. When the transaction ends, a *preserved outcome*
+    // replaces its record, so that a retried commit gets the same result. A *load* reads the store at startup, and then
+    // writes a *load record*, which counts the starts.
     /// C0: the coordinator crashed with a decision in memory that was not written.
     C00DecisionNotWritten,
     /// C1: it crashed with a decision written but not synced, and the decision was lost.
@@ -68,6 +62,8 @@ probes! {
     LoadedUnsyncedTail,
     /// Such a batch was lost in a second crash, during the load.
     UnsyncedTailVanished,
+
+    // Group commit. A *step* applies one request or one *sweep*, which is periodic work such as timeouts.
     /// Several steps of the state machine shared one write batch.
     BatchShared,
     /// A step ran while a batch was being synced, and joined the next batch.
@@ -80,6 +76,8 @@ probes! {
     CompactionFinished,
     /// A sweep used the arrival time of a queued request instead of the current time.
     SweepAtArrivalTime,
+
+    // Retention of outcomes. Old outcomes are *evicted* by count, or *expire* by age.
     /// An outcome beyond `persist_count` was evicted.
     EvictedByCount,
     /// An outcome beyond `max_outcomes_per_client` was evicted.
@@ -90,6 +88,8 @@ probes! {
     DroppedUnflushed,
     /// One batch wrote several outcomes of one client.
     FlushCoalesced,
+
+    // Fencing and timeouts. A *client* is like a Kafka transactional id, and `open` raises its epoch.
     /// A call on a transaction was rejected because its epoch was superseded.
     FencedCall,
     /// A delayed `open` arrived after a newer owner's, and was rejected.
@@ -110,6 +110,9 @@ probes! {
     ArrivedBeforeDeadline,
     /// A load restarted a transaction's timeout.
     DeadlineRenewed,
+
+    // Commits and retries. `lastCommitted` is a client's greatest committed transaction, which the client's record
+    // keeps even after that outcome is removed.
     /// A commit was rejected because the transaction had aborted.
     CommitFoundAborted,
     /// An abort was rejected because the transaction had committed.
@@ -134,6 +137,8 @@ probes! {
     CommitOutOfOrder,
     /// A commit was known only from `lastCommitted`, because its preserved outcome was gone.
     LastCommittedAlone,
+
+    // Operator actions and participants. A *tombstone* is what remains of a forgotten client.
     /// An operator's `forget` reduced a client to a tombstone.
     Forgotten,
     /// The idle sweep reduced a client to a tombstone.
@@ -154,6 +159,8 @@ probes! {
     AckRepeated,
     /// An operator forced a transaction's outcome.
     Resolved,
+
+    // Check-backs, long polls, limits and other paths of the coordinator.
     /// The coordinator sent a check-back: a request to a producer group for a prepared transaction's outcome.
     CheckBackSent,
     /// The response to a check-back decided a transaction.
@@ -182,6 +189,8 @@ probes! {
     GracefulStop,
     /// The coordinator's clocks jumped.
     ClockJumped,
+
+    // The simulated jobs, and the restore of a backup.
     /// A job was restarted.
     JobRestarted,
     /// A job was restored with a different number of workers.

@@ -1,11 +1,9 @@
-//! Recognizes the coordinator's rare paths from the outside, and counts each in its [`Probe`].
+//! Detects which rare paths the coordinator has taken during a simulation run. Each path has a coverage counter, a
+//! [`Probe`], which `probes.rs` describes.
 //!
-//! The product has no probes of its own. These functions infer the path from the state machine's statistics, from a
-//! changed record, or from a response.
-//!
-//! A *probe* is the counter of one path, and `probes.rs` describes each. A *step* applies one input to the state
-//! machine: a request, or a *sweep* (periodic work such as timeouts). A *call* is the part of a request that addresses
-//! one transaction. A response is `replayed` if it repeats the result of an earlier call.
+//! The coordinator has no such counters of its own, so these functions observe its state machine from the outside. One
+//! *step* of that machine applies one `Input`: a request, or a *sweep*, which is periodic work such as timeouts. The
+//! functions infer the path from the step's statistics, from a changed record, or from a response.
 
 use ratified_core::{Answer, Input, Key, OperatorAction, Record, Request, Stats, Success, Sweep};
 use ratified_protocol::{ClientName, Code, EndReason, Problem, Txn, TxnId, TxnState};
@@ -57,6 +55,7 @@ fn count_txn_change(
             EndReason::Client => {}
         }
     }
+    // A call is the part of a request that addresses one transaction.
     for call in calls::of_txn(input, client, id) {
         match call {
             Call::Commit(_) if old_state == Some(TxnState::Open) => probes.hit(Probe::CommitFromOpen),
@@ -139,6 +138,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
     }
 }
 
+/// `txn` is the response. It is `replayed` if it repeats the result of an earlier call.
 fn count_successful_call(probes: &mut Probes, call: &Call<'_>, txn: &Txn) {
     match call {
         Call::Commit(_) if txn.replayed => probes.hit(Probe::CommitReplayed),

@@ -1,7 +1,7 @@
-//! A stub for the state machine's seeded defects. The real workspace contains none.
+//! A stub for the planted defects of the coordinator's state machine: deliberate bugs that the simulation must find.
 //!
-//! The edited copy of the workspace ([`super::workspace_copy`]) contains them all. There, a file from `overlay/`
-//! replaces this one.
+//! The real sources contain none. [`super::workspace_copy`] creates a copy of the workspace and inserts them there. In
+//! that copy, a working version of this file, from `tests/simulation/overlay`, replaces the stub.
 
 /// A deliberate bug in the state machine. This version of the type has no values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

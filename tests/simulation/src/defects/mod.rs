@@ -1,4 +1,4 @@
-//! Seeded defects: deliberate bugs that the tests must find. At most one is active at a time.
+//! Planted ("seeded") defects: deliberate bugs that the tests must find. At most one is active at a time.
 //!
 //! A defect of the simulated disk, writer or client is a branch in this crate. [`model_defect`] lists these, and
 //! `faults.txt` records a seed that finds each.

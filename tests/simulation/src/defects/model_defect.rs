@@ -1,12 +1,15 @@
-//! The seeded defects of the simulated disk, writer and jobs: deliberate bugs that the invariants must detect.
+//! The defects that can be planted in the simulation's own components: deliberate bugs that its checks must detect.
 //!
-//! Each is a branch in this crate, guarded by [`SeededDefect::is`]. `faults.txt` records a seed that finds each. In a
-//! direct commit, the destination's own transaction decides the outcome, and a marker written in it proves the commit.
+//! Each is a branch in this crate, guarded by [`SeededDefect::is`], where "seeded" means planted. `faults.txt` records
+//! a random seed that finds each.
 //!
-//! The *writer* is the coordinator's group commit loop, and a *load* reads its store at startup. A *client* is a named
-//! writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the previous owner. An
-//! *incarnation* is the unique id of the process that opens it. A *participant* must acknowledge a transaction's
-//! outcome before the transaction ends.
+//! The defects are in three components:
+//!
+//! - The disk, and the *writer*, which is the coordinator's group commit loop.
+//! - The jobs. Each job or worker opens a *client*, which is like a Kafka transactional id. That raises the client's
+//!   epoch, and fences the previous owner.
+//! - The *direct commit*, in which a job's destination database decides the outcome with its own transaction. A marker
+//!   row in that transaction proves the commit.
 
 use super::{core_defect, core_defect::CoreDefect};
 
@@ -25,7 +28,7 @@ macro_rules! model_defects {
 model_defects! {
     /// The disk reports a successful sync without syncing anything.
     SyncSkipped,
-    /// A load does not rewrite the unsynced batches that it reads, so a second crash can lose them.
+    /// A starting coordinator does not rewrite the unsynced batches that it reads, so a second crash can lose them.
     LoadNotRewritten,
     /// The writer treats a batch as synced as soon as it is written.
     ReleasedBeforeSync,
@@ -41,7 +44,7 @@ model_defects! {
     SkipOnExpired,
     /// A closing worker aborts its prepared transactions.
     CloseAbortsPrepared,
-    /// A job does not join its own transactions as a participant, so they end before its sink has committed.
+    /// A job does not make its transactions wait for its sink's acknowledgement, so they end before the sink commits.
     NotAParticipant,
     /// A worker continues with the next checkpoint after `pre_commit` has failed.
     PreCommitErrorNotSticky,
@@ -51,7 +54,8 @@ model_defects! {
     AbortsUnnamed,
     /// Recovery does not reject a restore from an older checkpoint.
     RewindNotRejected,
-    /// All attempts on a host open the client with the same incarnation id, so they do not fence each other.
+    /// All attempts on a host open the client with the same process id (incarnation). The coordinator takes their
+    /// requests for retries, so they do not fence each other.
     IncarnationPerHost,
     /// A snapshot omits transactions that are decided but not finished.
     SnapshotWithoutDecided,

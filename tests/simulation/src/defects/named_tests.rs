@@ -1,4 +1,4 @@
-//! Checks that each seeded defect (a deliberate bug) fails the test that `defects.toml` names for it in `caught_by`.
+//! Checks that each planted defect (a deliberate bug) fails the test that `defects.toml` names for it in `caught_by`.
 //!
 //! 1. Build the named tests once, in the copy of the workspace that contains all defects.
 //! 2. Run them with no defect active. They must pass.
@@ -177,6 +177,7 @@ mod tests {
         let failed = "\nrunning 1 test\ntest a::b ... FAILED\n\nfailures:\n\n---- a::b stdout ----\n\
                       thread 'a::b' panicked at src/a.rs:7:9:\nassertion failed\n";
         assert_eq!(TestResult::parse("a::b", Some(101), failed), TestResult::Caught("src/a.rs:7:9".to_owned()));
+        // Not caught, in order: the test passes, it does not exist, another test fails, it times out, it is killed.
         for (name, code, stdout) in [
             ("a::b", Some(0), "\nrunning 1 test\ntest a::b ... ok\n"),
             ("a::b", Some(0), "\nrunning 0 tests\n"),

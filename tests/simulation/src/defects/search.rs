@@ -1,4 +1,4 @@
-//! Searches for a seeded defect (a deliberate bug) with the simulation and with model checking.
+//! Searches for a planted defect (a deliberate bug, `SeededDefect`) with the simulation and with model checking.
 //!
 //! A defect is found when it violates an invariant. A defect that is not found shows a gap in the tests.
 
@@ -66,8 +66,9 @@ pub fn is_found_by_simulation(defect: SeededDefect, recorded_seed: u64, threads:
 /// Searches all interleavings, within small bounds, for a defect of the state machine. Returns the number of steps to
 /// the first violation, and the violated property.
 ///
-/// Both state spaces share one breadth-first search, which stops at the first violation. Stateright's own checker
-/// would first finish its current block of states.
+/// There are two state spaces: one prepared transaction, and two unprepared ones. They share one breadth-first search,
+/// which stops at the first violation. The checker of the Stateright crate would first finish its current block of
+/// states.
 pub fn find_by_model_checking(defect: SeededDefect) -> Option<(usize, String)> {
     if !matches!(defect, SeededDefect::Core(_)) {
         return None;

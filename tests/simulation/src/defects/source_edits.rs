@@ -16,7 +16,7 @@ pub struct Defect {
     pub name: String,
     /// A description of the incorrect behaviour.
     pub breaks: String,
-    /// A seed with which the simulation finds it, or `None` if the simulation is not expected to.
+    /// A random seed with which the simulation finds it, or `None` if the simulation is not expected to.
     pub seed: Option<u64>,
     /// Whether model checking must find it.
     #[serde(default)]
@@ -118,6 +118,7 @@ pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>)
         edits.sort_by_key(|edit| edit.range.start);
         for (earlier, later) in edits.iter().zip(edits.iter().skip(1)) {
             if later.range.start < earlier.range.end {
+                // The message means that this edit's text overlaps that of the earlier defect.
                 let problem = format!("has it where {} sits", earlier.defect.name);
                 errors.push(edit_error(later.defect, later.change, problem));
             }

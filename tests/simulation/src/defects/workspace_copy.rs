@@ -190,6 +190,7 @@ mod tests {
     const MANIFEST: &str = "[workspace]\nmembers = [\"coordinator/core\", \"tests/simulation\"]\nexclude = [\"fuzz\"]\n\n\
                             [workspace.dependencies]\nratified-core = { path = \"coordinator/core\" }\nserde = \"1\"\n";
 
+    /// Creates a small workspace. Its overlay replaces `which.rs`, and its `target` directory must not be copied.
     fn workspace() -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (path, content) in [
@@ -236,6 +237,7 @@ mod tests {
         let copy = tempfile::tempdir().unwrap();
         update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let mut files = files(copy.path());
+        // The files are sorted by path, so the second one is the root `Cargo.toml`.
         let (_, manifest) = files.remove(1);
         let manifest: Table = manifest.parse().unwrap();
         assert_eq!(

@@ -1,8 +1,6 @@
 //! Injects process and clock faults at random times, and stops all faults at the time `Mix::heal_at`.
 //!
-//! `Mix` is the run's random configuration. A *participant* is a system that must acknowledge the outcomes of its
-//! transactions, until an operator *retires* it. `p0` to `p3` name external participants, and `r0` and `r1` the fuzzing
-//! clients.
+//! `Mix` is the run's random configuration. After the faults stop, the run is *healed*.
 
 use std::rc::Rc;
 
@@ -88,12 +86,14 @@ impl World {
         }
     }
 
-    /// Returns the participants that no job needs. After the operator retires them, no transaction waits for their
-    /// acknowledgements.
+    /// Returns the participants that no job needs. A participant is a system that must acknowledge the outcomes of its
+    /// transactions. After the operator *retires* these, no transaction waits for them. `p0` to `p3` name external
+    /// participants, and `r0` and `r1` the fuzzing clients.
     fn participants_to_retire(&self) -> Vec<String> {
         // The random clients name themselves as participants, and they stop when the faults stop.
         let mut names = vec!["r0".to_owned(), "r1".to_owned()];
-        // A stuck `p1` stays, so that the run checks that it delays only its own transactions.
+        // In some runs `p1` never acknowledges. It then stays, so that the run checks that it delays only its own
+        // transactions.
         if !self.mix.stuck_participant {
             names.extend(["p1".to_owned(), "p2".to_owned(), "p3".to_owned()]);
         }

@@ -3,9 +3,6 @@
 //!
 //! Each seed enables a different subset of the faults ("swarm testing"). A run with every fault at once seldom makes
 //! enough progress to expose a bug.
-//!
-//! A *participant* is a system that must acknowledge the outcomes of its transactions. A *check-back* is the
-//! coordinator's request to a producer group for the outcome of a prepared transaction, as in RocketMQ.
 
 use ratified_coordinator::{Periods, writer::BatchCapacity};
 use ratified_core::Limits;
@@ -58,9 +55,10 @@ pub struct Mix {
     pub direct: bool,
     /// The number of clients that send arbitrary requests.
     pub random_clients: u64,
-    /// The number of members in the check-back group, which decides some of the random clients' transactions.
+    /// The number of members in the check-back group. As in RocketMQ, the coordinator requests the outcomes of some
+    /// prepared transactions from this group.
     pub groups: u64,
-    /// The number of participants that poll the coordinator for decisions.
+    /// The number of participants: external systems that poll the coordinator for decisions, and acknowledge them.
     pub participants: u64,
     /// The probability that an engine restarts its job for no reason, in each iteration of its loop.
     pub restarts: u64,
@@ -124,7 +122,7 @@ impl Mix {
             rewinds: rng.permille(300),
             prepared_timeouts: rng.permille(100),
             stuck_participant: rng.permille(150),
-            // The remaining fields draw from discarded copies of the generator, and do not advance it. See `peek`.
+            // The remaining fields draw from copies of the generator, which leaves `rng` itself unchanged. See `peek`.
             unnamed: *peek(rng, 0).pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
             generations: peek(rng, 0).permille(300),
             backup_at: *peek(rng, 0).pick(&[None, Some(300), None, None, Some(600)]),

@@ -1,10 +1,8 @@
-//! Splits a request into its calls, one per transaction.
+//! Splits an input of the coordinator's state machine into *calls*: operations on one transaction each.
 //!
-//! The same call can arrive alone, as an item of a batch, or as an operator action. The invariants treat these alike.
-//!
-//! An *input* of the state machine is a request or a *sweep*, which is periodic work such as timeouts. An *epoch* is
-//! the number that fences a client's earlier owners, as in Kafka. The *preserver* keeps the outcomes of finished
-//! transactions.
+//! An input is either a request or a *sweep*, which is periodic work such as timeouts. The same call can arrive as a
+//! request of its own, as an item of a batch, or as an operator action. This file gives all three one form, so that the
+//! simulation's checks can treat them alike.
 
 use ratified_core::{Input, OperatorAction, Request, TxnCall};
 use ratified_protocol::{
@@ -25,7 +23,7 @@ pub enum Call<'a> {
     Abort(Option<Epoch>),
     /// Extends its timeout, with the caller's epoch.
     KeepAlive(Option<Epoch>),
-    /// Reads it. A preserver lookup and a dry run of `resolve` are also reads.
+    /// Reads it. A lookup of its final outcome (`PreserverLookup`) and a dry run of `resolve` are also reads.
     Get,
     /// Adds a participant to it, with the caller's epoch.
     Register(&'a ParticipantName, Option<Epoch>),
@@ -38,7 +36,7 @@ pub enum Call<'a> {
 }
 
 impl Call<'_> {
-    /// Returns the caller's epoch, or `None` if the call carries none.
+    /// Returns the caller's epoch, which is like a Kafka producer epoch. Returns `None` if the call carries none.
     pub fn epoch(&self) -> Option<Epoch> {
         match self {
             Self::Begin(request) => request.epoch,

@@ -1,15 +1,10 @@
-//! The invariants of a client's record, checked each time a step of the state machine changes it.
+//! The invariants of a client's record, checked each time the coordinator's state machine changes it.
 //!
-//! A client is a named writer, like a Kafka transactional id. Each `open` carries an incarnation, which is a unique id
-//! of the opening process. A new incarnation raises the epoch, which fences the previous owner. A forgotten client
-//! keeps only a tombstone.
+//! A client is a named writer, like a Kafka transactional id. Each `open` request carries an *incarnation*, which is a
+//! unique id of the opening process. A new incarnation raises the epoch, which fences the previous owner.
 //!
-//! A *step* applies one request or *sweep* (periodic work) to the state machine. `step.oracle` is the reference model
-//! before the step, and `step.machine` is the state machine after it.
-//!
-//! The coordinator keeps the outcomes of finished transactions for a while, and then *evicts* them. `evicted_through`
-//! is the greatest evicted id, and no id up to it may begin again. `lastCommitted` is the client's greatest committed
-//! transaction, which outlives its evicted outcome.
+//! An operator, or a periodic scan for idle clients (a *sweep*), can *forget* a client. Its record then stays as a
+//! tombstone.
 
 use ratified_core::{ClientRecord, Input, Key, Request, Sweep};
 use ratified_protocol::{ClientName, Epoch, OpenRequest};
@@ -18,6 +13,8 @@ use super::{CheckResult, as_client, ensure, state_changes::RecordChange};
 
 /// A change of a client's record.
 struct ClientChange<'a> {
+    /// The request or sweep that caused the change. `step.oracle` is the reference model before it, and `step.machine`
+    /// is the state machine after it.
     step: &'a RecordChange<'a>,
     name: &'a ClientName,
     /// `None` if the step created the client.
@@ -80,7 +77,8 @@ fn repeated_open_keeps_epoch(change: &ClientChange<'_>) -> CheckResult {
     })
 }
 
-/// The two watermarks are the greatest evicted id and the greatest begun id.
+/// There are two watermarks. `evicted_through` is the greatest transaction id whose outcome the coordinator has removed
+/// (evicted), and no id up to it may begin again. `newest_txn_id` is the greatest id that has begun.
 fn watermarks_never_decrease(change: &ClientChange<'_>) -> CheckResult {
     let Some(before) = change.before else { return Ok(()) };
     let after = change.after;
@@ -92,6 +90,7 @@ fn watermarks_never_decrease(change: &ClientChange<'_>) -> CheckResult {
     })
 }
 
+/// The record keeps the client's greatest committed transaction, even after that transaction's outcome is evicted.
 fn last_committed_is_greatest(change: &ClientChange<'_>) -> CheckResult {
     if change.after.forgotten {
         return Ok(());

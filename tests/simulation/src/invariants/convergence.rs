@@ -1,15 +1,13 @@
-//! Liveness and memory bounds, checked after the faults have stopped.
+//! Liveness and memory bounds, checked after the faults of a simulation run have stopped.
 //!
-//! Every job and transaction must end, and every request must get a response. The periodic sweeps must also have
-//! removed the outcomes and idle clients that exceed the retention limits.
+//! Every job and transaction must end, and every request must get a response. There is one exception. A transaction
+//! ends only when its *participants* have acknowledged its outcome, and some runs have a *stuck* participant that never
+//! does.
 //!
-//! The *oracle* is the simulation's reference model of the coordinator. Its `memory` mirrors the coordinator's records.
-//! A *sweep* is a periodic pass over those records, and a *load* is the coordinator's start from its store. When a
-//! transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit gets the
-//! same result.
+//! The coordinator keeps the outcome of each ended transaction, so that a retried commit gets the same result. Its
+//! periodic *sweeps* must have removed the outcomes and idle clients that exceed the retention limits.
 //!
-//! A *participant* must acknowledge a transaction's outcome before the transaction ends, unless an operator has
-//! *retired* it. Some runs have a *stuck* participant, which never acknowledges.
+//! The checks read the `Oracle`, the simulation's reference model, whose `memory` mirrors the coordinator's records.
 
 use std::cmp::Reverse;
 
@@ -95,6 +93,7 @@ impl Oracle {
     /// decided transactions that it has not acknowledged.
     fn check_all_txns_ended(&self, stuck: Option<&ParticipantName>) -> CheckResult {
         for (client, id, txn) in self.unfinished_txns() {
+            // An operator can *retire* a participant, and the transaction then no longer waits for it.
             let waits_for_stuck = txn.participants.iter().any(|participant| {
                 let has_acked = self.memory.contains_key(&Key::Ack(client.clone(), id, participant.name.clone()));
                 Some(&participant.name) == stuck && !participant.retired && !has_acked
@@ -143,8 +142,8 @@ impl Oracle {
         now: Uptime,
     ) -> Option<(TxnId, &'a OutcomeRecord)> {
         for (index, &(id, outcome)) in newest_first.iter().enumerate().skip(rule.keep_newest) {
-            // An outcome may be removed once it is old enough, and `keep_newest` newer ones exist. The second condition
-            // became true when the outcome `keep_newest` places earlier in this list ended.
+            // An outcome may be removed once it is old enough and `keep_newest` newer ones exist. The second condition
+            // became true when `displacing` ended, which is `keep_newest` places newer.
             let (_, displacing) = newest_first[index - rule.keep_newest];
             let removable_at = displacing.ended.max(outcome.ended.plus_millis(rule.min_age_ms));
             if self.is_sweep_overdue(removable_at, rule.sweep_period_ms, now) {
@@ -171,8 +170,8 @@ impl Oracle {
         ensure(!(is_idle && is_overdue), || format!("idle clients are forgotten: {name} is {client:?} at {now:?}"))
     }
 
-    /// Returns whether a periodic sweep must have run since `removable_at`. After a load, the first sweep runs one
-    /// full period later.
+    /// Returns whether a periodic sweep must have run since `removable_at`. After the coordinator's start
+    /// (`loaded_at`), the first sweep runs one full period later.
     fn is_sweep_overdue(&self, removable_at: Uptime, period_ms: u64, now: Uptime) -> bool {
         now.millis_since(removable_at.max(self.loaded_at)) > period_ms + SWEEP_SLACK_MS
     }

@@ -1,18 +1,17 @@
-//! Durability invariants, checked when the coordinator writes a batch and when it recovers from a crash.
+//! Durability invariants, checked when the simulated coordinator writes a batch and when it recovers from a crash.
 //!
 //! 1. A batch contains every change that the state machine has made since the previous batch.
-//! 2. A crash loses at most the unsynced batch, and loses it completely or not at all.
+//! 2. A crash loses at most the batch *in flight*, which is written but not synced. It loses that batch completely or
+//!    not at all.
 //! 3. The recovered coordinator still has every transaction, outcome and epoch that a response has reported.
 //!
-//! The `Oracle` is the reference model. It keeps three copies of the records: `memory` mirrors the state machine,
-//! `durable` is what is synced, and `after_sync` is `durable` plus the batch *in flight*, which is written but not
-//! synced. A *step* applies one input to the state machine, and a *load* rebuilds it from the disk. *Uptime* is the
-//! coordinator's monotonic clock, which continues across restarts. A *probe* counts how often a rare path is taken.
+//! The checks use the `Oracle`, the simulation's reference model. It keeps three copies of the records: `memory`
+//! mirrors the state machine, `durable` is what is synced, and `after_sync` is `durable` plus the batch in flight.
 //!
-//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
-//! gets the same result. Removing (*evicting*) an outcome raises the client's *watermark*, `evicted_through`, and no id
-//! at or below it may begin again. `lastCommitted` is the client's greatest committed transaction, which the client's
-//! record keeps even after that outcome is removed.
+//! Rule 3 has one exception. When a transaction ends, the coordinator replaces its record with a small *preserved
+//! outcome*, which it later removes (*evicts*). An evicted outcome may be missing after a crash too. The client's
+//! record then accounts for it: `evicted_through` is the greatest evicted id, and `last_committed` is the greatest
+//! committed one.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +54,7 @@ impl Oracle {
             })?;
         }
         self.check_outcomes_written(&writes)?;
+        // Uptime is the coordinator's monotonic clock. Each batch stores it, so that it continues after a restart.
         ensure(stored_uptime >= machine.uptime(), || "no stored timestamp exceeds the stored uptime".to_owned())?;
         self.in_flight_writes = Some(writes);
         Ok(())
@@ -119,7 +119,8 @@ impl Oracle {
         apply_writes(&mut self.durable, &writes);
     }
 
-    /// Records that the coordinator has crashed, and counts the decided transactions that the crash interrupted.
+    /// Records that the coordinator has crashed. `probes`, the coverage counters, count the decided transactions that
+    /// the crash interrupted.
     pub fn record_crash(&mut self, probes: &mut Probes) {
         self.forget_requested.clear();
         for (client, id, txn) in self.unfinished_txns().filter(|(_, _, txn)| txn.decision.is_some()) {
@@ -152,6 +153,7 @@ impl Oracle {
             "uptime never decreases across a restart".to_owned()
         })?;
         self.check_recovery_is_idempotent(&on_disk, &recovered, now)?;
+        // The model continues from the recovered records.
         self.memory = recovered;
         self.durable = self.memory.clone();
         self.after_sync = self.memory.clone();
@@ -213,15 +215,19 @@ impl Oracle {
         let describe = |found: &str| format!("reported state survives a crash: {key:?} was {reported:?}, is {found}");
         let (client, id) = key;
         let unfinished = self.unfinished_txn(client, *id);
+        // Case 1: the outcome is evicted, so there is nothing to compare. Only then may it have been reported as
+        // expired.
         if self.was_evicted(key) && unfinished.is_none() {
             return Ok(());
         }
         ensure(!reported.expired, || describe("not evicted"))?;
+        // Case 2: the transaction is unfinished. Its state must not be earlier than the reported one.
         if let Some(txn) = unfinished {
             let keeps_outcome = reported.outcome.is_none() || reported.outcome == txn.state.outcome();
             let keeps_prepare = !reported.prepared || txn.state != TxnState::Open;
             return ensure(keeps_outcome && keeps_prepare && !reported.terminal, || describe(txn.state.as_str()));
         }
+        // Case 3: the transaction has ended. Its outcome must be stored, and must match any reported one.
         let outcome = match as_outcome(self.memory.get(&Key::Outcome(client.clone(), *id))) {
             Some(preserved) => Some(preserved.outcome),
             None => (self.last_committed_id(client) == Some(*id)).then_some(Outcome::Committed),
@@ -230,7 +236,7 @@ impl Oracle {
         ensure(outcome.is_some() && keeps_outcome, || describe(&format!("{outcome:?}")))
     }
 
-    /// After a load, every undecided transaction gets its full timeout again.
+    /// After a restart, every undecided transaction gets its full timeout again.
     fn restart_timeouts(&mut self, now: Now, probes: &mut Probes) {
         self.deadlines.clear();
         let unfinished: Vec<_> =

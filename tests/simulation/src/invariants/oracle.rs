@@ -1,20 +1,18 @@
-//! The oracle: a reference model of the coordinator, kept outside the state machine.
+//! The oracle: the simulation's reference model of the coordinator. The other files of this folder check the
+//! coordinator against it.
 //!
-//! It tracks the records in memory, the records that are durable, and everything that a response has reported. The
-//! other files of this folder check the coordinator against it. This file updates it after each step, which is one
-//! request or sweep that the state machine applies.
+//! It tracks the records in memory, the records that are durable, and everything that a response has reported. This
+//! file updates it after each *step*, in which the coordinator's state machine applies one input: a request, or a
+//! *sweep* (periodic work such as timeouts).
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must acknowledge a transaction's outcome before the transaction ends. A *forgotten*
-//! client keeps only a tombstone.
+//! The records follow a transaction's life:
 //!
-//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
-//! gets the same result. Removing (*evicting*) an outcome raises the client's *watermark*, `evicted_through`, and no id
-//! at or below it may begin again. `lastCommitted` is the client's greatest committed transaction, which the client's
-//! record keeps even after that outcome is removed.
-//!
-//! A *sweep* is periodic work such as timeouts. A batch is *in flight* while it is written but not synced. A *probe*
-//! counts how often a rare path is taken.
+//! 1. A *client*, which is like a Kafka transactional id, begins it. The client's epoch fences earlier owners.
+//! 2. After the decision, each *participant* acknowledges that it has applied the outcome.
+//! 3. The transaction then ends. A small *preserved outcome* replaces its record, so that a retried commit gets the
+//!    same result.
+//! 4. Later, the coordinator removes (*evicts*) that outcome. This raises the client's *watermark*, `evicted_through`,
+//!    and no id at or below it may begin again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,7 +112,7 @@ pub struct Oracle {
     pub(super) memory: BTreeMap<Key, Record>,
     /// The records that are synced to disk.
     pub(super) durable: BTreeMap<Key, Record>,
-    /// The batch that is written but not synced. A record of `None` is a deletion.
+    /// The batch *in flight*, which is written but not synced. A record of `None` is a deletion.
     pub(super) in_flight_writes: Option<Vec<(Key, Option<Record>)>>,
     /// The records on disk once the batch in flight is synced.
     pub(super) after_sync: BTreeMap<Key, Record>,
@@ -132,7 +130,7 @@ pub struct Oracle {
     pub(super) loaded_at: Uptime,
     /// When any record of each client last changed.
     pub(super) last_active_at: BTreeMap<ClientName, Uptime>,
-    /// The clients that have been reduced to a tombstone at any time.
+    /// The clients that have been *forgotten* at any time, which deletes all but a tombstone.
     forgotten: BTreeSet<ClientName>,
     /// The clients for which an operator has requested `forget` since the coordinator started.
     pub(super) forget_requested: BTreeSet<ClientName>,
@@ -238,7 +236,8 @@ impl Oracle {
         }
     }
 
-    /// Counts the rare paths that can be recognized only with the model. [`rare_paths`] counts the others.
+    /// Updates the coverage counters (`probes`) of the rare paths that can be recognized only with the model.
+    /// [`rare_paths`] counts the others.
     fn count_rare_paths(&self, key: &Key, after: Option<&Record>, probes: &mut Probes) {
         match (key, after) {
             (Key::Outcome(..), None) => {
@@ -363,7 +362,7 @@ impl Oracle {
         as_client(self.memory.get(&Key::Client(client.clone())))
     }
 
-    /// Returns the client's `lastCommitted`, which outlives that transaction's preserved outcome.
+    /// Returns the client's greatest committed id, which its record keeps even after that outcome is evicted.
     pub(super) fn last_committed_id(&self, client: &ClientName) -> Option<TxnId> {
         Some(self.client(client)?.last_committed?.txn_id)
     }

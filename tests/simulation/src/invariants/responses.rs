@@ -1,20 +1,17 @@
-//! The invariants of a response, with one function per property.
+//! The invariants of the simulated coordinator's responses, with one function per property.
 //!
 //! A response is checked when it leaves the coordinator, even if the network then loses it:
 //!
 //! 1. It is split into statements, such as "this transaction is committed".
 //! 2. Each statement must be backed by the durable records, and must agree with all earlier responses.
-//! 3. The oracle remembers the statements, so that no later response or crash can contradict them.
+//! 3. The `Oracle`, the simulation's reference model, remembers the statements, so that no later response or crash can
+//!    contradict them.
 //!
-//! The *oracle* is the simulation's reference model of the coordinator. A *client* is a named writer, like a Kafka
-//! transactional id. Opening it raises its *epoch*, which fences the previous owner. An *incarnation* is the unique id
-//! of the opening process. A response is `replayed` if it repeats the result of an earlier call. A *check-back* is the
-//! coordinator's request to a producer group for the outcome of a prepared transaction, as in RocketMQ.
-//!
-//! When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a retried commit
-//! gets the same result. The *preserver* is the component that keeps these. Removing (*evicting*) an outcome raises the
-//! client's *watermark*, `evicted_through`, and no id at or below it may begin again. `lastCommitted` is the client's
-//! greatest committed transaction, which the client's record keeps even after that outcome is removed.
+//! Several checks depend on how long an outcome is kept. When a transaction ends, the coordinator stores a *preserved
+//! outcome* in a table called the *preserver*, so that a retried commit gets the same result. Later it removes
+//! (*evicts*) that outcome, and raises a *watermark*, `evicted_through`, in the record of the transaction's client. A
+//! call on an evicted transaction gets an "expired" error. The client's greatest commit is an exception: the client's
+//! record keeps it as `lastCommitted`.
 
 use ratified_core::{Answer, ClientRecord, Key, OperatorAction, Request, Success, TxnCall};
 use ratified_protocol::{
@@ -40,11 +37,13 @@ enum Statement<'a> {
     NotFound(TxnKey),
     /// The id is too old for the coordinator to know its outcome.
     Expired(TxnKey),
-    /// This incarnation (the opening process's unique id) received an epoch.
+    /// A process opened this client, which is like a Kafka transactional id, and received an epoch. The incarnation is
+    /// the unique id of that process.
     Opened(&'a ClientName, &'a OpenAnswer, Incarnation),
     /// The caller is fenced. The epoch is the one in its transaction call, if any.
     Fenced(&'a ClientName, &'a Problem, Option<Epoch>),
-    /// The coordinator requests the transaction's outcome from a producer group, which implies that it is `PREPARED`.
+    /// The coordinator requests the transaction's outcome from a producer group, as in RocketMQ. This implies that the
+    /// transaction is `PREPARED`.
     CheckBack(TxnKey),
     /// The coordinator never issued the caller's epoch.
     EpochUnknown(&'a ClientName, Option<Epoch>),
@@ -180,8 +179,10 @@ impl Oracle {
     }
 }
 
-/// Drops the statements that a later item of the same batch request may have made stale. Another caller that waited
-/// for that later change may get its response first, so the stale read would look like a contradiction.
+/// Drops the statements that a later item of the same batch request may have made stale.
+///
+/// For example, a batch reads a transaction as `OPEN` and then commits it. Another caller may receive the commit before
+/// the batch's response leaves, and `OPEN` would then look like a contradiction.
 fn drop_superseded_reads(statements: &mut Vec<Statement<'_>>, batch: &Request) {
     let mut begun = Vec::new();
     let mut decided = Vec::new();
@@ -443,6 +444,7 @@ fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckRes
     })
 }
 
+/// A response is `replayed` if it repeats the result of an earlier call. Such a call must change no stored record.
 fn replay_changes_nothing(pending: &PendingRequest, response: &Answer) -> CheckResult {
     let Answer::Txn(_, txn) = response else { return Ok(()) };
     // The first call that finds a timed-out or fenced transaction aborts it. That change is not caused by the call.

@@ -3,14 +3,11 @@
 //! The backup was taken during the run, so it lacks all later epochs, transactions and decisions. The restored
 //! coordinator must still satisfy three rules:
 //!
-//! 1. It contradicts no response of the original coordinator.
-//! 2. A restored client is read-only until an operator accepts it.
+//! 1. It contradicts no response of the original coordinator. The `Oracle`, the simulation's reference model, remembers
+//!    those responses.
+//! 2. A restored *client*, which is like a Kafka transactional id, is read-only until an operator *accepts* it. That
+//!    action confirms that the client may continue from the restored state.
 //! 3. After that, the client reuses no epoch or transaction id.
-//!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. To *accept* a restored client is an operator action, which confirms that the client may continue
-//! from the restored state. The `Oracle` is the reference model, and remembers everything that the original coordinator
-//! has reported.
 
 use std::{collections::BTreeMap, fmt::Debug};
 
@@ -40,13 +37,18 @@ struct RestoredCoordinator {
 
 impl RestoredCoordinator {
     fn from_backup(backup: &BTreeMap<Key, Record>, limits: Limits) -> Result<Self, String> {
-        // `Restoration` converts the backup's records into those of a new store. It needs the original store's id, and
-        // its lineage: the stores that it was itself restored from, here none. The incarnation is an arbitrary id that
-        // stands for the restore as the clients' owner. `Restoration::loads` is the new store's load count.
+        // `Restoration` converts the backup's records into those of a new store. Its arguments are:
+        //
+        // - The original store's id.
+        // - That store's lineage: the stores from which it was itself restored, here none.
+        // - The time of the restore.
+        // - An arbitrary process id (incarnation), which stands for the restore as the clients' owner.
+        // - The name of that owner, here empty.
         let source = StoreId::new(Uuid::nil(), BACKUP_LOADS);
         let incarnation = Incarnation::new(Uuid::from_u128(0xbac));
         let restoration = Restoration::new(source, Lineage::default(), NOW.wall, incarnation, ShortText::default())
             .map_err(|error| error.to_string())?;
+        // Load the converted records. `Restoration::loads` returns the new store's load count.
         let mut recovery =
             Recovery::new(limits, Restoration::loads(BACKUP_LOADS)).restored_from(restoration.lineage().clone());
         for record in backup.values().filter_map(|record| restoration.restore(record.clone())) {

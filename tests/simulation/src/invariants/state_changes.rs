@@ -1,18 +1,18 @@
 //! The invariants of a changed record, with one function per property. `client_changes.rs` has those of clients.
 //!
-//! A step is one request or sweep (periodic work) that the state machine applies. Each change must be a legal
-//! transition, and the step's input must justify it. A transaction's record exists only while it is unfinished. When
-//! it ends, the preserver keeps an outcome record instead, for retried commits. Removing that outcome later raises the
-//! client's eviction watermark, and no id at or below the watermark may begin again.
+//! In one *step*, the coordinator's state machine applies one input: a request, or a *sweep* (periodic work). Each
+//! record that the step changes must make a legal transition, and the input must justify it.
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. `lastCommitted` is the client's greatest committed transaction, which its record keeps even after
-//! that outcome is removed. A *participant* must acknowledge a transaction's outcome, unless an operator has *retired*
-//! it. A *payload* is the opaque data that a prepare or commit stores. A *check-back* is the coordinator's request to a
-//! producer group for the outcome of a prepared transaction, as in RocketMQ.
+//! The records follow a transaction's life:
 //!
-//! A request that touches many records handles one *page* of them per step. The input `Sweep::Calls` runs its later
-//! steps. `Sweep::Expiry` removes outcomes by age, and `Sweep::Gc` by count.
+//! 1. A *client*, which is like a Kafka transactional id, begins it with the client's current epoch. A prepare or
+//!    commit may store an opaque *payload*.
+//! 2. After the decision, each *participant* acknowledges the outcome, unless an operator has *retired* it as gone.
+//! 3. The transaction then ends. A small *preserved outcome* replaces its record, for retried commits.
+//! 4. Later, that outcome is removed (*evicted*): by age in `Sweep::Expiry`, or by count in `Sweep::Gc`. This raises
+//!    the client's *watermark*, and no id at or below the watermark may begin again.
+//!
+//! A request that touches many records handles one *page* of them per step. `Sweep::Calls` runs its later steps.
 
 use std::collections::BTreeMap;
 
@@ -383,7 +383,7 @@ fn check_ack(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckRe
     }
 }
 
-/// A payload is written once. It is kept while its transaction is unfinished or is the client's `lastCommitted`.
+/// A payload is written once. It is kept while its transaction is unfinished, or is the client's greatest commit.
 fn check_payload(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
     ensure(step.before.is_none() || step.after.is_none(), || format!("a payload never changes: {client}/{id}"))?;
     let is_unfinished = step.txn_after_step(client, id).is_some();
@@ -437,9 +437,10 @@ fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, 
     })?;
     ensure(added.ended <= step.machine.uptime(), || format!("an end time is not in the future: {client}/{id}"))?;
 
-    // `termination` numbers a client's outcomes in the order in which they ended, so no outcome that the model already
-    // has may have a number this high. A transaction that this same request addresses is exempt, because one step's
-    // outcomes are checked in order of id instead. Only requests are held to this rule, not sweeps.
+    // `termination` numbers a client's outcomes in the order in which they ended. The added outcome must therefore have
+    // a higher number than every outcome that the model already has. There are two exemptions: steps that are sweeps,
+    // and another outcome whose transaction this same request addresses. The second is needed because one step's
+    // outcomes are checked in order of id.
     let ended_later = step
         .oracle
         .outcomes(client)
@@ -476,11 +477,13 @@ fn check_removed_outcome(
     let limits = step.oracle.limits;
     match step.input {
         Input::Sweep(Sweep::Expiry) => {
+            // The newest commits never expire by age, because a job's checkpoint may still list them.
             let is_protected = removed.outcome == Outcome::Committed && kept.len() < limits.min_committed_per_client;
             ensure(!is_protected, || describe("expired although a checkpoint may still list it"))?;
             ensure(age_ms >= limits.persist_time_ms, || describe("expired too early"))
         }
         Input::Sweep(Sweep::Gc) => {
+            // `persist_count` is the number of outcomes to keep, and `gc_retention_ms` is the minimum age for eviction.
             let is_surplus = kept.len() >= limits.persist_count;
             ensure(is_surplus && age_ms >= limits.gc_retention_ms, || {
                 describe("was within persist_count, or too young")

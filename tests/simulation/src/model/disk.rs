@@ -2,13 +2,13 @@
 //!
 //! - A batch is written atomically. A crash keeps a random prefix of the unsynced batches.
 //! - A batch that survives a crash is readable but still not durable, like data in the page cache. A later sync does
-//!   not cover it, so the next crash may lose it. The `Store` contract therefore requires a load to rewrite it.
-//! - When a compaction finishes, the disk drops all earlier batches and rebuilds its contents from the rest. A record
-//!   that the compaction skipped is then lost, as in the real log.
+//!   not cover it, so the next crash may lose it. `load`, which reads the whole store when the coordinator starts, must
+//!   therefore rewrite it.
+//! - In a compaction, the coordinator writes every current record again in new batches. The disk then drops all earlier
+//!   batches, and rebuilds its contents from the rest. A record that the compaction skipped is lost, as in the real
+//!   log.
 //!
-//! A *load* reads the whole store when the coordinator starts. A *compaction* writes every current record again in new
-//! batches, so that the older ones can be dropped. The *tail* is the batches that are written but not yet durable. Each
-//! `ModelDefect` branch is a deliberate bug that the invariants must find.
+//! Each `ModelDefect` branch is a planted defect that the simulation must detect.
 
 use std::{
     collections::BTreeMap,
@@ -57,7 +57,7 @@ pub struct DiskState {
     durable_batches: Vec<Batch>,
     /// The number of finished compactions.
     pub compactions: u64,
-    /// The batches written after `durable_batches`, oldest first.
+    /// The batches that are written but not yet durable, oldest first. They follow `durable_batches`.
     tail: Vec<TailBatch>,
     /// How many batches at the start of `tail` an earlier process wrote. A sync does not cover them.
     inherited_batches: usize,
@@ -242,6 +242,8 @@ impl Store for Disk {
             }
             state.apply_synced();
             let log_bytes = state.durable_batches.iter().map(Batch::bytes).sum::<usize>() as u64;
+            // The coordinator decides from these sizes when to compact. The arguments are the log's size, and the bytes
+            // that a compaction would free.
             self.status.set_log_bytes(log_bytes, log_bytes);
         }
         self.crash_if_planned(LoadCrashPoint::Synced)

@@ -5,10 +5,8 @@
 //! sync may complete, time may pass, a sweep (periodic timeouts or eviction) may run, and the coordinator may crash.
 //! As in the real group commit, a batch is written as soon as none is in flight, and later changes join the next one.
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. An *incarnation* is the unique id of the opening process. A *participant* must acknowledge a
-//! transaction's outcome. The coordinator *preserves* the outcome of an ended transaction for retries, until it
-//! *evicts* it. The *watermark* is the greatest evicted id.
+//! All transactions belong to one *client*, which is like a Kafka transactional id. Each process that opens it gets a
+//! higher epoch, which fences the previous owner.
 
 pub mod properties;
 pub mod state;
@@ -52,6 +50,7 @@ pub fn owning_client() -> ClientName {
     client_name("c")
 }
 
+/// Returns the unique id (incarnation) by which the coordinator recognizes the process with this number.
 fn incarnation(number: u128) -> Incarnation {
     Incarnation::new(uuid::Uuid::from_u128(number))
 }
@@ -98,21 +97,24 @@ impl StateSpace {
         result
     }
 
-    /// Returns the space of one two-phase transaction with two participants. Its commit races with a second owner's
-    /// `open` and abort, and acknowledgements of either outcome may arrive at any time.
+    /// Returns the space of one two-phase transaction. It has two participants, `p` and `q`, which must acknowledge its
+    /// outcome. Its commit races with a second owner's `open` and abort, and acknowledgements of either outcome may
+    /// arrive at any time.
     pub fn one_prepared_txn() -> Self {
         let id = txn_id_from_number(1);
         let epoch = Epoch::FIRST;
         let txn = |txn_call| txn_request(&owning_client(), id, txn_call);
         let ack = |name: &str, outcome| txn(TxnCall::Ack(participant_name(name), AckRequest { outcome }));
         let participants = vec![participant_name("p"), participant_name("q")];
-        // `open(n)` comes from process n. `true` requires a prepare, and 5 is an arbitrary checkpoint id. The commit
-        // has no epoch, and the abort has the second owner's.
         let messages = vec![
+            // Process 1 gets the first epoch, and process 2 fences it.
             open(1),
             open(2),
+            // `true` requires a prepare before the commit.
             txn(begin(epoch, TIMEOUT_MS, true, participants)),
+            // 5 is an arbitrary checkpoint id, and `None` means no timeout.
             txn(prepare(epoch, 5, handle_payload(id), None)),
+            // The commit has no epoch, and the abort has the second owner's.
             txn(commit(None)),
             txn(TxnCall::Abort(EpochRequest { epoch: Some(Epoch::new(2)) })),
             ack("p", Outcome::Committed),
@@ -131,8 +133,8 @@ impl StateSpace {
         }
     }
 
-    /// Returns the space of two transactions that commit or abort without a prepare. Their outcomes share write batches
-    /// and the client's eviction watermark.
+    /// Returns the space of two transactions that commit or abort without a prepare. They interact in two ways: their
+    /// outcomes share write batches, and the client has one watermark for the ids whose outcomes were evicted.
     pub fn two_txns() -> Self {
         let ids = [txn_id_from_number(1), txn_id_from_number(2)];
         let epoch = Epoch::FIRST;
@@ -162,7 +164,7 @@ impl StateSpace {
         Self { defect, max_queued_steps: 1, crashes: 1, ticks: 1, evictions: 1, ..self }
     }
 
-    /// Returns limits without any retention, so that the eviction sweep removes every preserved outcome.
+    /// Returns limits without any retention, so that the eviction sweep removes the outcome of every ended transaction.
     pub fn limits(&self) -> Limits {
         Limits { persist_count: 0, gc_retention_ms: 0, ..Limits::default() }
     }

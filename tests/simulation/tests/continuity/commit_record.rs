@@ -1,13 +1,14 @@
-//! A model of the runtime's [`CommitRecord`], which detects a second copy of a job and a destination that lost commits.
+//! Model-checks the SDK's [`CommitRecord`], which detects a second copy of a job and a database that lost commits.
 //!
-//! The record is a few keys in the destination that name the client's owner and its last commit. Each transaction locks
-//! and checks the record, and replaces it together with its output. Here, three processes compete to write two batches,
-//! and the destination fails over once to a stale standby. A process that takes no more steps has crashed or is frozen.
+//! The job writes batches to a database, the *destination*, whose own transaction decides each outcome. The coordinator
+//! only records the outcome, and fences the job's earlier processes with an epoch.
 //!
-//! The *destination* is the database that the job writes to, and its own transaction decides each outcome. A *client*
-//! is the job's name at the coordinator, like a Kafka transactional id, and opening it fences the previous owner. The
-//! *claim* is the record's key that names the owner. A transaction's *predecessor* is the commit that it expects to
-//! find in the record.
+//! The commit record is a few keys in the destination. One key, the *claim*, names the process that owns the job. The
+//! others name the last commit. Each transaction locks the record, and checks that it names this process and the
+//! previous commit, its *predecessor*. It then replaces the record together with its output.
+//!
+//! In this model, three processes compete to write two batches, and the destination fails over once to a stale standby.
+//! A process that takes no more steps has crashed or is frozen. Stateright explores every order of the events.
 #![allow(clippy::unwrap_used, reason = "a failure here is a failed test")]
 
 use ratified_protocol::TxnId;
@@ -33,7 +34,7 @@ enum Mistake {
 /// A process's next step. The first four start the job, and the next four repeat for each batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 enum Step {
-    /// Opens the client at the coordinator, which fences the previous owner there.
+    /// Registers as the job's owner at the coordinator, which fences the previous owner there.
     #[default]
     OpenClient,
     /// Writes itself into the record as the owner.
@@ -62,10 +63,12 @@ struct Txn {
 }
 
 impl Txn {
+    /// Returns a unique index, which ascends with the batch.
     fn number(self) -> usize {
         usize::from(self.batch) * PROCESSES + self.process
     }
 
+    /// Returns a UUIDv7 that ends in `number() + 1`.
     fn id(self) -> TxnId {
         format!("01920000-0000-7000-8000-{:012x}", self.number() + 1).parse().unwrap()
     }
@@ -130,7 +133,7 @@ struct CommitRecordModel {
     /// The coordinator that each process uses. Epochs cannot fence a process that uses a different one.
     coordinator_of: [usize; PROCESSES],
     mistake: Option<Mistake>,
-    /// Every `commit` and `done` key that the record can contain.
+    /// Every key besides the claim that the record can contain: `commit_ID` and `done_ID` for each transaction.
     all_keys: Vec<String>,
 }
 
@@ -143,6 +146,7 @@ impl CommitRecordModel {
 
     /// Reads the record's keys from the destination as a sink would, and runs the real check on them.
     fn passes_check(&self, record: &CommitRecord, destination: &Destination) -> bool {
+        // The claim's key is the owner's process number.
         let mut keys: Vec<_> = destination.claim.iter().map(usize::to_string).collect();
         if self.mistake == Some(Mistake::PredecessorNotChecked) {
             return keys == [record.claim()];
@@ -201,6 +205,8 @@ impl CommitRecordModel {
             }
             // The coordinator rejects the calls of a fenced process.
             Step::Recover | Step::Prepare | Step::ReportCommit if coordinator.owner != Some(number) => Step::Ended,
+            // Both steps finish the coordinator's prepared transaction: as committed if the destination has committed
+            // it, and otherwise as aborted. The process then continues after the coordinator's last commit.
             Step::Recover | Step::ReportCommit => {
                 if let Some(prepared) = coordinator.prepared.take() {
                     if process.step == Step::ReportCommit || world.destination.commits.contains(&prepared) {
@@ -298,8 +304,8 @@ impl Model for CommitRecordModel {
 
 #[test]
 fn every_batch_is_committed_once_and_in_order() {
-    // Each array gives the coordinator of each process. In the second, process 1 is a copy of the job that uses another
-    // coordinator, so only the record can stop it.
+    // Element `i` of each array is the coordinator that process `i` uses. In the second array, process 1 is a copy of
+    // the job that uses another coordinator, so only the record can stop it.
     for coordinators in [[0, 0, 0], [0, 1, 0]] {
         let checked = CommitRecordModel::new(coordinators, None).checker().spawn_bfs().join();
         println!("{coordinators:?}: {} states", checked.unique_state_count());

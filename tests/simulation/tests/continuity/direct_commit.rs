@@ -1,17 +1,18 @@
-//! A model of the direct commit, in which the destination's own transaction decides the outcome:
+//! Model-checks the *direct commit*, in which a job's database, the *destination*, decides the outcome with its own
+//! transaction. The coordinator only records that outcome, and a second sink must follow it.
 //!
-//! 1. The job writes a batch to the destination in an open transaction, and stages it in a second sink.
+//! 1. The job writes a batch to the destination in an open transaction, and stages it in the second sink.
 //! 2. It prepares at the coordinator, with a payload that marks the transaction as direct.
 //! 3. It commits in the destination, together with a marker that proves the commit.
 //! 4. After an error or a restart, it first ends the destination's transaction, and then reads the marker.
 //! 5. It records the outcome at the coordinator, and publishes or removes the staged data.
 //!
-//! Three overlapping owners of one client write two batches. Commits arrive late or never, responses are lost, the
-//! destination times transactions out, and an operator forces outcomes. An owner that takes no more steps has crashed,
-//! and the next owner is its restart.
+//! Each process of the job first opens the job's *client*, which is like a Kafka transactional id. That makes it the
+//! *owner*, with a new epoch that fences earlier owners. In this model, three overlapping owners write two batches. An
+//! owner that takes no more steps has crashed, and the next owner is its restart.
 //!
-//! A *client* is the job's name at the coordinator, like a Kafka transactional id. An *owner* is a process that has
-//! opened it, which raises the *epoch* and fences earlier owners. Stateright explores every order of the events.
+//! Commits arrive late or never, responses are lost, the destination times transactions out, and an operator forces
+//! outcomes. Stateright explores every order of these events.
 
 use ratified_protocol::{Outcome, TxnState};
 use ratified_runtime::runtime::decide::{Settlement, settlement};
@@ -160,12 +161,14 @@ impl World {
     /// unfinished, because an owner finishes each transaction before it begins the next.
     fn open(&mut self, number: usize) -> Owner {
         self.epoch = number + 1;
+        // The coordinator aborts the previous owner's transaction if it is not prepared.
         for txn in self.txns.iter_mut().filter(|txn| txn.state == Some(TxnState::Open)) {
             txn.state = Some(TxnState::Aborting);
         }
         let is_committed = |txn: &Txn| txn.state.and_then(TxnState::outcome) == Some(Outcome::Committed);
         // An id modulo `BATCHES` is its batch, so this is the batch after the last committed one.
         let position = self.txns.iter().rposition(is_committed).map_or(0, |last| last % BATCHES + 1);
+        // If a transaction is unfinished, the new owner first recovers it.
         let Some(txn) = self.txns.iter().position(|txn| txn.state.is_some_and(|state| !state.is_terminal())) else {
             return Owner { step: Step::Begin, position, ..Owner::default() };
         };
@@ -290,6 +293,7 @@ impl DirectCommitModel {
     /// Records `outcome` at the coordinator, and returns the next step.
     fn record(&self, owner: Owner, txn: &mut Txn, outcome: Outcome, has_current_epoch: bool) -> Step {
         let is_recovering = owner.state_at_open.is_some();
+        // Compare the requested outcome with the one that the coordinator now has.
         match (outcome, txn.record(outcome, has_current_epoch)) {
             (_, None) => Step::Failed,
             // The commit has advanced the position, so the owner opens again to read it.
@@ -385,6 +389,7 @@ impl Model for DirectCommitModel {
             Property::always(NO_NEEDLESS_STOP, |_, world: &World| {
                 world.was_forced || world.owners.iter().all(|owner| owner.step != Step::Stopped)
             }),
+            // Once an owner has stopped, no later owner may begin a transaction or finish.
             Property::always("a contradiction stops every later owner", |_, world: &World| {
                 let mut later = world.owners.iter().skip_while(|owner| owner.step != Step::Stopped);
                 later.all(|owner| !matches!(owner.step, Step::Begin | Step::Finished))

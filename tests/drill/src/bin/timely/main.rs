@@ -5,9 +5,6 @@
 //! 2. Run the dataflow (`model.rs`) through that input several times. Each such run is a pass, and has its own output.
 //! 3. Meanwhile, kill the dataflow and its coordinator (`faults.rs`). Each restart has a random number of workers.
 //! 4. After each pass, compare the output with the expected rows (`invariants.rs`).
-//!
-//! `Plan` has the options of the run, and runs its kill loop. `SeededRng` is a seeded random number generator. `other_error`
-//! wraps any error or message in a `CrashTestError`, which ends the test.
 
 mod faults;
 mod invariants;
@@ -47,20 +44,24 @@ async fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Runs the steps that the top of this file lists. Blocks the thread.
+    /// Runs the steps that the top of this file lists. Blocks the thread. `plan` has the number of kills and the random
+    /// seed. `other_error` converts any error to a `CrashTestError`, which ends the test.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, CrashTestError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(other_error)?;
         // Read the file once, to count its epochs.
         let file_events = events_of(&self.input, 1, epoch_events).map_err(other_error)?;
         let epochs_in_file = file_events.last().map_or(1, |event| event.epoch);
+        // Repeat the input until a pass has `EPOCHS_PER_KILL` epochs for each of its kills.
         let kills_per_pass = KILLS_PER_PASS.min(plan.kills) as u64;
         let input_repeats = 1 + kills_per_pass * EPOCHS_PER_KILL / epochs_in_file;
         let events = events_of(&self.input, input_repeats, epoch_events).map_err(other_error)?;
+        // Compute the expected output, which has one line per row.
         let expected = expected_rows(&events).map_err(other_error)?;
         let epochs = events.last().map_or(0, |event| event.epoch);
         let expected_rows = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
         let findings = TimelyFindings { epochs, expected_rows, rows: RowCounts::default() };
         let mut test = TimelyTest { rng: SeededRng::new(plan.seed), input_repeats, expected, findings, cli: self };
+        // The kill loop runs the passes, and calls the `CrashTest` methods below.
         let stats = plan.run(&mut test)?;
         Ok(Report { plan, stats, servers: Vec::new(), findings: test.findings })
     }

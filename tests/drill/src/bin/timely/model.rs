@@ -1,8 +1,8 @@
-//! The Timely dataflow in a child process. The example is unmodified: the test only wraps each worker's sink.
+//! The child process of the Timely crash test. It runs the example dataflow, which commits once per *epoch*: a batch of
+//! input events.
 //!
-//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
-//! hold it at a *kill point*, a named step of a commit, and kill it there. A Timely *epoch* is a batch of input events
-//! that is committed together.
+//! The parent process, which is the test, must be able to hold the dataflow at a chosen step of a commit and kill it
+//! there. The example is unmodified: this file only adds those *kill points* to each worker's sink.
 
 use std::{error::Error, path::PathBuf};
 
@@ -37,9 +37,12 @@ impl JobArgs {
     /// Runs the dataflow to the end of its input, and reports the end to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
         let Self { input, dir, passes, epoch_events, workers, common } = self;
+        // Connect to the parent process and to the coordinator.
         let instrumented = common.start().await?;
         let flow = Flow { input, passes, epoch_events, workers, dir: dir.clone() };
         let api = instrumented.api.clone();
+        // `wrap` makes a sink report replayed commits to the parent. `apply_options` adds the kill points, and the
+        // directory in which the SDK records unfinished transactions.
         let wrap = instrumented.sink_wrapper();
         let apply_options = instrumented.sink_options();
         let sink_for_worker = move |worker| {

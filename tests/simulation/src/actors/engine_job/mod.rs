@@ -7,16 +7,14 @@
 //!    lost, duplicated or late.
 //! 5. After a failure, the engine starts another attempt. The old workers may keep running as zombies.
 //!
-//! A rewind is an attempt that restores an older checkpoint than the newest, or none. The SDK must reject it if later
+//! A *rewind* is an attempt that restores an older checkpoint than the newest, or none. The SDK must reject it if later
 //! output is already committed.
 //!
-//! A *client* is a worker's name at the coordinator, like a Kafka transactional id. A job *halts* when it fails
-//! permanently. The *oracle* is the simulation's reference model of the coordinator. It also remembers the events that
-//! justify a halt: an operator or a stale attempt has *overridden* a transaction's outcome, or the coordinator has
-//! *evicted* an old outcome or *forgotten* a client.
+//! A job *halts* when it fails permanently. That fails the simulation run, unless an earlier event justifies it, such
+//! as a rewind or an outcome that an operator has forced. `halt_reason` lists these cases.
 //!
-//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
-//! faults stop. A *probe* counts how often a rare path is taken.
+//! Two helpers appear throughout. `world.draw_fault(n)` injects a fault with a probability of n in 1,000, and the run's
+//! random configuration, `world.mix`, selects the kinds of fault. `world.hit_probe` counts a rare path for coverage.
 
 pub mod messages;
 pub mod recovery;
@@ -86,7 +84,8 @@ impl WorkerHandle {
 pub struct EngineJob {
     /// The job's number, from 0.
     pub number: u64,
-    /// The name of the job's sink. The worker with index `i` owns the client `{sink_name}.{i}`.
+    /// The name of the job's sink. The worker with index `i` begins its transactions as the *client* `{sink_name}.{i}`,
+    /// which is like a Kafka transactional id.
     pub sink_name: String,
     /// The engine's state.
     pub state: RefCell<EngineState>,
@@ -309,7 +308,8 @@ fn abandon_as_zombies(world: &World, job: &EngineJob) {
     let mut state = job.state.borrow_mut();
     state.had_zombies = true;
     for worker in std::mem::take(&mut state.workers) {
-        // The result is unused, but the recorded seeds depend on one draw per worker, as in `stop_workers`.
+        // The result is unused. Removing the draw would shift all later random numbers, and change the runs of the
+        // regression seeds.
         world.draw_fault(500);
         state.zombies.push(worker.process);
     }
@@ -325,6 +325,9 @@ fn is_rewind_rejection(failure: &Failure) -> bool {
 /// event of this run justifies it, such as a rewind or an operator action.
 fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> Option<String> {
     let state = job.state.borrow();
+    // The oracle, the simulation's reference model, remembers the events that justify a halt. A transaction was
+    // *overridden* if an operator or a stale attempt decided it. The coordinator may also have *evicted* an old
+    // outcome, or *forgotten* a client.
     let oracle = world.oracle.borrow();
     let is_checkpointed = |client: &ClientName, id: TxnId| {
         let mut elements = state.checkpoints.iter().flat_map(|checkpoint| &checkpoint.elements);
@@ -423,6 +426,7 @@ async fn run_attempt(
                 discard_checkpoints_after(world, job, restored_id);
             }
         }
+        // All reports are handled. End the attempt if it has finished or failed.
         if closed_count == worker_count {
             return AttemptResult::Done;
         }
@@ -431,6 +435,7 @@ async fn run_attempt(
             return AttemptResult::Failed(None);
         }
 
+        // Complete the pending checkpoint, abort it after its timeout, or start the next one.
         let are_all_running = opened_count == worker_count && closed_count == 0;
         if let Some(checkpoint) = pending.take_if(|checkpoint| checkpoint.snapshots.len() == worker_count) {
             complete_checkpoint(world, job, checkpoint);

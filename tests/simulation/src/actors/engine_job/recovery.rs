@@ -1,19 +1,18 @@
-//! The recovery that a worker runs before it writes. Each worker slot has one client at the coordinator, and a client's
-//! epoch fences its earlier owners, like the producer epoch of a Kafka transactional id.
+//! The recovery that a simulated worker of a Flink-like engine runs before it writes.
 //!
-//! 1. The worker opens its own client, which raises the epoch. After a scale-down, it also opens the clients of the
-//!    removed slots that it inherits.
+//! Each worker index, or *slot*, has one *client* at the coordinator. A client is like a Kafka transactional id:
+//! opening it raises its epoch, which fences earlier owners.
+//!
+//! 1. The worker opens its own client. After a scale-down, it also opens the clients of the removed slots that it
+//!    inherits.
 //! 2. It reads the state of those clients from the coordinator and the sink.
 //! 3. It fails if the committed output is ahead of the restored checkpoint.
 //! 4. It commits the checkpoint's transactions, and aborts those that were prepared after the checkpoint.
-//! 5. It removes the staged rows of aborted transactions.
+//! 5. It removes the *staged* rows of aborted transactions, which are written to the sink but not visible.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
-//! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
-//!
-//! A *slot* is a worker's index. *Staged* rows are written to the sink but not yet visible. `RecoveryInput` is the state
-//! that step 2 reads, and `CommitStep` is the next step of a commit. The *oracle* is the simulation's reference model of
-//! the coordinator. A *probe* counts how often a rare path is taken.
+//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
+//! responses. This file simulates the I/O. Each `has_defect` branch is a planted defect that the simulation must
+//! detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -76,6 +75,7 @@ struct OpenedClient {
 /// Runs the five steps once.
 async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure> {
     let is_first_start = worker.config.is_first_start;
+    // Step 1: open the clients.
     let known_clients = list_clients(worker).await?;
     // `clients_to_open` lists the clients whose epochs this worker must raise. Its own client comes first.
     let mut to_open =
@@ -88,9 +88,11 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
         opened_clients.push(open_client(worker, target).await?);
     }
 
+    // Step 2: read their state.
     let findings = read_state(worker, &opened_clients).await?;
     set_epoch_and_newest_id(worker, &opened_clients[0], &findings.owned[0]);
 
+    // Step 3: compare the checkpoint with the coordinator's state, and then with the sink's.
     if !worker.world.has_defect(ModelDefect::RewindNotRejected)
         && let Err(error) = check_restore(&worker.recovery_rules, &findings)
     {
@@ -102,6 +104,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
         return Err(if is_fenced(worker, &opened_clients) { Failure::Superseded } else { error.into() });
     }
 
+    // Step 4: finish the unfinished transactions.
     let commands = plan(&worker.recovery_rules, &findings)?;
     // `unclaimed` collects the prepared transactions that the plan leaves to other workers. Each pass starts anew.
     worker.state.borrow_mut().unclaimed.clear();
@@ -111,6 +114,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
         }
     }
 
+    // Step 5: clean up the sink.
     for opened in &opened_clients {
         remove_aborted_rows(worker, &opened.client).await?;
     }
@@ -138,7 +142,6 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
 
 /// Opens a client. The coordinator raises its epoch, which fences the previous owner.
 async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClient, Failure> {
-    // The incarnation below is this worker's unique id, so a retry of the request does not raise the epoch again.
     let ClientToOpen { client, may_create, .. } = target;
     let attempt = worker.config.attempt;
     let body = OpenRequest {
@@ -147,6 +150,7 @@ async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClie
         // The generation is the attempt number, and the coordinator rejects an `open` with an older one. A late worker
         // of an old attempt then cannot fence a newer attempt.
         generation: worker.world.mix.generations.then(|| Generation::new(attempt)),
+        // The incarnation is this worker's unique id, so a retry of the request does not raise the epoch again.
         ..OpenRequest::new(worker.incarnation)
     };
     let request = Request::Open { client: client.clone(), body, by: None };
@@ -262,8 +266,9 @@ async fn execute_command(
             let opened = opened_clients.iter().find(|opened| opened.client == client);
             let epoch = opened.map_or(Epoch::FIRST, |opened| opened.response.epoch);
             let key = (client, id);
-            // A zombie or a rewound attempt may abort a transaction that a newer checkpoint lists. The mark keeps the
-            // resulting halt of the job from being reported as a violation.
+            // A replaced attempt that still runs, or one that restored an old checkpoint, may abort a transaction that
+            // a newer checkpoint lists. The job then fails permanently. This mark in the reference model (`oracle`)
+            // keeps that failure from being reported as a violation.
             if !worker.job.is_current(worker.config.attempt, worker.config.restored) {
                 world.oracle.borrow_mut().mark_overridden(key.clone());
             }

@@ -1,19 +1,17 @@
-//! One worker of a job under a checkpointing engine. After its [`recovery`], it runs a two-phase commit:
+//! One simulated worker of a job under a checkpointing engine such as Flink.
+//!
+//! The worker owns one *client* at the coordinator, which is like a Kafka transactional id. Its [`recovery`] opens that
+//! client, which raises the client's epoch and fences the previous owner. It then runs a two-phase commit:
 //!
 //! 1. It begins a transaction at the first record, and stages records in the sink. A second task sends keep-alives.
 //! 2. At a checkpoint barrier, it prepares the transaction, and reports a snapshot of its unfinished transactions.
 //! 3. When the checkpoint completes, a third task, the committer, finishes each transaction that it covers: it commits
 //!    at the coordinator, commits in the sink, and acknowledges the outcome.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
-//! responses. This file simulates the I/O. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
-//!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must acknowledge a transaction's outcome before the coordinator finishes it.
-//! `CommitStep` is the next step of a commit.
-//!
-//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
-//! faults stop. A *probe* counts how often a rare path is taken.
+//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
+//! responses. This file simulates the I/O. `draw_fault(n)` injects a fault with a probability of n in 1,000, often at a
+//! rate from the run's random configuration, `world.mix`. Each `has_defect` branch is a planted defect that the
+//! simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{
     cell::RefCell,
@@ -119,15 +117,17 @@ pub struct Worker {
     inbox: Rc<RefCell<VecDeque<Command>>>,
 }
 
-/// Builds the input of the SDK's recovery plan. `named` is the transactions that this worker's restored snapshots list.
-/// `unnamed` is the policy for a prepared transaction that no snapshot lists. `share` says whether other workers have
-/// snapshots too, and `run` is the label of the job's own transactions.
+/// Builds the input of the SDK's recovery plan.
 fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> RecoveryRules {
     RecoveryRules::Engine {
         restored: config.restored.map(CheckpointId::new),
+        // The transactions that this worker's restored snapshots list.
         named: config.elements.iter().map(|element| (element.txn_id, element.client.clone())).collect(),
+        // Whether other workers have snapshots too.
         share: SnapshotShare::of(config.assignment),
+        // The policy for a prepared transaction that no snapshot lists.
         unnamed: world.mix.unnamed,
+        // The label that marks this job's own transactions.
         run: Some(job.sink_name.clone()),
         accept_rewind: false,
     }
@@ -257,7 +257,8 @@ impl Worker {
         };
         self.state.borrow_mut().newest_txn_id = Some(id);
         let epoch = self.state.borrow().epoch;
-        // The worker's own sink is always a participant. The second job also has an external one.
+        // A participant must acknowledge the outcome before the transaction ends. The worker's own sink is always one.
+        // The second job also has an external participant, `p0`.
         let mut participants = vec![(&self.client).into()];
         if self.job.number == 1 && self.world.mix.participants > 0 {
             participants.push(participant_name("p0"));
@@ -268,7 +269,7 @@ impl Worker {
         if let TxnCall::Begin(BeginRequest { labels, .. }) = &mut call {
             *labels = BTreeMap::from([(RUN_LABEL.to_owned(), self.job.sink_name.clone())]).try_into().unwrap();
         }
-        // This fails if an operator has retired `p0`, because the job cannot run as configured without it.
+        // This fails if an operator has retired `p0`, which declares that participant gone.
         self.call_own_txn(id, call).await?;
         self.state.borrow_mut().open_txn = Some(id);
         Ok(id)
@@ -285,7 +286,7 @@ impl Worker {
     /// later checkpoint would otherwise skip the records of the failed transaction.
     async fn pre_commit(self: &Rc<Self>, checkpoint: u64, positions: &SourcePositions) -> Result<(), Failure> {
         let barrier = Barrier::checkpoint(CheckpointId::new(checkpoint));
-        // `check_barrier` rejects a barrier that is out of order. `record_barrier`, below, records that the barrier is processed.
+        // `check_barrier` rejects a barrier that is out of order.
         self.state.borrow().barriers.check_barrier(barrier)?;
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {

@@ -1,19 +1,20 @@
-//! Direct commit for the self-checkpointing job. A database without a prepare step decides each outcome, and the
-//! coordinator only records it. The job also stages its rows in the simulated sink, which must follow that outcome.
+//! Simulates a *direct commit*, in which a database without a prepare step decides each outcome, and the coordinator
+//! only records it.
+//!
+//! The job writes each record to two outputs. The [`Destination`] is that database. The *sink* stages its rows
+//! invisibly, and must then follow the database's outcome.
 //!
 //! 1. The job writes its rows and a commit marker in one open database transaction.
-//! 2. It prepares the transaction at the coordinator, with a payload that names the database as the deciding sink.
+//! 2. It prepares the transaction at the coordinator, with a payload that says that the database decides.
 //! 3. It commits in the database. This is the decision.
-//! 4. Without a confirmation, it settles the outcome: it rolls back the database transaction if that is still open,
-//!    and then reads the marker.
+//! 4. If no confirmation arrives, it *settles* the outcome: it rolls back the database transaction if that is still
+//!    open, and then reads the marker.
 //! 5. It commits at the coordinator, which stores the source position.
 //!
 //! After a crash, the next instance of the job settles the unfinished transactions in the same way.
 //!
-//! The database is the [`Destination`]. The *sink* is a second, separate output, whose staged rows stay invisible until
-//! they are published. An *epoch* fences the job's earlier instances. `draw_fault(n)` is true with a probability of n
-//! in 1,000, until the faults stop. A *probe* counts how often a rare path is taken. Each `ModelDefect` branch is a
-//! deliberate bug that the invariants must find.
+//! `draw_fault(n)` injects a fault with a probability of n in 1,000. Each `has_defect` branch is a planted defect that
+//! the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{
     cell::RefCell,
@@ -111,6 +112,7 @@ pub(super) async fn commit(
 ) -> Result<(), StopReason> {
     let (client, id) = key;
     let epoch = request.epoch.unwrap();
+    // Step 2: prepare at the coordinator. A `None` argument means no timeout.
     let payload = add_deciding_sink(&request.payload.unwrap());
     let prepare = actors::prepare(epoch, request.checkpoint_id.unwrap().as_u64(), payload.clone(), None);
     if !world.has_defect(ModelDefect::DecidesUnprepared) {
@@ -120,6 +122,7 @@ pub(super) async fn commit(
             return Err(StopReason::Restart);
         }
     }
+    // Steps 3 and 4: commit in the database, and settle the outcome if that is not confirmed.
     let is_confirmed = commit_in_destination(world, destination, *id).await;
     if !is_confirmed {
         if settle(world, destination, *id).await == Outcome::Aborted {
@@ -128,6 +131,7 @@ pub(super) async fn commit(
         }
         world.hit_probe(Probe::DirectErrorCommitted);
     }
+    // Step 5: commit at the coordinator.
     let request = CommitRequest { payload: Some(payload), ..request };
     let result = world.call_txn((client, *id), TxnCall::Commit(request), None).await;
     match interpret_txn_response(client, *id, result) {
@@ -141,6 +145,7 @@ pub(super) async fn commit(
 /// length-prefixed name after the six-byte header. The header's first byte is the version.
 fn add_deciding_sink(payload: &Payload) -> Payload {
     let (header, body) = payload.as_bytes().split_at(6);
+    // Version 2, the rest of the header, the name's length (2, as a little-endian u32), the name, and the body.
     Payload::new([&[2], &header[1..], b"\x02\0\0\0db", body].concat())
 }
 

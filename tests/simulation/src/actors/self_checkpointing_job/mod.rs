@@ -1,23 +1,20 @@
-//! A job without a checkpointing engine. Each commit stores the job's source position in the coordinator.
+//! A simulated job without a checkpointing engine. Each commit stores the job's source position in the coordinator.
 //!
 //! A supervisor runs one instance of the job after another. Each instance does the following:
 //!
-//! 1. It opens the job's client, which fences earlier instances, and finishes the transactions that they left.
+//! 1. It opens the job's *client*, which is like a Kafka transactional id. That raises the client's epoch, and fences
+//!    earlier instances. It then finishes the transactions that they left.
 //! 2. It resumes the source at the position in the last commit.
 //! 3. It begins a transaction and stages a few records in the sink.
 //! 4. It commits at the coordinator, without a prepare. One durable write stores the decision and the new position.
 //! 5. It publishes the records in the sink, acknowledges the outcome, and continues with step 3.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `of_*` functions interpret the coordinator's
-//! responses. In a job with a [`Destination`], that database decides each outcome instead: see [`direct_commit`].
+//! A job may also write to a [`Destination`], a database whose own commit then decides each outcome: see
+//! [`direct_commit`].
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. A *participant* must acknowledge a transaction's outcome before the coordinator finishes it. The
-//! SDK's `Progress` tracks the position and checkpoint number of the last commit.
-//!
-//! `world.mix` is the run's random configuration. `draw_fault(n)` is true with a probability of n in 1,000, until the
-//! faults stop. A *probe* counts how often a rare path is taken. Each `ModelDefect` branch is a deliberate bug that the
-//! invariants must find.
+//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
+//! responses. `world.mix` is the run's random configuration. Each `has_defect` branch is a planted defect that the
+//! simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 pub mod direct_commit;
 
@@ -135,6 +132,7 @@ async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result
     }
     finish_earlier_txns(world, job, &opened, is_first_start).await?;
 
+    // The SDK's `Progress` tracks the source position and the checkpoint number of the last commit.
     let resumed = Progress::resumed(opened.last_committed.as_ref());
     let mut progress = resumed.map_err(|error| halt_with_violation(world, job, &error))?;
     if progress.position().is_some() {
@@ -180,6 +178,7 @@ async fn finish_earlier_txns(
     let commands = check_sink(&rules, &findings, is_first_start)
         .and_then(|()| plan(&rules, &findings))
         .map_err(|error| stop_after_failed_recovery(world, job, opened.epoch, &error))?;
+    // `Apply` and `Remove` finish a transaction that the coordinator has already committed or aborted, respectively.
     for command in commands {
         match command {
             RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
@@ -271,7 +270,8 @@ async fn begin_and_write(
     id: TxnId,
     start: u64,
 ) -> Result<u64, StopReason> {
-    // The job's sink is a participant, so the coordinator keeps the transaction until the sink has applied its outcome.
+    // A participant must acknowledge the outcome before the transaction ends. The job's sink is one, so the coordinator
+    // keeps the transaction until the sink has applied its outcome.
     let participants =
         if world.has_defect(ModelDefect::NotAParticipant) { Vec::new() } else { vec![(&job.client).into()] };
     // The transaction times out after 300 ms. `false` allows a commit without a prepare.

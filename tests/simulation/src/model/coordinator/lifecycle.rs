@@ -1,12 +1,11 @@
 //! Starts and stops the simulated coordinator, and makes its clocks jump.
 //!
-//! A start runs the real `load`, which rebuilds the state machine from the disk and may itself crash. Every exit and
-//! every failed load schedules another start. A probe is a coverage counter: here, the probes record how far the
-//! coordinator's work had progressed at each crash.
+//! A start runs the real `load`, which rebuilds the state machine from the disk and may itself crash. The `oracle`, the
+//! simulation's reference model, then checks the recovered state. Every exit and every failed load schedules another
+//! start.
 //!
-//! The *oracle* is the simulation's reference model of the coordinator. The `Pipeline` is the real group commit, and a
-//! batch is *in flight* while it is written but not synced. Probe names such as `C01` refer to the crash points in
-//! `tests/failure-cases.md`.
+//! At each crash, coverage counters (*probes*) record how far the coordinator's work had progressed. Prefixes such as
+//! `C01` in their names are the crash points in `tests/failure-cases.md`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,6 +38,7 @@ impl World {
         self.scheduler.borrow_mut().schedule_after(downtime, Event::StartCoordinator);
         self.trace(|| format!("coordinator down, {lost} batches lost, {survived} survived unsynced"));
 
+        // Count the kinds of change that the exit interrupted, in the batch being filled and in the batch being synced.
         let unwritten = &process.next_batch;
         let unsynced = &process.in_flight_batch;
         let mut probes = self.probes.borrow_mut();
@@ -147,7 +147,8 @@ impl World {
         });
     }
 
-    /// Writes and syncs batches until none is left, without advancing time.
+    /// Writes and syncs the group commit's batches until none is left, without advancing time. A batch is *in flight*
+    /// while it is written but not synced.
     fn drain_pipeline(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         self.write_batch(process, &[])?;
         while process.pipeline.is_in_flight() {

@@ -12,10 +12,8 @@
 //! sync is an event, so requests are also applied while a sync is in flight. `lifecycle.rs` starts and stops the
 //! process.
 //!
-//! A *load* rebuilds the state machine from the store at startup. The pipeline *seals* a batch to close it for writing,
-//! and *releases* a response once it may be sent. The state machine's *revision* increases with every stored change. A
-//! *probe* counts how often a rare path is taken. `draw_fault(n)` is true with a probability of n in 1,000, until the
-//! faults stop. Each `ModelDefect` branch is a deliberate bug that the invariants must find.
+//! `draw_fault(n)` injects a fault with a probability of n in 1,000. Each `has_defect` branch is a planted defect that
+//! the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 mod lifecycle;
 
@@ -289,6 +287,7 @@ impl World {
         if self.oracle.borrow().has_deadline_passed_in_queue(now.uptime, process.uptime(), &input) {
             self.hit_probe(Probe::ArrivedBeforeDeadline);
         }
+        // The revision increases with every change of a stored record.
         let revision_before = process.pipeline.machine().revision();
         let stats_before = *process.pipeline.machine().stats();
         self.trace(|| format!("step at {} {}", now.uptime.as_millis(), describe_input(&input)));
@@ -321,8 +320,8 @@ impl World {
         Ok(())
     }
 
-    /// Seals the batch with the extra `meta` records, writes it, and starts its sync. Does nothing if there is nothing
-    /// to write, or if another batch is in flight.
+    /// Closes (*seals*) the batch with the extra `meta` records, writes it, and starts its sync. Does nothing if there
+    /// is nothing to write, or if another batch is in flight.
     fn write_batch(&self, process: &mut CoordinatorProcess, meta: &[Meta]) -> Result<(), ExitReason> {
         if process.next_batch.steps > 0 {
             self.crash_point()?;
@@ -364,7 +363,7 @@ impl World {
     }
 
     /// Sometimes makes the disk fail, beginning with the next write or with its sync. The failures can last into the
-    /// next load.
+    /// coordinator's next start.
     fn plan_storage_error(&self) {
         if self.draw_fault(self.mix.storage_error) {
             let mut disk = self.disk.state();
@@ -404,7 +403,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks and sends the responses that the pipeline has released. The process may crash between two of them.
+    /// Checks and sends the responses that the pipeline has *released*, because the state behind them is durable. The
+    /// process may crash between two of them.
     fn release_replies(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         let mut has_sent_reply = false;
         for release in process.pipeline.take_released() {

@@ -40,6 +40,7 @@ impl State {
         });
         // The batch in flight is written but not synced. `held` is the responses that wait for a sync.
         let in_flight = self.in_flight.as_ref().map(|batch| (batch.fingerprint, &batch.held));
+        // The remaining bounds of the search, and whether a property is violated.
         let budgets = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
         let responses = (&self.held, &self.reported, &self.epochs, &self.received_decisions);
         self.fingerprint = hash_of(&(machine, self.durable_fingerprint, in_flight, budgets, responses));
@@ -47,6 +48,7 @@ impl State {
 }
 
 fn hash_of(value: &impl Hash) -> Fingerprint {
+    // The initial values are arbitrary: digits of pi.
     let mut hasher = DoubleHasher([0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344]);
     value.hash(&mut hasher);
     hasher.0

@@ -1,18 +1,14 @@
 //! One state of the model checker's search, and the transitions between states.
 //!
-//! A state holds the coordinator's state machine, the durable records, the batch in flight, and the facts that
-//! responses have reported (`observations.rs`). States are compared by a hash (`fingerprint.rs`). The transitions model
-//! group commit: [`State::step`] changes memory and holds back the response, [`State::write_batch`] writes the changes,
-//! and [`State::sync`] makes them durable and sends the response.
+//! A state holds the coordinator's state machine, the records on disk, and the facts that responses have reported
+//! (`observations.rs`). States are compared by a hash (`fingerprint.rs`). The transitions model group commit:
 //!
-//! A batch is *in flight* while it is written but not synced. The state machine's *revision* increases with every
-//! change, and a response is held until the revision that it depends on is synced. A *load* rebuilds the state machine
-//! after a crash. A *sweep* is periodic work such as timeouts.
+//! 1. [`State::step`] applies a request, or a *sweep* (periodic work such as timeouts), in memory. Each change raises
+//!    the state machine's *revision*. The response is held until the revision that it depends on is synced.
+//! 2. [`State::write_batch`] writes the changes. The batch is now *in flight*: written but not synced.
+//! 3. [`State::sync`] makes the batch durable, and sends the responses that it held.
 //!
-//! A *client* is a named writer, like a Kafka transactional id. Opening it raises its *epoch*, which fences the
-//! previous owner. When a transaction ends, the coordinator replaces its record with a *preserved outcome*, so that a
-//! retried commit gets the same result. `lastCommitted` is the client's greatest committed transaction, which the
-//! client's record keeps even after that outcome is removed.
+//! A crash may come between any two of these, and `load` then rebuilds the state machine from the disk.
 
 mod fingerprint;
 mod observations;
@@ -68,7 +64,8 @@ pub struct State {
     now_ms: u64,
     /// The furthest status that any response has reported for each transaction.
     pub reported: BTreeMap<TxnId, ReportedStatus>,
-    /// The incarnation (the opening process's unique id) that received each epoch.
+    /// The unique id (incarnation) of the process that received each epoch. As in Kafka, a newer epoch fences older
+    /// ones.
     pub epochs: BTreeMap<Epoch, u128>,
     /// The outcomes that each participant has received.
     pub received_decisions: BTreeSet<(ParticipantName, TxnId, Outcome)>,
@@ -169,7 +166,8 @@ impl State {
         as_txn(self.durable.get(&Key::Transaction(owning_client(), id))).map(|txn| txn.state)
     }
 
-    /// Returns the outcome on disk: the decision of an unfinished transaction, the preserved one, or `lastCommitted`.
+    /// Returns the outcome on disk. It can be in three places: the record of an unfinished transaction, the outcome
+    /// record that replaces it when it ends, or the client's record, which keeps the greatest committed id.
     pub fn durable_outcome(&self, id: TxnId) -> Option<Outcome> {
         if let Some(state) = self.durable_state(id) {
             return state.outcome();
@@ -216,6 +214,7 @@ impl State {
     /// Applies one input to the state machine, and checks the transitions that it causes. `request` is the input's
     /// request, or `None` for a sweep.
     pub fn step(&mut self, space: &StateSpace, request: Option<&Request>, input: Input) {
+        // Remember each transaction's state and missing acknowledgements, for the checks after the step.
         let states_before: Vec<_> = space.ids.iter().map(|id| self.state_in_memory(*id)).collect();
         let missing_acks_before: Vec<_> = space.ids.iter().map(|id| self.missing_acks(*id)).collect();
         let is_sweep = matches!(input, Input::Sweep(_));
@@ -275,12 +274,14 @@ impl State {
         }
         let call = call_on(request, id);
         let describe = || format!("{id} went from {before:?} to {after:?} by {call:?}");
+        // Only a `begin` may create a transaction, and only if no response has reported it as decided or expired.
         if before.is_none() {
             let has_ended = self.reported.get(&id).is_some_and(|status| *status != ReportedStatus::Began);
             if has_ended || !matches!(call, Some(TxnCall::Begin(_))) {
                 self.record_violation(properties::ONLY_BEGIN_CREATES, describe);
             }
         }
+        // Neither an `open` request nor a sweep may change a prepared transaction.
         let is_open = matches!(request, Some(Request::Open { .. }));
         if before == Some(TxnState::Prepared) && (is_open || is_sweep) {
             self.record_violation(properties::PREPARED_IS_KEPT, describe);

@@ -1,7 +1,9 @@
-//! Activates the state machine's seeded defects, which are the deliberate bugs in `defects.toml`.
+//! Activates the defects that `defects.toml` plants in the coordinator's state machine, to prove that the simulation
+//! finds them.
 //!
-//! This file replaces the stub of the same name in the edited copy of the workspace. It compiles only there, because
-//! only that copy has the module `ratified_core::seeded`.
+//! The real sources contain no such defects. A tool copies the workspace, inserts each defect behind a runtime switch,
+//! and replaces the stub `src/defects/core_defect.rs` with this file. This file compiles only in that copy, because
+//! only the copy has the switch, `ratified_core::seeded`.
 
 use super::source_edits::listed_defects;
 
@@ -10,7 +12,8 @@ use super::source_edits::listed_defects;
 pub struct CoreDefect(usize);
 
 impl CoreDefect {
-    /// Returns the defects that have a recorded seed. Named tests catch the others.
+    /// Returns the defects for which `defects.toml` records a random seed that finds them. Ordinary tests catch the
+    /// others.
     pub fn all() -> impl Iterator<Item = Self> {
         listed_defects()
             .into_iter()
