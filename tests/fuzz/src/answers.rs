@@ -73,7 +73,7 @@ fn check_round_trip<T: DeserializeOwned + Serialize + PartialEq + Debug>(body: &
 async fn check_get(status: u16, has_store_headers: bool, body: &[u8]) {
     let client: ClientName = CLIENT.parse().expect("a name");
     let id: TxnId = ID.parse().expect("an id");
-    let options = ApiOptions::default().call_deadline(Duration::from_secs(1)).gather(false);
+    let options = ApiOptions::default().call_deadline(Duration::from_secs(1)).batching(false);
     let transport = Arc::new(FixedResponse { status, has_store_headers, body: body.to_vec() });
     let coordinator = CoordinatorApi::with_transport("http://localhost", options, transport).expect("a URL");
     let is_retryable = status >= 500 || matches!(status, 408 | 429);

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::{
     ObjectStoreSink,
-    backend::{Backend, Steps, Watch},
+    backend::{Backend, StepHook, Steps},
     format::Format,
     local::Local,
     multipart::Multipart,
@@ -113,7 +113,7 @@ pub struct ObjectStoreSinkBuilder<R> {
     max_targets: usize,
     max_buffer_bytes: usize,
     parts_in_flight: usize,
-    watch: Option<Watch>,
+    watch: Option<StepHook>,
 }
 
 impl<R> fmt::Debug for ObjectStoreSinkBuilder<R> {
