@@ -2,7 +2,7 @@
 //!
 //! A job must notice a second copy and a destination that has lost commits. A destination with transactions does both inside
 //! the transaction that carries the rows. The commit record is the client's claim, `commit` and `done` keys, read and replaced
-//! as one. Earlier releases use the same keys, so an upgrade needs no migration. `tests/simulation/tests/continuity/record.rs`
+//! as one. Earlier releases use the same keys, so an upgrade needs no migration. `tests/simulation/tests/continuity/commit_record.rs`
 //! runs these rules.
 //!
 //! | Rule | Without it |
