@@ -9,7 +9,7 @@ import urllib.request
 
 JVM = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Dorg.slf4j.simpleLogger.showDateTime=true",
        "--add-opens=java.base/java.util=ALL-UNNAMED", "--add-opens=java.base/java.lang=ALL-UNNAMED"]
-ENDED = ("FINISHED", "FAILED", "CANCELED")
+TERMINAL_STATES = ("FINISHED", "FAILED", "CANCELED")
 SETTINGS = {
     "jobmanager.rpc.address": "127.0.0.1",
     "jobmanager.bind-host": "127.0.0.1",
@@ -56,7 +56,7 @@ def call(method, url, body=None, headers=None):
         raise
 
 
-def wait(condition, what, limit=120, step=0.05):
+def wait(condition, description, limit=120, step=0.05):
     """Polls until the condition returns a true value, and returns it. Network errors count as false."""
     end = time.monotonic() + limit
     while time.monotonic() < end:
@@ -67,7 +67,7 @@ def wait(condition, what, limit=120, step=0.05):
         except (OSError, urllib.error.URLError):
             pass
         time.sleep(step)
-    raise TimeoutError("waited %d s for %s" % (limit, what))
+    raise TimeoutError("waited %d s for %s" % (limit, description))
 
 
 SPAWNED = []
@@ -118,7 +118,7 @@ class Cluster:
     def start_task_manager(self):
         self.task_managers.append(self._java("448m", "org.apache.flink.runtime.taskexecutor.TaskManagerRunner"))
 
-    def is_up(self):
+    def wait_until_ready(self):
         """Waits until all running TaskManagers have registered with the JobManager, then uploads the job's jar."""
         wait(lambda: self._are_running() and self._get("/overview")["taskmanagers"] == len(self.task_managers), "the cluster")
         if not self._jar_id:
@@ -128,10 +128,10 @@ class Cluster:
             uploaded = call("POST", self.rest + "/jars/upload", body, {"Content-Type": "multipart/form-data; boundary=cut"})
             self._jar_id = os.path.basename(uploaded["filename"])
 
-    def use(self, jar):
+    def use_jar(self, jar):
         """Uses this jar for all later jobs."""
         self._jar, self._jar_id = jar, None
-        self.is_up()
+        self.wait_until_ready()
 
     def _are_running(self):
         for process in [self.job_manager, *self.task_managers]:
@@ -151,19 +151,19 @@ class Cluster:
     def state(self, job):
         return self._get("/jobs/" + job)["state"]
 
-    def end(self, job):
-        wait(lambda: self.state(job) in ENDED, "the end of job " + job, step=0.2)
+    def wait_for_end(self, job):
+        wait(lambda: self.state(job) in TERMINAL_STATES, "the end of job " + job, step=0.2)
         return self.state(job)
 
-    def cause(self, job):
+    def failure_messages(self, job):
         """Returns the job's exception messages, from the outermost to the innermost."""
         entries = self._get("/jobs/%s/exceptions" % job).get("exceptionHistory", {}).get("entries", [])
         return "\n".join(line for e in entries for line in e["stacktrace"].splitlines() if not line.startswith("\t"))
 
     def cancel(self, job):
-        if self.state(job) not in ENDED:
+        if self.state(job) not in TERMINAL_STATES:
             call("PATCH", "%s/jobs/%s?mode=cancel" % (self.rest, job))
-            self.end(job)
+            self.wait_for_end(job)
 
     def stop(self, job):
         """Stops the job with a savepoint, and returns the savepoint's location."""

@@ -18,18 +18,18 @@ class Ratifyd:
 
     def __init__(self, program, directory, job):
         self.data, self.token_file = os.path.join(directory, "data"), os.path.join(directory, "token")
-        self._program, self._dir, self._rights = program, directory, os.path.join(directory, "tokens.toml")
-        with open(self._rights, "w") as tokens:
+        self._program, self._dir, self._permissions_file = program, directory, os.path.join(directory, "tokens.toml")
+        with open(self._permissions_file, "w") as tokens:
             subprocess.run([program, "token", job, "--out", self.token_file], stdout=tokens, check=True)
         with open(self.token_file) as token:
-            self._head = {"Authorization": "Bearer " + token.read().strip(), "Content-Type": "application/json"}
+            self._headers = {"Authorization": "Bearer " + token.read().strip(), "Content-Type": "application/json"}
         self.start()
 
     def start(self):
         port = os.path.join(self._dir, "port")
         if os.path.exists(port):
             os.remove(port)
-        command = [self._program, "serve", "--data-dir", self.data, "--listen", "127.0.0.1:0", "--port-file", port, "--set", "token_file=" + self._rights]
+        command = [self._program, "serve", "--data-dir", self.data, "--listen", "127.0.0.1:0", "--port-file", port, "--set", "token_file=" + self._permissions_file]
         self.process = spawn(command, os.path.join(self._dir, "ratifyd.log"))
         self.address = wait(lambda: open(port).read().strip(), "the port of ratifyd", step=0.01)
         wait(lambda: self.unfinished() is not None, "ratifyd to load", step=0.01)
@@ -39,21 +39,21 @@ class Ratifyd:
 
     def restore(self, backup):
         """Restores a backup into the empty data directory while ratifyd is stopped. Each client then needs `accept`."""
-        with open(self._rights, "a") as tokens:
+        with open(self._permissions_file, "a") as tokens:
             tokens.write('operate = ["*"]\n')
         subprocess.run([self._program, "restore", "--from", backup, "--data-dir", self.data], stdout=subprocess.DEVNULL, check=True)
 
     def accept(self, client):
-        call("POST", "http://%s/v1/clients/%s/accept" % (self.address, client), {"reason": "the disk is lost"}, self._head)
+        call("POST", "http://%s/v1/clients/%s/accept" % (self.address, client), {"reason": "the disk is lost"}, self._headers)
 
     def clients(self):
-        return call("GET", "http://%s/v1/clients" % self.address, headers=self._head)["items"]
+        return call("GET", "http://%s/v1/clients" % self.address, headers=self._headers)["items"]
 
     def open(self, client, owner):
-        call("POST", "http://%s/v1/clients/%s/open" % (self.address, client), {"incarnation": str(uuid.uuid4()), "owner": owner}, self._head)
+        call("POST", "http://%s/v1/clients/%s/open" % (self.address, client), {"incarnation": str(uuid.uuid4()), "owner": owner}, self._headers)
 
     def unfinished(self):
-        return call("GET", "http://%s/v1/txns?pageSize=1000" % self.address, headers=self._head)["items"]
+        return call("GET", "http://%s/v1/txns?pageSize=1000" % self.address, headers=self._headers)["items"]
 
 
 class Fault:
@@ -70,7 +70,7 @@ class Fault:
 
     def __init__(self, kind, mode, times, seconds):
         self.kind, self.mode, self.times, self.seconds = kind, mode, times, seconds
-        self.hit, self.release = threading.Event(), threading.Event()
+        self.triggered, self.release = threading.Event(), threading.Event()
 
 
 class Server(ThreadingHTTPServer):
@@ -108,22 +108,22 @@ class Proxy:
             self.faults.append(fault)
         return fault
 
-    def heal(self):
+    def clear_faults(self):
         with self._lock:
             faults, self.faults = self.faults, []
         for fault in faults:
             fault.release.set()
 
-    def count(self, **like):
+    def count(self, **fields):
         """Counts the recorded calls whose fields have these values."""
         with self._lock:
-            return sum(1 for c in self.calls if all(c.get(k) == v for k, v in like.items()))
+            return sum(1 for c in self.calls if all(c.get(k) == v for k, v in fields.items()))
 
-    def fenced(self):
+    def fenced_count(self):
         with self._lock:
             return sum(1 for c in self.calls if c.get("code") == "FENCED" or c.get("reason") == "FENCED" and c.get("code"))
 
-    def _take(self, kind):
+    def _take_fault(self, kind):
         with self._lock:
             for fault in self.faults:
                 if fault.times > 0 and fault.kind in (kind, "any"):
@@ -134,14 +134,14 @@ class Proxy:
     def handle(self, request):
         body = request.rfile.read(int(request.headers.get("Content-Length") or 0))
         found = TXN.search(request.path)
-        what = found and (found.group(2) or {"PUT": "/begin", "GET": "/get"}[request.command])
-        kind = what.rsplit("/", 1)[1] if what else request.path.split("?")[0].rsplit("/", 1)[1]
-        fault = self._take(kind)
+        suffix = found and (found.group(2) or {"PUT": "/begin", "GET": "/get"}[request.command])
+        kind = suffix.rsplit("/", 1)[1] if suffix else request.path.split("?")[0].rsplit("/", 1)[1]
+        fault = self._take_fault(kind)
         head = {k: v for k, v in request.headers.items() if k.lower() in ("content-type", "ratified-known", "authorization")}
         send = lambda: self._forward(request.command, request.path, body, head, kind)
         response = None
         if fault.mode == "hold":
-            fault.hit.set()
+            fault.triggered.set()
             fault.release.wait(120)
         if fault.mode == "kill":
             threading.Timer(fault.seconds, self.ratifyd.process.kill).start()
@@ -149,7 +149,7 @@ class Proxy:
             response = send()
         if fault.mode == "twice":
             threading.Timer(fault.seconds, send).start()
-        fault.hit.set()
+        fault.triggered.set()
         if fault.mode == "hold-answer":
             fault.release.wait(120)
         if response is None or fault.mode in ("lose-answer", "hold-answer"):
@@ -163,7 +163,7 @@ class Proxy:
         request.wfile.write(content)
 
     def _forward(self, method, path, body, head, kind):
-        note = {"kind": kind}
+        record = {"kind": kind}
         try:
             connection = http.client.HTTPConnection(self.ratifyd.address, timeout=60)
             connection.request(method, path, body or None, head)
@@ -171,19 +171,19 @@ class Proxy:
             content = response.read()
             connection.close()
         except (OSError, http.client.HTTPException):
-            note["status"] = None
+            record["status"] = None
             return None
         else:
             fields = json.loads(content)
             reason = fields.get("endReason") or (fields.get("txn") or {}).get("endReason")
-            note.update(status=response.status, code=fields.get("code"), state=fields.get("state"), replayed=fields.get("replayed"), reason=reason)
+            record.update(status=response.status, code=fields.get("code"), state=fields.get("state"), replayed=fields.get("replayed"), reason=reason)
             keep = ("content-type", "content-length", "ratified-store", "ratified-load", "retry-after")
             return response.status, content, [(k, v) for k, v in response.getheaders() if k.lower() in keep]
         finally:
             with self._lock:
-                self.calls.append(note)
+                self.calls.append(record)
 
     def close(self):
-        self.heal()
+        self.clear_faults()
         self._server.shutdown()
         self._server.server_close()

@@ -1,4 +1,4 @@
-"""The fault scenarios. Each gets a Scene from scene.py, and its docstring is its label in the results."""
+"""The fault scenarios. Each gets a ScenarioContext from scene.py, and its docstring is its label in the results."""
 import os
 import shutil
 import signal
@@ -10,7 +10,7 @@ from cluster import kill, wait
 def plain(s):
     "nothing is broken"
     job = s.submit()
-    s.commits(4)
+    s.wait_for_commits(4)
     s.finish(job)
 
 
@@ -18,75 +18,75 @@ def coordinator_killed(s):
     "coordinator killed in the middle of a commit, three times"
     job = s.submit()
     for milliseconds in (0, 1, 3):
-        s.hit("commit", "kill", times=1, seconds=milliseconds / 1000)
+        s.inject_and_wait("commit", "kill", times=1, seconds=milliseconds / 1000)
         s.ratifyd.process.wait()
         s.ratifyd.start()
-        s.commits(1)
+        s.wait_for_commits(1)
     s.finish(job)
 
 
-def answer_lost(s):
+def response_lost(s):
     "the answers to commits are lost"
     job = s.submit()
-    s.commits(1)
-    s.hit("commit", "lose-answer", times=3)
-    s.commits(4)
+    s.wait_for_commits(1)
+    s.inject_and_wait("commit", "lose-answer", times=3)
+    s.wait_for_commits(4)
     s.finish(job)
-    s.seen("commits told again", s.proxy.count(kind="commit", replayed=True))
+    s.assert_occurred("commits told again", s.proxy.count(kind="commit", replayed=True))
 
 
 def rescaled(s):
     "cancelled with commits under way, restored with another parallelism: 2, 3, 1"
     job = s.submit()
     for parallelism in (3, 1):
-        s.commits(4)
-        s.hit("commit", "lose")
+        s.wait_for_commits(4)
+        s.inject_and_wait("commit", "lose")
         s.cluster.cancel(job)
-        s.proxy.heal()
+        s.proxy.clear_faults()
         job = s.restore(parallelism)
-    s.commits(1)
+    s.wait_for_commits(1)
     s.finish(job)
 
 
 def savepoint(s):
     "stopped with a savepoint, and restored from it"
     job = s.submit()
-    s.commits(4)
+    s.wait_for_commits(4)
     s.finish(s.submit(s.cluster.stop(job)))
 
 
 def old_checkpoint(s):
     "an old checkpoint is restored: refused; then the newest one"
     job = s.submit()
-    s.commits(2)
+    s.wait_for_commits(2)
     old = wait(lambda: s.cluster.newest_checkpoint(job), "a checkpoint")
-    s.commits(4)
+    s.wait_for_commits(4)
     s.cluster.cancel(job)
-    s.refused(s.submit(old), "would be written twice")
+    s.assert_rejected(s.submit(old), "would be written twice")
     s.finish(s.restore())
 
 
 def late_attempt(s):
     "a late attempt of the same job takes the client: the job restarts"
     job = s.submit()
-    s.commits(2)
+    s.wait_for_commits(2)
     client = s.ratifyd.clients()[0]
     s.ratifyd.open(client["clientName"], client["owner"])
-    wait(s.proxy.fenced, "a fenced request")
+    wait(s.proxy.fenced_count, "a fenced request")
     s.finish(job)
-    s.seen("requests fenced", s.proxy.fenced())
+    s.assert_occurred("requests fenced", s.proxy.fenced_count())
 
 
 def submitted_twice(s):
     "a running job is submitted again, without a checkpoint and from an old one: both rejected, the first continues"
     job = s.submit()
-    s.commits(2)
+    s.wait_for_commits(2)
     old = wait(lambda: s.cluster.newest_checkpoint(job), "a checkpoint")
-    s.commits(6)
+    s.wait_for_commits(6)
     for checkpoint in (None, old):
         duplicate = s.submit(checkpoint)
-        state = s.cluster.end(duplicate)
-        assert state == "FAILED" and "would be written twice" in s.cluster.cause(duplicate), s.cluster.cause(duplicate)
+        state = s.cluster.wait_for_end(duplicate)
+        assert state == "FAILED" and "would be written twice" in s.cluster.failure_messages(duplicate), s.cluster.failure_messages(duplicate)
         owners = [client["owner"] for client in s.ratifyd.clients()]
         assert all(job in owner for owner in owners), "the rejected job took a client: %s" % owners
     s.finish(job)
@@ -95,12 +95,12 @@ def submitted_twice(s):
 def coordinator_away(s):
     "coordinator away for longer than five checkpoint intervals"
     job = s.submit()
-    s.commits(2)
+    s.wait_for_commits(2)
     s.ratifyd.kill()
     time.sleep(2.5)
     s.ratifyd.start()
     s.finish(job)
-    s.seen("calls that nobody answered", s.proxy.count(status=None))
+    s.assert_occurred("calls that nobody answered", s.proxy.count(status=None))
 
 
 def late_and_repeated(s):
@@ -109,18 +109,18 @@ def late_and_repeated(s):
     job = s.submit()
     wait(lambda: s.proxy.count(kind="commit", replayed=True) >= 4, "commits that come again")
     s.finish(job)
-    s.seen("commits told again", s.proxy.count(kind="commit", replayed=True))
+    s.assert_occurred("commits told again", s.proxy.count(kind="commit", replayed=True))
 
 
 def store_lost(s):
     "coordinator started with an empty store: refused; then with its own one again"
     job = s.submit()
-    s.commits(4)
+    s.wait_for_commits(4)
     s.ratifyd.kill()
     os.rename(s.ratifyd.data, s.ratifyd.data + ".kept")
     s.ratifyd.start()
-    s.refused(job, "STORE_CHANGED")
-    s.refused(s.restore(), "CLIENT_NOT_FOUND")
+    s.assert_rejected(job, "STORE_CHANGED")
+    s.assert_rejected(s.restore(), "CLIENT_NOT_FOUND")
     s.ratifyd.kill()
     shutil.rmtree(s.ratifyd.data)
     os.rename(s.ratifyd.data + ".kept", s.ratifyd.data)
@@ -131,12 +131,12 @@ def store_lost(s):
 def store_restored(s):
     "coordinator's store lost, an older copy restored and accepted"
     job = s.submit()
-    s.commits(2)
+    s.wait_for_commits(2)
     s.ratifyd.kill()
     copy = s.ratifyd.data + ".copy"
     shutil.copytree(s.ratifyd.data, copy)
     s.ratifyd.start()
-    s.commits(4)
+    s.wait_for_commits(4)
     savepoint = s.cluster.stop(job)
     s.ratifyd.kill()
     shutil.rmtree(s.ratifyd.data)
@@ -145,57 +145,57 @@ def store_restored(s):
     for subtask in (0, 1):
         s.ratifyd.accept("%s.%d" % (s.name, subtask))
     s.finish(s.submit(savepoint))
-    s.seen("commits that only the output could tell of", s.proxy.count(kind="commit", code="OUTCOME_EXPIRED"))
+    s.assert_occurred("commits that only the output could tell of", s.proxy.count(kind="commit", code="OUTCOME_EXPIRED"))
 
 
 def task_manager_killed(s):
     "TaskManager killed between pre-commit and notification"
     job = s.submit()
-    s.commits(4)
+    s.wait_for_commits(4)
     s.cluster.start_task_manager()
-    s.cluster.is_up()
-    s.hit("prepare", "hold-answer")
+    s.cluster.wait_until_ready()
+    s.inject_and_wait("prepare", "hold-answer")
     kill(s.cluster.task_managers.pop(0))
-    s.proxy.heal()
+    s.proxy.clear_faults()
     s.finish(job)
-    s.seen("prepared, then aborted", s.proxy.count(kind="abort", state="ABORTING"))
+    s.assert_occurred("prepared, then aborted", s.proxy.count(kind="abort", state="ABORTING"))
 
 
 def task_manager_frozen(s):
     "TaskManager frozen with a call on its way, and woken when another one has taken over"
     job = s.submit()
-    s.commits(4)
+    s.wait_for_commits(4)
     s.cluster.start_task_manager()
-    s.cluster.is_up()
+    s.cluster.wait_until_ready()
     opened = s.proxy.count(kind="open", status=200)
-    held = s.hit("begin", "hold", times=1)
+    held = s.inject_and_wait("begin", "hold", times=1)
     frozen = s.cluster.task_managers.pop(0)
     frozen.send_signal(signal.SIGSTOP)
     try:
         wait(lambda: s.proxy.count(kind="open", status=200) >= opened + 2, "the next owner")
-        s.commits(2)
+        s.wait_for_commits(2)
         held.release.set()
         frozen.send_signal(signal.SIGCONT)
-        wait(s.proxy.fenced, "a call that is fenced")
+        wait(s.proxy.fenced_count, "a call that is fenced")
         s.finish(job)
     finally:
         kill(frozen)
-    s.seen("calls fenced", s.proxy.fenced())
+    s.assert_occurred("calls fenced", s.proxy.fenced_count())
 
 
 def job_manager_killed(s):
     "JobManager killed with commits under way; a new job from the newest checkpoint"
     s.submit()
-    s.commits(4)
-    s.hit("commit", "lose-answer")
+    s.wait_for_commits(4)
+    s.inject_and_wait("commit", "lose-answer")
     kill(s.cluster.job_manager)
     s.cluster.start_job_manager()
-    s.proxy.heal()
-    s.cluster.is_up()
+    s.proxy.clear_faults()
+    s.cluster.wait_until_ready()
     s.finish(s.restore())
 
 
 # These do not disturb the Flink cluster and mostly wait, so they run concurrently.
-TOGETHER = [plain, coordinator_killed, answer_lost, rescaled, savepoint, old_checkpoint, coordinator_away, late_and_repeated, store_lost,
+CONCURRENT = [plain, coordinator_killed, response_lost, rescaled, savepoint, old_checkpoint, coordinator_away, late_and_repeated, store_lost,
             store_restored, late_attempt, submitted_twice]
-ALONE = [task_manager_killed, task_manager_frozen, job_manager_killed]
+SEQUENTIAL = [task_manager_killed, task_manager_frozen, job_manager_killed]

@@ -3,16 +3,16 @@ import collections
 import os
 import time
 
-from cluster import ENDED, wait
+from cluster import TERMINAL_STATES, wait
 from coordinator import Proxy, Ratifyd
 
 ROWS = 20_000
 EXACTLY_ONCE = "exactly once"
 
 
-class Scene:
+class ScenarioContext:
     def __init__(self, cluster, ratifyd, name):
-        self.cluster, self.name, self.jobs, self.told = cluster, name, [], []
+        self.cluster, self.name, self.jobs, self.notes = cluster, name, [], []
         self.dir = os.path.join(cluster.dir, name)
         self.out, self._slow = os.path.join(self.dir, "out"), os.path.join(self.dir, "slow")
         os.makedirs(self.out)
@@ -34,36 +34,36 @@ class Scene:
     def files(self):
         return [name for name in os.listdir(self.out) if not name.startswith(".")]
 
-    def commits(self, more):
+    def wait_for_commits(self, more):
         """Waits until `more` further transactions are published."""
         target = len(self.files()) + more
         wait(lambda: len(self.files()) >= target, "%d more commits of %s" % (more, self.name))
 
-    def hit(self, kind, mode, **more):
+    def inject_and_wait(self, kind, mode, **more):
         fault = self.proxy.fault(kind, mode, **more)
-        assert fault.hit.wait(120), "no %s came to %s" % (kind, mode)
+        assert fault.triggered.wait(120), "no %s came to %s" % (kind, mode)
         return fault
 
     def finish(self, job):
         """Lets the job read the rest of its input at full speed, and asserts that it finishes."""
         os.remove(self._slow)
-        state = self.cluster.end(job)
-        assert state == "FINISHED", "the job is %s: %s" % (state, self.cluster.cause(job))
+        state = self.cluster.wait_for_end(job)
+        assert state == "FINISHED", "the job is %s: %s" % (state, self.cluster.failure_messages(job))
 
-    def refused(self, job, why):
-        """Asserts that the job fails permanently with `why` in its error. Fails early if the job keeps writing."""
+    def assert_rejected(self, job, expected_error):
+        """Asserts that the job fails permanently with `expected_error` in its error. Fails early if the job keeps writing."""
         limit = len(self.files()) + 8
-        wait(lambda: self.cluster.state(job) in ENDED or len(self.files()) > limit, "the job to be refused")
-        state, cause = self.cluster.state(job), self.cluster.cause(job)
-        assert state == "FAILED" and why in cause, "the job is %s, not refused with %s: %s" % (state, why, cause)
-        self.told.append("refused: " + why)
+        wait(lambda: self.cluster.state(job) in TERMINAL_STATES or len(self.files()) > limit, "the job to be refused")
+        state, cause = self.cluster.state(job), self.cluster.failure_messages(job)
+        assert state == "FAILED" and expected_error in cause, "the job is %s, not refused with %s: %s" % (state, expected_error, cause)
+        self.notes.append("refused: " + expected_error)
 
-    def seen(self, what, count):
+    def assert_occurred(self, description, count):
         """Asserts that the scenario's intended event happened at least once, and adds the count to the result."""
-        assert count > 0, "there was no " + what
-        self.told.append("%s: %d" % (what, count))
+        assert count > 0, "there was no " + description
+        self.notes.append("%s: %d" % (description, count))
 
-    def judge(self):
+    def check_output(self):
         rows = collections.Counter()
         for name in self.files():
             with open(os.path.join(self.out, name)) as file:
@@ -87,15 +87,15 @@ def run(cluster, ratifyd, scenario, name):
     """Runs a scenario, and returns its row of the result table."""
     start = time.monotonic()
     result = {"scenario": scenario.__doc__}
-    scene = Scene(cluster, ratifyd, name)
+    context = ScenarioContext(cluster, ratifyd, name)
     try:
-        scenario(scene)
-        result.update(scene.judge())
+        scenario(context)
+        result.update(context.check_output())
         wrong = [k for k in ("lost", "doubled", "strange", "left") if result[k]]
         result["verdict"] = "WRONG: " + ", ".join(wrong) if wrong else EXACTLY_ONCE
     except Exception as error:  # The table and the exit code report it. Other scenarios continue.
         result["verdict"] = "FAILED: %s: %s" % (type(error).__name__, error)
     finally:
-        scene.close()
-    result.update(told=scene.told, seconds=time.monotonic() - start)
+        context.close()
+    result.update({"told": context.notes, "seconds": time.monotonic() - start})
     return result

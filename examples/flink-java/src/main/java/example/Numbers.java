@@ -36,7 +36,7 @@ public final class Numbers {
         env.enableCheckpointing(p.getLong("checkpoint-ms", 1000));
 
         GeneratorFunction<Long, String> line = String::valueOf;
-        var numbers = new DataGeneratorSource<>(line, p.getLong("count", 10_000), pacedBy(p.get("slow-while", "")), Types.STRING);
+        var numbers = new DataGeneratorSource<>(line, p.getLong("count", 10_000), rateLimitWhileExists(p.get("slow-while", "")), Types.STRING);
 
         var target = new FileTarget<>(p.getRequired("out"), new SimpleStringEncoder<String>());
         var sink = new RatifiedSink<>(p.get("coordinator", "http://127.0.0.1:7117"), p.get("token-file"), p.get("name", "numbers"), target,
@@ -47,7 +47,7 @@ public final class Numbers {
     }
 
     /** Limits each source subtask to one row per 10 ms while the file exists, which leaves time to inject a fault. */
-    private static RateLimiterStrategy<NumberSequenceSplit> pacedBy(String file) {
+    private static RateLimiterStrategy<NumberSequenceSplit> rateLimitWhileExists(String file) {
         return parallelism -> rows -> !file.isEmpty() && Files.exists(Path.of(file))
                 ? CompletableFuture.runAsync(() -> {}, CompletableFuture.delayedExecutor(10, TimeUnit.MILLISECONDS))
                 : CompletableFuture.completedFuture(null);

@@ -26,44 +26,44 @@ import org.slf4j.LoggerFactory;
  * <i>client</i> is a named writer of transactions, like a {@code transactional.id} in Kafka.
  *
  * <p>Every call is idempotent. A lost response, a coordinator that is down or loading, and an error from a proxy are
- * therefore all handled by a retry. A definite rejection throws a {@link Refusal}.
+ * therefore all handled by a retry. A definite rejection throws a {@link Rejection}.
  *
  * <p>An instance is not thread-safe. It has its own connection, which lives as long as the instance.
  */
 final class Coordinator {
     private static final Logger LOG = LoggerFactory.getLogger(Coordinator.class);
     private static final ObjectMapper JSON = new ObjectMapper();
-    private static final Duration ONE_ANSWER = Duration.ofSeconds(10);
-    private static final long MAX_PAUSE_MS = 2_000;
+    private static final Duration REQUEST_TIMEOUT = Duration.ofSeconds(10);
+    private static final long MAX_BACKOFF_MS = 2_000;
 
     private final HttpClient http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
             .connectTimeout(Duration.ofSeconds(2)).proxy(HttpClient.Builder.NO_PROXY).build();
     private final String[] urls;
     private final String tokenFile;
-    private Duration patience;
-    private int next;
-    private String known;
+    private Duration retryTimeout;
+    private int urlIndex;
+    private String storeIdentity;
 
-    /** @param patience how long to retry a call that gets no response; an interrupt ends the retries at any time */
-    Coordinator(String urls, String tokenFile, Duration patience) {
+    /** @param retryTimeout how long to retry a call that gets no response; an interrupt ends retries at any time */
+    Coordinator(String urls, String tokenFile, Duration retryTimeout) {
         this.urls = urls.split("/*,|/*$");
         this.tokenFile = tokenFile;
-        this.patience = patience;
+        this.retryTimeout = retryTimeout;
     }
 
-    void patience(Duration patience) { this.patience = patience; }
+    void setRetryTimeout(Duration retryTimeout) { this.retryTimeout = retryTimeout; }
 
     /**
      * Returns the store id and the load number from the latest response, or null before the first. The load number
      * grows each time that a coordinator loads the store.
      */
-    String known() { return known; }
+    String storeIdentity() { return storeIdentity; }
 
     /**
      * Sets the store identity that requests carry. The coordinator rejects them if it has another store, or an older
      * copy of this one.
      */
-    void knows(String known) { this.known = known; }
+    void setStoreIdentity(String storeIdentity) { this.storeIdentity = storeIdentity; }
 
     /** Increments the client's epoch. This fences its previous owner, and aborts that owner's OPEN transactions. */
     JsonNode open(String client, String owner, boolean create) throws IOException, InterruptedException {
@@ -104,8 +104,8 @@ final class Coordinator {
     void ack(String client, String txnId, String outcome) throws IOException, InterruptedException {
         try {
             txn("POST", client, txnId, "/participants/" + client + "/ack", Map.of("outcome", outcome));
-        } catch (Refusal refusal) {
-            if (!refusal.code.equals("OUTCOME_EXPIRED")) throw refusal;
+        } catch (Rejection rejection) {
+            if (!rejection.code.equals("OUTCOME_EXPIRED")) throw rejection;
         }
     }
 
@@ -119,14 +119,14 @@ final class Coordinator {
     String state(String client, String txnId) throws IOException, InterruptedException {
         try {
             return txn("GET", client, txnId, "", null).path("state").asText();
-        } catch (Refusal refusal) {
-            if (!refusal.isUnknown()) throw refusal;
+        } catch (Rejection rejection) {
+            if (!rejection.isNotFound()) throw rejection;
             return "";
         }
     }
 
-    private JsonNode txn(String method, String client, String txnId, String what, Map<String, ?> body) throws IOException, InterruptedException {
-        return call(method, "/v1/clients/" + client + "/txns/" + txnId + what, body, json -> json.path("txnId").asText().equals(txnId));
+    private JsonNode txn(String method, String client, String txnId, String suffix, Map<String, ?> body) throws IOException, InterruptedException {
+        return call(method, "/v1/clients/" + client + "/txns/" + txnId + suffix, body, json -> json.path("txnId").asText().equals(txnId));
     }
 
     private List<JsonNode> list(String path) throws IOException, InterruptedException {
@@ -146,32 +146,32 @@ final class Coordinator {
             throws IOException, InterruptedException {
         long start = System.nanoTime();
         for (int attempt = 1; ; attempt++) {
-            String why;
+            String failure;
             try {
                 HttpResponse<String> response = http.send(request(method, path, body), HttpResponse.BodyHandlers.ofString());
-                JsonNode json = answer(method + " " + path, response, isExpected);
+                JsonNode json = parseResponse(method + " " + path, response, isExpected);
                 if (json != null) return json;
-                why = response.statusCode() + " " + response.body();
-            } catch (Refusal refusal) {
-                throw refusal;
+                failure = response.statusCode() + " " + response.body();
+            } catch (Rejection rejection) {
+                throw rejection;
             } catch (IOException e) {
-                why = e.toString();
+                failure = e.toString();
             }
-            why = "no response to " + method + " " + path + " from " + urls[next] + ": " + why;
-            if (System.nanoTime() - start > patience.toNanos()) throw new IOException(why);
-            LOG.warn("attempt {}: {}", attempt, why);
-            next = (next + 1) % urls.length;
+            failure = "no response to " + method + " " + path + " from " + urls[urlIndex] + ": " + failure;
+            if (System.nanoTime() - start > retryTimeout.toNanos()) throw new IOException(failure);
+            LOG.warn("attempt {}: {}", attempt, failure);
+            urlIndex = (urlIndex + 1) % urls.length;
             if (attempt % urls.length == 0) {
-                Thread.sleep(ThreadLocalRandom.current().nextLong(Math.min(MAX_PAUSE_MS, 50L << Math.min(attempt, 10))) + 10);
+                Thread.sleep(ThreadLocalRandom.current().nextLong(Math.min(MAX_BACKOFF_MS, 50L << Math.min(attempt, 10))) + 10);
             }
         }
     }
 
     private HttpRequest request(String method, String path, Map<String, ?> body) throws IOException {
-        HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(urls[next] + path)).timeout(ONE_ANSWER)
+        HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(urls[urlIndex] + path)).timeout(REQUEST_TIMEOUT)
                 .method(method, body == null ? HttpRequest.BodyPublishers.noBody() : HttpRequest.BodyPublishers.ofByteArray(JSON.writeValueAsBytes(body)));
         if (body != null) request.header("Content-Type", "application/json");
-        if (known != null) request.header("Ratified-Known", known);
+        if (storeIdentity != null) request.header("Ratified-Known", storeIdentity);
         // Read the file for each request, because tokens can be rotated while a job runs.
         if (tokenFile != null) request.header("Authorization", "Bearer " + Files.readString(Path.of(tokenFile)).strip());
         return request.build();
@@ -181,18 +181,18 @@ final class Coordinator {
      * Parses a response. Returns null if the request must be retried, because the response is not from the coordinator
      * or has a retryable error.
      */
-    private JsonNode answer(String call, HttpResponse<String> response, Predicate<JsonNode> isExpected) throws IOException {
+    private JsonNode parseResponse(String call, HttpResponse<String> response, Predicate<JsonNode> isExpected) throws IOException {
         String store = response.headers().firstValue("Ratified-Store").orElse(null);
         String load = response.headers().firstValue("Ratified-Load").orElse(null);
         if (store == null || load == null) return null;
         JsonNode json = JSON.readTree(response.body());
         if (response.statusCode() / 100 != 2) {
             if (!json.has("code") || json.path("retryable").asBoolean()) return null;
-            throw new Refusal(call, json);
+            throw new Rejection(call, json);
         }
         if (!isExpected.test(json)) return null;
         // A list that spans partitions names several loads, so it cannot serve as the store identity.
-        if (!store.contains(",")) known = store + "." + load;
+        if (!store.contains(",")) storeIdentity = store + "." + load;
         return json;
     }
 }

@@ -62,14 +62,14 @@ public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T
     }
 
     @Override public boolean isVisible(Handle handle) throws IOException {
-        return isWhole(visible(handle.client(), handle.txnId()), handle.seal());
+        return matchesSeal(visible(handle.client(), handle.txnId()), handle.seal());
     }
 
     @Override public void show(Handle handle) throws IOException {
         Path staged = staged(handle.client(), handle.txnId());
         Path visible = visible(handle.client(), handle.txnId());
         if (!isVisible(handle)) {
-            boolean isStaged = isWhole(staged, handle.seal());
+            boolean isStaged = matchesSeal(staged, handle.seal());
             try {
                 if (isStaged) Files.move(staged, visible, StandardCopyOption.ATOMIC_MOVE);
             } catch (NoSuchFileException e) {
@@ -85,7 +85,7 @@ public record FileTarget<T>(String root, Encoder<T> encoder) implements Target<T
     }
 
     /** Returns whether the file exists, and has the length and the checksum that the seal records. */
-    private static boolean isWhole(Path path, String seal) throws IOException {
+    private static boolean matchesSeal(Path path, String seal) throws IOException {
         CRC32 crc32 = new CRC32();
         try (CheckedInputStream in = new CheckedInputStream(Files.newInputStream(path), crc32)) {
             return (in.transferTo(OutputStream.nullOutputStream()) + " " + crc32.getValue()).equals(seal);

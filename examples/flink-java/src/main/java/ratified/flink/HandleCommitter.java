@@ -15,13 +15,13 @@ final class HandleCommitter implements Committer<Handle> {
      * Commits retry without limit here, because Flink's own retries have no backoff and run out within milliseconds. No
      * checkpoint completes meanwhile, so Flink's checkpoint timeout bounds the wait.
      */
-    private static final Duration FOR_EVER = Duration.ofDays(10_000);
+    private static final Duration UNLIMITED_RETRY_TIMEOUT = Duration.ofDays(10_000);
 
     private final Coordinator coordinator;
     private final Target<?> target;
 
     HandleCommitter(RatifiedSink<?> sink) {
-        coordinator = new Coordinator(sink.coordinator(), sink.tokenFile(), FOR_EVER);
+        coordinator = new Coordinator(sink.coordinator(), sink.tokenFile(), UNLIMITED_RETRY_TIMEOUT);
         target = sink.target();
     }
 
@@ -32,10 +32,10 @@ final class HandleCommitter implements Committer<Handle> {
             JsonNode decided;
             try {
                 decided = coordinator.commit(handle);
-            } catch (Refusal refusal) {
+            } catch (Rejection rejection) {
                 // Rows are published only after a decision to commit. If they are visible, an expired outcome is
                 // harmless.
-                if (!refusal.code.equals("OUTCOME_EXPIRED") || !target.isVisible(handle)) throw refusal.ofCommit();
+                if (!rejection.code.equals("OUTCOME_EXPIRED") || !target.isVisible(handle)) throw rejection.toCommitFailure();
                 request.signalAlreadyCommitted();
                 continue;
             }

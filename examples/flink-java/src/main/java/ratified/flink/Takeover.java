@@ -33,7 +33,7 @@ final class Takeover {
     private final int parallelism;
     private final OptionalLong restored;
     /** The prepared transactions that the restored checkpoint covers. Flink should commit them from its state. */
-    private final List<Handle> held = new ArrayList<>();
+    private final List<Handle> awaitingCommit = new ArrayList<>();
 
     /** A client that this subtask has opened. */
     record Client(String name, long epoch, TxnIds ids) {}
@@ -56,16 +56,16 @@ final class Takeover {
     static String ownerPrefix(String job) { return "job " + job + " "; }
 
     /** Runs the recovery, and returns the client that this subtask writes with. */
-    Client take() throws IOException, InterruptedException {
+    Client run() throws IOException, InterruptedException {
         checkBeforeFencing();
         List<Client> owned = new ArrayList<>(List.of(open(sink + "." + subtask)));
-        List<JsonNode> known = coordinator.clients(sink);
-        for (JsonNode client : known) {
+        List<JsonNode> clients = coordinator.clients(sink);
+        for (JsonNode client : clients) {
             String name = client.path("clientName").asText();
             long slot = Long.parseLong(name.substring(sink.length() + 1));
             if (slot % parallelism == subtask && slot != subtask && !client.path("forgotten").asBoolean()) owned.add(open(name));
         }
-        for (JsonNode client : known) refuseRewind(client.path("clientName").asText(), client.path("lastCommitted"));
+        for (JsonNode client : clients) rejectRewind(client.path("clientName").asText(), client.path("lastCommitted"));
         for (Client client : owned) {
             finish(client);
             removeAborted(client.name);
@@ -76,43 +76,43 @@ final class Takeover {
     /** Checks all clients of the sink, so that no subtask fences while another one rejects the start. */
     private void checkBeforeFencing() throws IOException, InterruptedException {
         // The restored store identity is for open to verify. These reads must not replace it.
-        String restoredStore = coordinator.known();
-        coordinator.knows(null);
+        String restoredStore = coordinator.storeIdentity();
+        coordinator.setStoreIdentity(null);
         if (restored.isEmpty()) {
             for (JsonNode client : coordinator.clients(sink)) {
                 String name = client.path("clientName").asText();
-                refuseRewind(name, client.path("lastCommitted"));
+                rejectRewind(name, client.path("lastCommitted"));
                 if (client.path("counts").path("PREPARED").asLong() == 0) continue;
                 for (JsonNode txn : coordinator.unfinished(name)) {
-                    if (txn.path("state").asText().equals("PREPARED")) refuseOtherJob(name, txn);
+                    if (txn.path("state").asText().equals("PREPARED")) rejectIfPreparedByOtherJob(name, txn);
                 }
             }
         }
         // List the clients last. A transaction that was no longer prepared above then appears as a commit here.
-        for (JsonNode client : coordinator.clients(sink)) refuseRewind(client.path("clientName").asText(), client.path("lastCommitted"));
-        coordinator.knows(restoredStore);
+        for (JsonNode client : coordinator.clients(sink)) rejectRewind(client.path("clientName").asText(), client.path("lastCommitted"));
+        coordinator.setStoreIdentity(restoredStore);
     }
 
     private Client open(String name) throws IOException, InterruptedException {
         JsonNode opened;
         try {
             // Create the client only if no store is known yet. Otherwise a missing client can mean a lost store.
-            opened = coordinator.open(name, owner, coordinator.known() == null);
-        } catch (Refusal refusal) {
+            opened = coordinator.open(name, owner, coordinator.storeIdentity() == null);
+        } catch (Rejection rejection) {
             // If the sink has other clients, the store is intact, and a higher parallelism needs a new one.
-            if (!refusal.code.equals("CLIENT_NOT_FOUND") || coordinator.clients(sink).isEmpty()) throw refusal;
+            if (!rejection.code.equals("CLIENT_NOT_FOUND") || coordinator.clients(sink).isEmpty()) throw rejection;
             opened = coordinator.open(name, owner, true);
         }
         TxnIds ids = new TxnIds();
-        ids.above(opened.path("newestTxnId").asText(""));
-        ids.above(opened.path("evictedThrough").asText(""));
+        ids.advancePast(opened.path("newestTxnId").asText(""));
+        ids.advancePast(opened.path("evictedThrough").asText(""));
         return new Client(name, opened.get("epoch").asLong(), ids);
     }
 
     /**
      * Stops the job if a commit is newer than the restored checkpoint, because the rows in between would be duplicated.
      */
-    private void refuseRewind(String client, JsonNode lastCommitted) throws StopJob {
+    private void rejectRewind(String client, JsonNode lastCommitted) throws StopJob {
         if (!lastCommitted.hasNonNull("txnId")) return;
         long committed = lastCommitted.path("checkpointId").asLong();
         if (restored.isEmpty()) {
@@ -139,7 +139,7 @@ final class Takeover {
                 case "ABORTING" -> applyAbort(client.name, txnId);
                 case "PREPARED" -> {
                     if (isInCheckpoint(client.name, txn)) {
-                        held.add(coordinator.handle(client.name, txnId));
+                        awaitingCommit.add(coordinator.handle(client.name, txnId));
                     } else {
                         coordinator.abort(client.name, txnId, client.epoch);
                         applyAbort(client.name, txnId);
@@ -156,12 +156,12 @@ final class Takeover {
      */
     private boolean isInCheckpoint(String client, JsonNode prepared) throws StopJob {
         if (restored.isPresent()) return prepared.path("checkpointId").asLong() <= restored.getAsLong();
-        refuseOtherJob(client, prepared);
+        rejectIfPreparedByOtherJob(client, prepared);
         return false;
     }
 
     /** Before its first checkpoint a job restarts without state, and may abort only what it prepared itself. */
-    private void refuseOtherJob(String client, JsonNode prepared) throws StopJob {
+    private void rejectIfPreparedByOtherJob(String client, JsonNode prepared) throws StopJob {
         if (!prepared.path("labels").path("job").asText().equals(job)) {
             throw new StopJob("the job starts without a checkpoint, but " + client + " has a transaction that another job has prepared, "
                     + prepared.path("txnId").asText() + ": restore a checkpoint of that job, or resolve the transaction");
@@ -187,8 +187,8 @@ final class Takeover {
      * Detects a restore without this sink's state. By the first barrier, all tasks have committed their restored
      * handles. A covered transaction that is still prepared therefore had no handle in the restored state.
      */
-    void refuseUnnamed() throws IOException, InterruptedException {
-        for (Handle handle : held) {
+    void checkHandlesRestored() throws IOException, InterruptedException {
+        for (Handle handle : awaitingCommit) {
             if (!coordinator.state(handle.client(), handle.txnId()).equals("PREPARED")) continue;
             if (!target.isVisible(handle)) {
                 throw new StopJob("checkpoint " + restored.getAsLong() + " covers the rows of " + handle.txnId() + " of " + handle.client()
@@ -198,6 +198,6 @@ final class Takeover {
             coordinator.commit(handle);
             coordinator.ack(handle.client(), handle.txnId(), "COMMITTED");
         }
-        held.clear();
+        awaitingCommit.clear();
     }
 }

@@ -11,18 +11,18 @@ final class TxnIds {
     private String last = new UUID(0, 0).toString();
 
     /** Makes all later ids greater than {@code floor}. An empty string sets no bound. */
-    void above(String floor) {
+    void advancePast(String floor) {
         if (floor.compareTo(last) > 0) last = floor;
     }
 
-    String draw() {
+    String next() {
         long millis = Math.max(System.currentTimeMillis(), Long.parseLong(last.substring(0, 8) + last.substring(9, 13), 16));
-        String id = at(millis);
-        while (id.compareTo(last) <= 0) id = at(++millis);
+        String id = randomIdAt(millis);
+        while (id.compareTo(last) <= 0) id = randomIdAt(++millis);
         return last = id;
     }
 
-    private static String at(long millis) {
+    private static String randomIdAt(long millis) {
         ThreadLocalRandom random = ThreadLocalRandom.current();
         return new UUID(millis << 16 | 0x7000 | random.nextInt(0x1000), random.nextLong() >>> 2 | 1L << 63).toString();
     }

@@ -16,9 +16,9 @@ import org.slf4j.LoggerFactory;
 final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWriter<T, Handle> {
     private static final Logger LOG = LoggerFactory.getLogger(Writer.class);
     /** How long a request is retried. The task then fails, and Flink's dashboard shows which URL did not respond. */
-    private static final Duration PATIENCE = Duration.ofMinutes(2);
+    private static final Duration RETRY_TIMEOUT = Duration.ofMinutes(2);
     /** How long a request is retried while the writer closes. */
-    private static final Duration CLOSING = Duration.ofSeconds(2);
+    private static final Duration CLOSE_RETRY_TIMEOUT = Duration.ofSeconds(2);
 
     private final Coordinator coordinator;
     private final Target<T> target;
@@ -33,30 +33,30 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
 
     /** @param stores the writer states in the restored checkpoint, each of which identifies the coordinator's store */
     Writer(RatifiedSink<T> sink, WriterInitContext context, Collection<String> stores) throws IOException {
-        coordinator = new Coordinator(sink.coordinator(), sink.tokenFile(), PATIENCE);
+        coordinator = new Coordinator(sink.coordinator(), sink.tokenFile(), RETRY_TIMEOUT);
         target = sink.target();
         openTimeout = sink.openTimeout();
         timers = context.getProcessingTimeService();
         job = context.getJobInfo().getJobId().toString();
         lastCheckpoint = context.getRestoredCheckpointId().orElse(0);
-        stores.stream().findFirst().ifPresent(coordinator::knows);
+        stores.stream().findFirst().ifPresent(coordinator::setStoreIdentity);
         takeover = new Takeover(coordinator, target, sink.name(), context);
         try {
-            client = takeover.take();
-        } catch (Refusal refusal) {
-            throw refusal.ofWriter(job);
+            client = takeover.run();
+        } catch (Rejection rejection) {
+            throw rejection.toWriterFailure(job);
         } catch (InterruptedException e) {
             throw new InterruptedIOException("cancelled while taking over");
         }
-        keepAliveLater();
+        scheduleKeepAlive();
     }
 
     /** The first row after a checkpoint begins a transaction, so an interval without rows has none. */
     @Override public void write(T row, Context context) throws IOException, InterruptedException {
         if (staged == null) {
-            txnId = client.ids().draw();
+            txnId = client.ids().next();
             // Begin first, so that the coordinator knows the id of any staged data.
-            ask(() -> coordinator.begin(client.name(), txnId, client.epoch(), openTimeout, job));
+            callCoordinator(() -> coordinator.begin(client.name(), txnId, client.epoch(), openTimeout, job));
             staged = target.stage(client.name(), txnId);
         }
         staged.write(row);
@@ -70,7 +70,7 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
         Handle handle = new Handle(client.name(), txnId, staged.seal());
         // Flink does not pass the checkpoint id here, so use the lowest id that it can have. That is equivalent,
         // because no checkpoint between the last one seen and this one can complete.
-        ask(() -> coordinator.prepare(handle, client.epoch(), lastCheckpoint + 1));
+        callCoordinator(() -> coordinator.prepare(handle, client.epoch(), lastCheckpoint + 1));
         staged = null;
         return List.of(handle);
     }
@@ -78,21 +78,21 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
     /** Saves the identity of the coordinator's store, so that a restored job detects another store or an older copy. */
     @Override public List<String> snapshotState(long checkpoint) throws IOException {
         try {
-            takeover.refuseUnnamed();
+            takeover.checkHandlesRestored();
         } catch (InterruptedException e) {
             throw new InterruptedIOException("cancelled in a checkpoint");
         }
         lastCheckpoint = checkpoint;
-        return List.of(coordinator.known());
+        return List.of(coordinator.storeIdentity());
     }
 
-    private void keepAliveLater() {
+    private void scheduleKeepAlive() {
         timers.registerTimer(timers.getCurrentProcessingTime() + openTimeout.toMillis() / 3, now -> keepAlive());
     }
 
     private void keepAlive() throws IOException, InterruptedException {
-        if (staged != null) ask(() -> coordinator.keepAlive(client.name(), txnId, client.epoch()));
-        keepAliveLater();
+        if (staged != null) callCoordinator(() -> coordinator.keepAlive(client.name(), txnId, client.epoch()));
+        scheduleKeepAlive();
     }
 
     private interface Call {
@@ -100,11 +100,11 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
     }
 
     /** Runs a call to the coordinator, and turns a rejection that a restart cannot fix into a {@link StopJob}. */
-    private void ask(Call call) throws IOException, InterruptedException {
+    private void callCoordinator(Call call) throws IOException, InterruptedException {
         try {
             call.run();
-        } catch (Refusal refusal) {
-            throw refusal.ofWriter(job);
+        } catch (Rejection rejection) {
+            throw rejection.toWriterFailure(job);
         }
     }
 
@@ -112,7 +112,7 @@ final class Writer<T> implements StatefulSinkWriter<T, String>, CommittingSinkWr
     @Override public void close() throws IOException {
         if (staged == null) return;
         staged.close();
-        coordinator.patience(CLOSING);
+        coordinator.setRetryTimeout(CLOSE_RETRY_TIMEOUT);
         try {
             coordinator.abort(client.name(), txnId, client.epoch());
             target.remove(client.name(), txnId);

@@ -5,16 +5,16 @@ import java.util.Set;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 
 /** The coordinator has definitely rejected a request. Callers must inspect the error code, never the message. */
-final class Refusal extends IOException {
+final class Rejection extends IOException {
     private static final long serialVersionUID = 1;
-    private static final Set<String> UNKNOWN = Set.of("TXN_NOT_FOUND", "OUTCOME_EXPIRED", "CLIENT_NOT_FOUND");
-    private static final Set<String> ANOTHER_STORE = Set.of("STORE_CHANGED", "EPOCH_UNKNOWN");
+    private static final Set<String> NOT_FOUND_CODES = Set.of("TXN_NOT_FOUND", "OUTCOME_EXPIRED", "CLIENT_NOT_FOUND");
+    private static final Set<String> STORE_MISMATCH_CODES = Set.of("STORE_CHANGED", "EPOCH_UNKNOWN");
 
     final String code;
     private final boolean isFenced;
     private final String owner;
 
-    Refusal(String call, JsonNode problem) {
+    Rejection(String call, JsonNode problem) {
         super(call + ": " + problem.path("code").asText() + ", " + problem.path("detail").asText());
         code = problem.path("code").asText();
         isFenced = code.equals("FENCED") || problem.path("txn").path("endReason").asText().equals("FENCED");
@@ -24,14 +24,14 @@ final class Refusal extends IOException {
     /**
      * Returns whether the coordinator has no outcome for the transaction, because it never had one or it has expired.
      */
-    boolean isUnknown() { return UNKNOWN.contains(code); }
+    boolean isNotFound() { return NOT_FOUND_CODES.contains(code); }
 
     /**
      * Returns the exception to throw when the commit of a completed checkpoint is rejected. Flink will not read those
      * rows again, so a commit that can never succeed stops the job for an operator to investigate.
      */
-    IOException ofCommit() {
-        return isUnknown() || ANOTHER_STORE.contains(code) || code.equals("OUTCOME_ABORTED")
+    IOException toCommitFailure() {
+        return isNotFound() || STORE_MISMATCH_CODES.contains(code) || code.equals("OUTCOME_ABORTED")
                 ? new StopJob("a completed checkpoint has a transaction that cannot be committed: " + getMessage())
                 : this;
     }
@@ -43,9 +43,9 @@ final class Refusal extends IOException {
      * checkpoint fixes any other error, such as a transaction that was aborted while it was open. That includes being
      * fenced by a late attempt of the same job, because the next attempt fences that one in turn.
      */
-    IOException ofWriter(String job) {
-        boolean isLost = isUnknown() || ANOTHER_STORE.contains(code);
-        return isLost || isFenced && !owner.startsWith(Takeover.ownerPrefix(job))
+    IOException toWriterFailure(String job) {
+        boolean isStateLost = isNotFound() || STORE_MISMATCH_CODES.contains(code);
+        return isStateLost || isFenced && !owner.startsWith(Takeover.ownerPrefix(job))
                 ? new StopJob("this job can no longer write: " + getMessage() + (isFenced ? "; the owner is " + owner : ""))
                 : this;
     }
