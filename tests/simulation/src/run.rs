@@ -1,4 +1,5 @@
-//! Runs the simulation for one seed, or a campaign of many seeds in parallel. The crate's docs list the steps of a run.
+//! Runs the simulation for one random seed, or a *campaign* of many seeds in parallel. The crate's docs list the steps
+//! of a run.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -35,7 +36,8 @@ pub struct RunResult {
     pub events: u64,
 }
 
-/// Runs one seed with `defect` active. With `print_trace`, prints the trace to standard output.
+/// Runs one random seed. `defect` is the planted ("seeded") bug to activate, if any. With `print_trace`, prints the
+/// trace to standard output.
 pub fn run(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
     defect.activate();
     match catch_unwind(AssertUnwindSafe(|| simulate(seed, defect, print_trace))) {
@@ -50,6 +52,7 @@ pub fn run(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
 
 fn simulate(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
     let mut rng = Rng::new(seed);
+    // The mix is the run's random configuration: its actors, limits and fault rates. The faults stop at `heal_at`.
     let mix = Mix::draw(&mut rng, defect);
     let world = World::new(mix, rng, print_trace);
     world.trace(|| format!("{:?}", world.mix));
@@ -59,6 +62,8 @@ fn simulate(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
     let mut next_convergence_check = world.mix.heal_at + FIRST_CONVERGENCE_CHECK_MS;
     let mut backup_at = world.mix.backup_at;
     let mut events = 0;
+    // Execute events until an invariant is violated, time runs out, or all jobs and transactions have ended (the run
+    // has *converged*). Some runs take a backup of the coordinator on the way.
     while world.violation().is_none() && world.now() < deadline && world.run_next_event() {
         events += 1;
         if backup_at.is_some_and(|at| world.now() >= at) {
@@ -73,6 +78,7 @@ fn simulate(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
         }
     }
 
+    // Check the final state. Then restore the backup, if there is one, and check that too.
     if world.violation().is_none() {
         world.check(world.check_final_state());
         let restore_result = world.oracle.borrow().check_restore(&mut world.probes.borrow_mut());

@@ -18,8 +18,10 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(2, std::num::NonZero::get)
 }
 
-/// Returns the names of the defects for which `is_found` returns false.
+/// Returns the names of the defects for which `is_found` returns false. It receives each defect in two forms: the entry
+/// in `defects.toml`, and the value that activates it. "Seeded" in a name means planted.
 fn missed_defects(is_found: impl Fn(&Defect, SeededDefect) -> bool) -> Vec<String> {
+    // The simulation must find the entries that record a random seed. Outside the copy, `CoreDefect::all` is empty.
     let simulated: Vec<_> = listed_defects().into_iter().filter(|defect| defect.seed.is_some()).collect();
     assert_eq!(
         CoreDefect::all().count(),
@@ -46,11 +48,14 @@ fn the_simulation_finds_every_defect() {
 
 #[test]
 fn model_checking_finds_every_defect_listed_for_it() {
+    // A defect that is not marked `model_checking` counts as found.
     let missed = missed_defects(|listed, defect| !listed.model_checking || find_by_model_checking(defect).is_some());
     assert_eq!(missed, Vec::<String>::new());
 }
 
 #[test]
 fn the_simulation_passes_while_no_defect_is_active() {
+    // The copy must behave correctly with every switch off, or the failures above would prove nothing. This runs 20
+    // random seeds.
     assert_eq!(find_by_simulation(SeededDefect::None, 20, threads()), None);
 }

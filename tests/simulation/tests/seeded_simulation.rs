@@ -85,13 +85,15 @@ fn the_same_seed_gives_the_same_trace() {
         let second = run(seed, SeededDefect::None, false);
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }
+    // Different seeds must give different hashes, or the comparison above would prove nothing.
     assert_ne!(run(1, SeededDefect::None, false).hash, run(2, SeededDefect::None, false).hash);
 }
 
 #[test]
 fn a_disk_that_skips_syncs_violates_durability() {
+    // Plant a defect in the simulated disk, and run up to 500 random seeds. One of them must fail.
     let campaign = run_campaign(0..500, SeededDefect::Model(ModelDefect::SyncSkipped), threads());
     let (_, violation) = campaign.failure.expect("the simulation must notice a disk that skips its syncs");
-    // The durability violations read "... survives a crash".
+    // The failure must be about durability: those messages contain "survives a crash".
     assert!(violation.contains("survives"), "{violation}");
 }

@@ -1,7 +1,7 @@
 //! Checks the planted defects: deliberate bugs that prove that the simulation can fail. There are two kinds.
 //!
-//! A `ModelDefect` is a branch in the simulated disk, writer or jobs. The simulation must find each one, and
-//! `faults.txt` records a random seed that does.
+//! A `ModelDefect` is a branch in the simulated disk, group commit loop or jobs. The simulation must find each one, and
+//! `faults.txt` records a random seed that does. In the name `SeededDefect`, "seeded" means planted.
 //!
 //! A defect of the product is a text edit in `defects.toml`, which is applied only to a copy of the workspace. This
 //! file checks only that those edits still match the sources. `core_defects.rs` runs in the copy, and checks that the
@@ -24,6 +24,7 @@ fn threads() -> usize {
 fn every_model_defect_has_a_recorded_seed() {
     let known: Vec<_> = ModelDefect::ALL.iter().map(|defect| SeededDefect::Model(*defect).name()).collect();
     let recorded: Vec<_> = recorded_seeds().into_iter().map(|(name, _)| name).collect();
+    // The order must match too, because the last test pairs the defects and the seeds by position.
     assert_eq!(known, recorded);
 }
 
@@ -34,6 +35,7 @@ fn the_texts_of_all_listed_edits_match_the_sources() {
     let files = defects.iter().flat_map(|defect| &defect.changes).map(|change| change.file.clone());
     let mut sources: BTreeMap<_, _> =
         files.filter_map(|file| Some((file.clone(), fs::read_to_string(root.join(&file)).ok()?))).collect();
+    // The edits are applied only in memory. Each must match exactly one place in its file.
     if let Err(errors) = apply_defects(&defects, &mut sources) {
         let lines: Vec<_> = errors.iter().map(ToString::to_string).collect();
         panic!("{}", lines.join("\n"));

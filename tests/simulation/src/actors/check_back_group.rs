@@ -13,7 +13,8 @@ use ratified_protocol::{CheckRequest, Verdict};
 use super::{participant_name, random_client::SharedHistory, txn_request};
 use crate::model::world::World;
 
-/// The group that the fuzzing clients of `random_client.rs` name in their `prepare` calls.
+/// The name of the group. The fuzzing clients of `random_client.rs`, which send random requests, give it in some of
+/// their `prepare` calls.
 pub const GROUP: &str = "g0";
 
 /// Starts one member of the group. It runs until the faults stop. `history` lists the fuzzing clients' transactions.
@@ -23,6 +24,7 @@ pub fn start(world: &Rc<World>, history: &Rc<SharedHistory>) {
 }
 
 async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
+    // `is_healed` becomes true when the faults stop. `world.draw` takes a value from the run's random generator.
     while !world.is_healed.get() {
         let wait_ms = world.draw(|rng| *rng.pick(&[0, 15, 70]));
         // This long poll returns the checks that are due. `most` is their maximum number.
@@ -45,6 +47,8 @@ async fn respond_to_checks(world: Rc<World>, history: Rc<SharedHistory>) {
     }
 }
 
+/// Builds a response to the check with this number. Three in five are `Unknown`, which leaves the transaction undecided
+/// unless it has used up its checks.
 fn random_check_response(world: &World, check_number: u64) -> TxnCall {
     use Verdict::{Abort, Commit, Unknown};
     let answer = world.draw(|rng| *rng.pick(&[Unknown, Unknown, Unknown, Commit, Abort]));

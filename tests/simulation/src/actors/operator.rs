@@ -20,6 +20,7 @@ use ratified_protocol::{NameSet, Outcome, ShortText, Txn, TxnState};
 use super::{client_name, participant_name};
 use crate::model::world::World;
 
+/// Wraps an action in a request. Its reason, "drill", is arbitrary text for the audit log.
 fn action_request(action: OperatorAction) -> Request {
     let reason = ShortText::try_from("drill".to_owned()).ok();
     Request::Operate(Box::new(OperatorRequest::new(action, reason)))
@@ -64,6 +65,8 @@ async fn take_random_actions(world: Rc<World>) {
     }
 }
 
+/// Takes one action. Out of ten, five try to resolve a transaction, two retire or reinstate a participant, one forgets
+/// a client, and two only list the clients.
 async fn take_random_action(world: &Rc<World>) {
     match world.draw(|rng| rng.below(10)) {
         0..=4 => resolve_random_txn(world).await,
@@ -114,7 +117,7 @@ async fn resolve_random_txn(world: &Rc<World>) {
     world.call_once(&resolve_request(txn, outcome)).await;
 }
 
-/// Starts the cleanup that follows the end of the faults:
+/// Starts the cleanup that follows the end of the faults. It has these steps:
 ///
 /// 1. It retires `unneeded_participants`.
 /// 2. It keeps `p0` reinstated until all jobs have ended, because a job may need it.
@@ -134,7 +137,9 @@ async fn clean_up(world: Rc<World>, unneeded_participants: Vec<String>) {
         let _ = world.call_with_retries(&reinstate, None).await;
         world.sleep(200).await;
     }
+    // This check must precede the retirement, which would end the unacknowledged transactions and so hide them.
     world.check(world.check_outcomes_applied());
+    // A job's sink is a participant under the name of the job's client.
     retire_participants(&world, world.job_client_names()).await;
     loop {
         abort_prepared_txns(&world).await;

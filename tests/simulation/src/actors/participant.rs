@@ -52,6 +52,7 @@ pub fn start(world: &Rc<World>, participant: &Rc<Participant>) {
     world.spawn(process, poll_decisions(world.clone(), participant.clone()));
 }
 
+/// Long-polls for decisions in a loop, and applies each one. `cursor` is the position after which a poll continues.
 async fn poll_decisions(world: Rc<World>, participant: Rc<Participant>) {
     let mut cursor = None;
     loop {
@@ -81,6 +82,7 @@ async fn poll_decisions(world: Rc<World>, participant: Rc<Participant>) {
 
 /// Tries once to apply and acknowledge a decision. Returns `false` if it must be tried again.
 async fn apply_and_acknowledge(world: &Rc<World>, participant: &Participant, key: &TxnKey, outcome: Outcome) -> bool {
+    // Applying fails 100 times in 1,000, until the run's faults stop.
     let has_apply_failed = world.draw_fault(100);
     if has_apply_failed {
         return false;
@@ -88,6 +90,7 @@ async fn apply_and_acknowledge(world: &Rc<World>, participant: &Participant, key
     let (client, id) = key;
     let request = txn_request(client, *id, TxnCall::Ack(participant.name.clone(), AckRequest { outcome }));
     match world.call_once(&request).await {
+        // No response arrived in time.
         None => false,
         Some(Answer::Problem(problem)) if problem.retryable => false,
         // The transaction has finished and its outcome was removed, so it needs no acknowledgement.

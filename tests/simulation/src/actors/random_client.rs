@@ -54,6 +54,7 @@ async fn send_random_requests(world: Rc<World>, name: ClientName, history: Rc<Sh
         let request = world.draw(|rng| random_request(rng, &name, &history, world.mix.participants));
         let timeout_ms = world.draw(|rng| *rng.pick(&[0, 20, 90]));
         let response = world.call_with_timeout(&request, timeout_ms).await;
+        // Add each new epoch and each attempted `begin` to the history, for later requests.
         match (response, &request) {
             (Some(Answer::Open(opened)), _) => {
                 history.epochs.borrow_mut().push((name.clone(), opened.epoch));
@@ -71,6 +72,8 @@ async fn send_random_requests(world: Rc<World>, name: ClientName, history: Rc<Sh
     }
 }
 
+/// Builds a request for the client `name`. Three in four are a call on one transaction. `participant_count` is the
+/// number of external systems (`p0`, `p1`) that a transaction can name as its participants.
 fn random_request(rng: &mut Rng, name: &ClientName, history: &SharedHistory, participant_count: u64) -> Request {
     match rng.below(24) {
         0 => random_open(rng, name, history),
@@ -112,6 +115,7 @@ fn random_open(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Req
         used.push(new);
         new
     };
+    // One request in five clears `create`, and is then rejected if the client does not exist.
     let body = OpenRequest { incarnation, owner: None, create: !rng.permille(200), generation: None };
     Request::Open { client: name.clone(), body, by: None }
 }
@@ -125,6 +129,7 @@ fn random_txn(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> (Cli
     {
         return key.clone();
     }
+    // Each id encodes a number, and the ids sort like their numbers.
     let known_number = known.map_or(0, |(_, id)| txn_number(id));
     let increment = *rng.pick(&[1, 1, 1, 3, 60]);
     let number = if rng.permille(100) { known_number.saturating_sub(2).max(1) } else { known_number + increment };
@@ -156,6 +161,8 @@ fn random_participant(rng: &mut Rng, name: &ClientName, participant_count: u64) 
     if number >= participant_count { name.into() } else { participant_name(&format!("p{number}")) }
 }
 
+/// Builds a random call on transaction `id`. `Get` reads its state, `Register` adds a participant, and `Ack` reports
+/// that a participant has applied an outcome.
 fn random_call(
     rng: &mut Rng,
     name: &ClientName,
@@ -211,6 +218,7 @@ fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequ
         epoch,
         // The ids are arbitrary. `random_commit` also uses 7, so 99 causes a mismatch.
         checkpoint_id: Some(CheckpointId::new(if rng.permille(30) { 99 } else { 7 })),
+        // The id selects the options: half of the ids get a payload, a third a timeout, and two in five check-backs.
         payload: number.is_multiple_of(2).then(|| handle_payload(id)),
         prepared_timeout_ms: number.is_multiple_of(3).then(|| 90.try_into().unwrap()),
         check_back: (number % 5 < 2).then(|| check_back_settings(id)),
@@ -221,6 +229,7 @@ fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequ
 /// producer group, as in RocketMQ.
 fn check_back_settings(id: TxnId) -> CheckBack {
     CheckBack {
+        // The first check is due after 20 ms, and further ones every 45 ms. Three ids in four allow only two checks.
         after_ms: 20.try_into().unwrap(),
         every_ms: 45.try_into().unwrap(),
         max_checks: (!txn_number(id).is_multiple_of(4)).then(|| 2.try_into().unwrap()),

@@ -54,8 +54,9 @@ impl World {
     pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
         let call_id = self.expect_reply();
         // Each reply carries `loads`, the number of times that a coordinator has started on this store. Like a Raft
-        // term, it never decreases. A reply with a lower number than any caller had seen before this request would mean
-        // that the store was rolled back. 0 is exempt: a coordinator that is starting, stopping or failing sends it.
+        // term, it must never decrease. Remember the highest number that any caller has seen before this request. A
+        // reply with a lower one would mean that the store was rolled back. The number 0 is exempt, because a
+        // coordinator that is starting, stopping or failing sends it.
         let min_loads = self.max_loads_seen.get();
         self.send_request(call_id, request);
         let deadline = self.now() + timeout_ms;
@@ -73,6 +74,7 @@ impl World {
                 self.cancel_reply(call_id);
                 return None;
             }
+            // Wait until the reply arrives or the deadline passes.
             self.park(deadline).await;
         }
     }
@@ -118,6 +120,7 @@ impl World {
             Answer::Txn(_, txn) => Ok(*txn),
             other => {
                 self.record_violation(|| format!("a call about {client}/{id} was answered {other:?}"));
+                // The run has already failed, so any error will do.
                 Err(CallError::TimedOut.into_api_error())
             }
         }
@@ -133,7 +136,8 @@ impl World {
 
     /// Returns a transaction id that is unique within this run, and greater than every id in `above`.
     pub fn new_txn_id(&self, above: impl IntoIterator<Item = Option<TxnId>>) -> TxnId {
-        // The low 20 bits make the id unique, and the high bits order it.
+        // An id encodes a number. Its low 20 bits come from a counter, which makes it unique. Its remaining bits are
+        // one more than those of the greatest id in `above`, which makes it greater.
         let low_bits = self.scheduler.borrow_mut().next_unique_id() & 0xf_ffff;
         let greatest = above.into_iter().flatten().map(txn_number).max().unwrap_or_default();
         let high_bits = (greatest >> 20) + 1;

@@ -3,8 +3,10 @@
 //!
 //! Usage: `check [QUEUED_STEPS CRASHES TICKS EVICTIONS]`. The four numbers replace the default bounds of the search.
 //!
-//! They bound the state changes that may queue behind an unsynced batch, the coordinator's crashes, the times that the
-//! clock advances past all deadlines, and the passes that remove old outcomes.
+//! - `QUEUED_STEPS`: how many state changes may queue up while a batch of writes is being synced.
+//! - `CRASHES`: how often the coordinator may crash.
+//! - `TICKS`: how often the clock may advance past all deadlines.
+//! - `EVICTIONS`: how often the coordinator may remove the outcomes of ended transactions.
 
 use std::{process::ExitCode, time::Instant};
 
@@ -25,6 +27,7 @@ fn main() -> ExitCode {
         let started = Instant::now();
         let result = space.search(THREADS);
         println!("{name}: {} states, {:.1} s, {result:?}", result.states, started.elapsed().as_secs_f64());
+        // `broken` is a violated property, and `unreached` lists the expected states that the search never reached.
         all_passed &= result.broken.is_none() && result.unreached.is_empty();
     }
     if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -1,4 +1,5 @@
-//! Runs the simulation for a range of seeds, or for one seed with its trace. Fails if a run violates an invariant.
+//! Runs the simulation for a range of random seeds, or for one seed with its trace. Fails if a run violates an
+//! invariant.
 //!
 //! A probe counts how often the runs take one rare path. The line `cold:` lists the probes that no run reached.
 //! `--fault` activates one deliberate bug by name, to see whether the simulation finds it.
@@ -38,6 +39,7 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
+    // A `SeededDefect` is a planted bug, and is unrelated to the random seeds. An empty or unknown name selects none.
     let defect = SeededDefect::all().find(|defect| defect.name() == args.fault).unwrap_or_default();
     if let Some(seed) = args.trace {
         let result = run(seed, defect, true);

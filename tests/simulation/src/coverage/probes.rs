@@ -18,10 +18,9 @@ macro_rules! probes {
 }
 
 probes! {
-    // Crashes and disk failures. C0 to C18 are the crash points in the repository's `tests/failure-cases.md`. A
-    // *participant* must acknowledge a transaction's decision. When the transaction ends, a *preserved outcome*
-    // replaces its record, so that a retried commit gets the same result. A *load* reads the store at startup, and then
-    // writes a *load record*, which counts the starts.
+    // Crashes and disk failures. C0 to C18 are the crash points in the repository's `tests/failure-cases.md`. They
+    // follow a transaction's life. The coordinator decides it, writes and syncs that decision, and responds. Each
+    // *participant*, a system that applies the decision, then acknowledges it.
     /// C0: the coordinator crashed with a decision in memory that was not written.
     C00DecisionNotWritten,
     /// C1: it crashed with a decision written but not synced, and the decision was lost.
@@ -34,6 +33,8 @@ probes! {
     C03NoneAcked,
     /// C5, C6: it crashed with a decision that only some participants had acknowledged.
     C05SomeAcked,
+    // After the last acknowledgement, the transaction ends. A small *preserved outcome* replaces its record, so that a
+    // retried commit gets the same result. The coordinator removes that outcome later.
     /// C7 to C9: it crashed with preserved outcomes in an unsynced batch.
     C07OutcomesNotFlushed,
     /// C10 to C12: it crashed with the end of a transaction written but not synced.
@@ -42,6 +43,8 @@ probes! {
     C13RepliesLost,
     /// C14, C15: it crashed before the eviction or expiry of an outcome was synced.
     C14EvictionUnsynced,
+    // At startup, a *load* reads the store, and rewrites it to make any unsynced batches durable. It then writes a
+    // *load record*, which counts the starts.
     /// C17: it crashed while loading, after reading the store.
     C17LoadRead,
     /// C17: it crashed while loading, after rewriting the store but before writing the load record.
@@ -56,7 +59,8 @@ probes! {
     C18SyncFailed,
     /// C18: the store was still failing at the next load.
     C18LoadFailed,
-    /// A response reported that its decision is durable although the store failed.
+    /// The store failed, but a caller's decision was already durable. The error `TRANSACTION_PRESERVER_CLOSED` reported
+    /// that.
     PreserverClosedReported,
     /// A load found a batch that was never synced.
     LoadedUnsyncedTail,
@@ -74,13 +78,14 @@ probes! {
     BatchFull,
     /// A batch completed a compaction, so the store could drop the older log.
     CompactionFinished,
-    /// A sweep used the arrival time of a queued request instead of the current time.
+    /// A sweep used the arrival time of a queued request instead of the current time, so that it could not time out a
+    /// transaction whose commit had arrived in time.
     SweepAtArrivalTime,
 
     // Retention of outcomes. Old outcomes are *evicted* by count, or *expire* by age.
-    /// An outcome beyond `persist_count` was evicted.
+    /// An outcome was evicted because it was old enough and its client had `persist_count` newer ones.
     EvictedByCount,
-    /// An outcome beyond `max_outcomes_per_client` was evicted.
+    /// An outcome was evicted, whatever its age, to enforce the hard limit `max_outcomes_per_client`.
     EvictedByLimit,
     /// An outcome expired by age.
     Expired,
@@ -138,7 +143,8 @@ probes! {
     /// A commit was known only from `lastCommitted`, because its preserved outcome was gone.
     LastCommittedAlone,
 
-    // Operator actions and participants. A *tombstone* is what remains of a forgotten client.
+    // Operator actions and participants. To *forget* a client deletes it, and leaves a tombstone that prevents the
+    // reuse of its epochs and ids. To *retire* a participant makes transactions stop waiting for its acknowledgement.
     /// An operator's `forget` reduced a client to a tombstone.
     Forgotten,
     /// The idle sweep reduced a client to a tombstone.
@@ -227,7 +233,7 @@ probes! {
     DirectErrorAborted,
     /// A starting job recorded its predecessor's direct commit at the coordinator.
     DirectRecordedAtOpen,
-    /// A starting job found that its predecessor's prepared direct commit had aborted.
+    /// A starting job found that the destination had not committed its predecessor's prepared direct commit.
     DirectAbortedAtOpen,
     /// A job stopped because an operator forced a commit that the destination does not have.
     DirectMissing,

@@ -42,6 +42,7 @@ fn count_txn_change(
 ) {
     let old_state = as_txn(before).map(|txn| txn.state);
     let new_state = as_txn(after).map(|txn| txn.state);
+    // If this step decided the transaction, the reason of that decision identifies the path.
     let was_undecided = old_state.is_some_and(|state| state.outcome().is_none());
     if was_undecided && let Some(decision) = as_txn(after).and_then(|txn| txn.decision) {
         match decision.reason {
@@ -55,7 +56,8 @@ fn count_txn_change(
             EndReason::Client => {}
         }
     }
-    // A call is the part of a request that addresses one transaction.
+    // Count the calls that changed the record. A call is the part of a request that addresses one transaction.
+    // `Register` adds a participant, which is a system that must acknowledge the outcome.
     for call in calls::of_txn(input, client, id) {
         match call {
             Call::Commit(_) if old_state == Some(TxnState::Open) => probes.hit(Probe::CommitFromOpen),
@@ -66,6 +68,7 @@ fn count_txn_change(
             _ => {}
         }
     }
+    // An operator has declared a participant gone (*retired* it) while this transaction waited for its acknowledgement.
     let was_decided = old_state.is_some_and(|state| state.outcome().is_some());
     if was_decided && matches!(calls::operator_action(input), Some(OperatorAction::Retire(_))) {
         probes.hit(Probe::RetiredPending);
@@ -96,6 +99,8 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
             if is_long_poll && txn.state.is_terminal() && !txn.replayed {
                 probes.hit(Probe::WaitedTerminal);
             }
+            // `Accepted` is HTTP 202: the transaction is decided, but the wait ended before all acknowledgements
+            // arrived.
             if is_long_poll && *status == Success::Accepted {
                 probes.hit(Probe::WaitTimedOut);
             }
@@ -104,6 +109,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
             }
         }
         Answer::Open(opened) => {
+            // An `open` by a new owner raises the epoch, so one that changed nothing was a retry.
             if !pending.has_changed_state {
                 probes.hit(Probe::OpenRepeated);
             }
@@ -120,6 +126,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
                 }
             }
         }
+        // A participant polled for decisions. `after` is its cursor from an earlier poll.
         Answer::Decisions(list) => {
             let is_long_poll =
                 matches!(request, Request::Decisions { wait_ms, after, .. } if *wait_ms > 0 && after.is_some());
@@ -127,7 +134,9 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
                 probes.hit(Probe::WaitedDecision);
             }
         }
+        // A producer group polled for check-backs: the coordinator's requests for a prepared transaction's outcome.
         Answer::Checks(list) => probes.add(Probe::CheckBackSent, list.checks.len() as u64),
+        // A `Problem` is an error response.
         Answer::Problem(problem) => {
             if matches!(request, Request::Open { .. }) && problem.code == Code::Fenced {
                 probes.hit(Probe::FencedOpen);
@@ -138,10 +147,12 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
     }
 }
 
-/// `txn` is the response. It is `replayed` if it repeats the result of an earlier call.
+/// Counts the paths of a call that succeeded. `txn` is the response, which is `replayed` if it repeats the result of an
+/// earlier call.
 fn count_successful_call(probes: &mut Probes, call: &Call<'_>, txn: &Txn) {
     match call {
         Call::Commit(_) if txn.replayed => probes.hit(Probe::CommitReplayed),
+        // The commit came from a later owner than the one that began the transaction.
         Call::Commit(request) if request.epoch.is_some() && txn.epoch.is_some() && request.epoch != txn.epoch => {
             probes.hit(Probe::LateCommit);
         }
@@ -150,13 +161,14 @@ fn count_successful_call(probes: &mut Probes, call: &Call<'_>, txn: &Txn) {
         Call::Check(_) if txn.replayed && txn.state == TxnState::Prepared => probes.hit(Probe::CheckRepeated),
         _ => {}
     }
-    // The outcome's own record is gone, so the coordinator knew the commit only as the client's last one.
+    // `preserved` means that the response came from the table of finished transactions' outcomes. If it did not, the
+    // coordinator knew this commit only from the client's record, which keeps the greatest committed id.
     if txn.state == TxnState::Committed && !txn.preserved {
         probes.hit(Probe::LastCommittedAlone);
     }
 }
 
-/// `call` is `None` if the rejected request addressed no transaction.
+/// Counts the path that an error code identifies. `call` is `None` if the rejected request addressed no transaction.
 fn count_rejection(probes: &mut Probes, call: Option<&Call<'_>>, problem: &Problem) {
     let probe = match (problem.code.known(), call) {
         (Some(Code::Fenced), Some(_)) => Probe::FencedCall,

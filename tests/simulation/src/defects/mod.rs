@@ -1,7 +1,7 @@
 //! Planted ("seeded") defects: deliberate bugs that the tests must find. At most one is active at a time.
 //!
-//! A defect of the simulated disk, writer or client is a branch in this crate. [`model_defect`] lists these, and
-//! `faults.txt` records a seed that finds each.
+//! A defect of the simulated disk, group commit loop or jobs is a branch in this crate. [`model_defect`] lists these,
+//! and `faults.txt` records a random seed with which the simulation finds each.
 //!
 //! A defect of the product is a source edit, so that released code contains none:
 //!

@@ -36,23 +36,24 @@ model_defects! {
     FailedSyncIgnored,
     /// A job acknowledges a commit before its sink has committed.
     AckBeforeSinkCommit,
-    /// A completed checkpoint also commits the transactions of later checkpoints.
+    /// A completed checkpoint also commits the transactions of later checkpoints, which may never complete.
     CommitAboveCheckpoint,
-    /// Recovery skips a checkpointed transaction that has aborted.
+    /// Recovery skips a checkpointed transaction that has aborted, so its records are lost.
     SkipOnAborted,
-    /// Recovery skips a checkpointed transaction whose outcome is no longer kept.
+    /// Recovery skips a checkpointed transaction whose outcome is no longer kept, although it may have aborted.
     SkipOnExpired,
-    /// A closing worker aborts its prepared transactions.
+    /// A closing worker aborts its prepared transactions, although a completed checkpoint may list them.
     CloseAbortsPrepared,
     /// A job does not make its transactions wait for its sink's acknowledgement, so they end before the sink commits.
     NotAParticipant,
-    /// A worker continues with the next checkpoint after `pre_commit` has failed.
+    /// A worker continues after it has failed to flush or prepare a transaction, so those records are lost.
     PreCommitErrorNotSticky,
-    /// A worker aborts the transactions that it prepared for a failed checkpoint.
+    /// A worker aborts the transactions that it prepared for a failed checkpoint, although it does not read their
+    /// records again.
     CheckpointAbortedAborts,
-    /// A worker aborts prepared transactions that its own snapshots do not list.
+    /// A worker aborts prepared transactions that its own snapshots do not list, although another worker's may.
     AbortsUnnamed,
-    /// Recovery does not reject a restore from an older checkpoint.
+    /// Recovery accepts a checkpoint that is older than the committed output, so the job writes that output again.
     RewindNotRejected,
     /// All attempts on a host open the client with the same process id (incarnation). The coordinator takes their
     /// requests for retries, so they do not fence each other.
@@ -65,17 +66,17 @@ model_defects! {
     CommitNotAwaited,
     /// A job treats a rejected commit as successful.
     RejectionIsSuccess,
-    /// A worker commits in the sink before the coordinator has decided.
+    /// A worker commits in the sink before the coordinator has decided, while the transaction can still abort.
     SinkCommitBeforeDecision,
     /// A worker numbers its transactions from 1, instead of above the newest id that `open` returned.
     IdsRestart,
-    /// Recovery does not finish `COMMITTING` transactions.
+    /// Recovery does not publish the transactions that the coordinator has committed and the sink has not.
     OpenSkipsCommitting,
     /// After a scale-down, no worker takes over the clients of the removed workers.
     NoTakeOver,
-    /// A worker commits with the first epoch instead of its current one.
+    /// A worker commits with the first epoch instead of its current one, so the coordinator rejects it as fenced.
     CommitWithOldEpoch,
-    /// A direct commit is not prepared at the coordinator first.
+    /// A direct commit is not prepared first, so the coordinator can abort it after the database has committed.
     DecidesUnprepared,
     /// A direct commit proceeds although the coordinator rejected its prepare.
     FailedPrepareIgnored,
@@ -85,7 +86,8 @@ model_defects! {
     AbortPresumed,
     /// A job assumes that a direct commit with an unknown outcome has committed.
     CommitPresumed,
-    /// A job resumes from the position that `open` returned, although resolving a direct commit has advanced it.
+    /// A restarted job records its predecessor's direct commit, but resumes from the source position before that
+    /// commit. It therefore writes the same records again.
     PositionFromOpen,
 }
 

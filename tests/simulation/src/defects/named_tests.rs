@@ -93,6 +93,7 @@ type TestBinaries = BTreeMap<String, TestBinary>;
 /// The copy of the workspace cannot be created or built, or a test is missing or fails without a defect.
 pub fn check_defects_are_caught(features: &str, threads: usize, name_filter: &str) -> Result<bool, Box<dyn Error>> {
     let defects = listed_defects();
+    // Select the defects that match the filter and name a test. Each keeps its index in `defects.toml`.
     let selected: Vec<_> = defects
         .iter()
         .enumerate()
@@ -103,6 +104,7 @@ pub fn check_defects_are_caught(features: &str, threads: usize, name_filter: &st
     let binaries = build(features, &tests)?;
     check_tests_pass_without_defects(&binaries, &tests)?;
 
+    // The threads take one defect at a time from a shared queue.
     let queue = Mutex::new(selected.iter());
     let next_defect = || queue.lock().unwrap().next();
     let caught = AtomicUsize::new(0);
@@ -122,6 +124,7 @@ pub fn check_defects_are_caught(features: &str, threads: usize, name_filter: &st
     Ok(caught == selected.len())
 }
 
+/// Compiles the targets of `tests` in the copy of the workspace, without running them.
 fn build(features: &str, tests: &BTreeSet<&Test>) -> Result<TestBinaries, Box<dyn Error>> {
     let mut cargo = workspace_copy::cargo_command()?;
     cargo.args(["test", "--workspace", "--features", features, "--no-run", "--message-format=json-render-diagnostics"]);
@@ -136,7 +139,8 @@ fn build(features: &str, tests: &BTreeSet<&Test>) -> Result<TestBinaries, Box<dy
     Ok(String::from_utf8(output.stdout)?.lines().filter_map(TestBinary::parse).collect())
 }
 
-/// A test that always fails, or that does not exist, proves nothing about its defect.
+/// Runs the tests with no defect active, and requires each to exist and pass. Otherwise a test would prove nothing
+/// about its defect.
 fn check_tests_pass_without_defects(binaries: &TestBinaries, tests: &BTreeSet<&Test>) -> Result<(), Box<dyn Error>> {
     for (target, binary) in binaries {
         let names: Vec<_> =
@@ -174,6 +178,7 @@ mod tests {
 
     #[test]
     fn only_a_failure_of_the_named_test_catches_a_defect() {
+        // The output of a run in which the test `a::b` panics. Exit code 101 is that of a failed test.
         let failed = "\nrunning 1 test\ntest a::b ... FAILED\n\nfailures:\n\n---- a::b stdout ----\n\
                       thread 'a::b' panicked at src/a.rs:7:9:\nassertion failed\n";
         assert_eq!(TestResult::parse("a::b", Some(101), failed), TestResult::Caught("src/a.rs:7:9".to_owned()));
@@ -191,6 +196,7 @@ mod tests {
 
     #[test]
     fn only_test_executables_are_taken_from_cargo_output() {
+        // Builds one line of Cargo's JSON output, for a target named `edge` in the package directory `/w/a`.
         let line = |kind: &str, executable: &str| {
             format!(
                 r#"{{"reason":"compiler-artifact","manifest_path":"/w/a/Cargo.toml","target":{{"kind":["{kind}"],"name":"edge"}},"executable":{executable}}}"#
@@ -198,6 +204,7 @@ mod tests {
         };
         let (name, binary) = TestBinary::parse(&line("test", r#""/t/edge-1""#)).unwrap();
         assert_eq!((name.as_str(), binary.executable, binary.package_dir), ("edge", "/t/edge-1".into(), "/w/a".into()));
+        // Ignored, in order: a program, a test without an executable, and a message that reports no artifact.
         for other in [line("bin", r#""/t/edge""#), line("test", "null"), r#"{"reason":"build-finished"}"#.to_owned()] {
             assert!(TestBinary::parse(&other).is_none(), "{other}");
         }

@@ -12,7 +12,8 @@ use crate::{
     run::{run, run_campaign},
 };
 
-/// How many seeds to try if the recorded one misses. The rarest defect shows in about one of 1,000 seeds.
+/// Each defect has a recorded random seed with which the simulation finds it. This is how many other seeds to try if
+/// that one misses. The rarest defect shows in about one of 1,000 seeds.
 const MAX_SEEDS: u64 = 10_000;
 
 /// How a defect was found. A field is `None` if that method did not find it.
@@ -67,15 +68,18 @@ pub fn is_found_by_simulation(defect: SeededDefect, recorded_seed: u64, threads:
 /// the first violation, and the violated property.
 ///
 /// There are two state spaces: one prepared transaction, and two unprepared ones. They share one breadth-first search,
-/// which stops at the first violation. The checker of the Stateright crate would first finish its current block of
-/// states.
+/// which stops at the first violation. The search is written here because the Stateright crate's own checker would stop
+/// later, after its current block of states.
 pub fn find_by_model_checking(defect: SeededDefect) -> Option<(usize, String)> {
+    // Model checking runs only the state machine, so it cannot find a defect of the simulated disk or jobs.
     if !matches!(defect, SeededDefect::Core(_)) {
         return None;
     }
     let spaces = [StateSpace::one_prepared_txn().with_defect(defect), StateSpace::two_txns().with_defect(defect)];
+    // Keep the properties that must hold in every state. The others only prove that some state is reached.
     let mut invariants = properties::all();
     invariants.retain(|property| property.expectation == Expectation::Always);
+    // Each entry is the index of a state space, a state, and the number of steps that led to that state.
     let mut queue = VecDeque::new();
     for (space_index, space) in spaces.iter().enumerate() {
         queue.push_back((space_index, space.init_states().remove(0), 0));

@@ -103,6 +103,7 @@ pub fn listed_defects() -> Vec<Defect> {
 pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>) -> Result<(), Vec<EditError>> {
     let mut edits_by_file: BTreeMap<&str, Vec<Edit<'_>>> = BTreeMap::new();
     let mut errors = Vec::new();
+    // First, locate the text of every edit.
     for (defect_index, defect) in defects.iter().enumerate() {
         for change in &defect.changes {
             let source = sources.get(&change.file).map(String::as_str);
@@ -114,6 +115,7 @@ pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>)
             }
         }
     }
+    // Second, check that no two edits of a file overlap.
     for edits in edits_by_file.values_mut() {
         edits.sort_by_key(|edit| edit.range.start);
         for (earlier, later) in edits.iter().zip(edits.iter().skip(1)) {
@@ -127,6 +129,7 @@ pub fn apply_defects(defects: &[Defect], sources: &mut BTreeMap<String, String>)
     if !errors.is_empty() {
         return Err(errors);
     }
+    // All edits are valid, so apply them.
     for (file, edits) in edits_by_file {
         let Some(source) = sources.get_mut(file) else { continue };
         // Edit from the end, so that the earlier ranges stay valid.
@@ -197,6 +200,7 @@ fn strip_words<'a>(mut text: &'a str, words: &[&str]) -> Option<&'a str> {
 mod tests {
     use super::*;
 
+    /// Builds a defect that replaces `find` with `put` in the file `a.rs`.
     fn defect(name: &str, find: &str, put: &str) -> Defect {
         let change = Change { file: "a.rs".to_owned(), find: find.to_owned(), put: put.to_owned() };
         Defect {
@@ -209,7 +213,8 @@ mod tests {
         }
     }
 
-    /// Returns the edited text, or the problem of each error.
+    /// Applies the defects to a file `a.rs` that contains `text`. Returns the edited text, or the problem of each
+    /// error.
     fn apply(text: &str, defects: &[Defect]) -> Result<String, Vec<String>> {
         let mut sources = BTreeMap::from([("a.rs".to_owned(), text.to_owned())]);
         let result = apply_defects(defects, &mut sources);
@@ -226,6 +231,7 @@ mod tests {
 
     #[test]
     fn two_defects_in_one_statement_get_separate_switches() {
+        // `FOUND` expands to the matched text. `SEEDED` expands to `is_on(0)` for A, and to `is_on(1)` for B.
         let defects = [defect("A", "b()", "!SEEDED && FOUND"), defect("B", "if a() &&", "if SEEDED || a() &&")];
         let text = apply("if a() && b() { c(); }", &defects).unwrap();
         assert_eq!(text, "if crate::seeded::is_on(1) || a() && !crate::seeded::is_on(0) && b() { c(); }");
@@ -235,6 +241,7 @@ mod tests {
     fn whitespace_matches_any_whitespace_but_not_its_absence() {
         let defects = [defect("A", "a();\nb();", "FOUND c();")];
         assert_eq!(apply("{\n    a();\n\n    b();\n}", &defects).unwrap(), "{\n    a();\n\n    b(); c();\n}");
+        // The pattern has whitespace between the calls and this text has none, so the file "does not have it".
         assert_eq!(apply("a();b();", &defects), Err(vec!["does not have it".to_owned()]));
     }
 
@@ -247,6 +254,7 @@ mod tests {
             Err(vec!["does not have it".to_owned(); 2]),
             "all errors are reported together"
         );
+        // A pattern of only whitespace matches nothing.
         assert_eq!(apply("a();", &[defect("A", " ", "")]), Err(vec!["does not have it".to_owned()]));
     }
 
@@ -261,6 +269,7 @@ mod tests {
 
     #[test]
     fn overlapping_edits_are_rejected() {
+        // Both patterns cover `b()`. The error for B says that its text overlaps that of A.
         let defects = [defect("A", "a() + b()", ""), defect("B", "b() + c()", "")];
         assert_eq!(apply("a() + b() + c()", &defects), Err(vec!["has it where A sits".to_owned()]));
     }

@@ -54,6 +54,7 @@ pub fn cargo_command() -> Result<Command, Box<dyn Error>> {
 /// # Errors
 /// A defect's edit does not match the sources, or a file cannot be read or written.
 pub fn update_copy(root: &Path, copy: &Path, defects: &[Defect]) -> Result<(), Box<dyn Error>> {
+    // Read the files of all workspace members into memory, and edit them there.
     let mut manifest: Table = fs::read_to_string(root.join("Cargo.toml"))?.parse()?;
     let mut files = Files::new();
     for member in relocate_members(&mut manifest) {
@@ -62,10 +63,12 @@ pub fn update_copy(root: &Path, copy: &Path, defects: &[Defect]) -> Result<(), B
     remove_optimization(&mut manifest);
     add_defects(defects, &mut files)?;
     add_unit_test_targets(defects, &mut files);
+    // Move each overlay file to the path of the file that it replaces.
     let overlay: Vec<_> = files.extract_if(.., |path, _| path.starts_with(OVERLAY)).collect();
     for (path, content) in overlay {
         files.insert(path.strip_prefix(OVERLAY)?.to_owned(), content);
     }
+    // Write the result to disk.
     sync_directory(&copy.join(TREE), &files)?;
     write_if_changed(&copy.join("Cargo.toml"), manifest.to_string().as_bytes())?;
     write_if_changed(&copy.join("Cargo.lock"), &fs::read(root.join("Cargo.lock"))?)?;
@@ -95,7 +98,8 @@ fn relocate_members(manifest: &mut Table) -> Vec<String> {
     original_paths
 }
 
-/// The copy runs about one seed per defect, so optimizing its own packages would take longer than it saves.
+/// Removes the profile overrides that optimize the workspace's own packages. The copy simulates only about one random
+/// seed per defect, so optimizing would take longer than it saves.
 fn remove_optimization(manifest: &mut Table) {
     let packages = manifest.get_mut("profile").and_then(|profiles| profiles.get_mut("dev")?.get_mut("package"));
     if let Some(Value::Table(packages)) = packages {
@@ -133,6 +137,7 @@ fn add_defects(defects: &[Defect], files: &mut Files) -> Result<(), Box<dyn Erro
         lines.join("\n")
     })?;
     files.extend(sources.into_iter().map(|(file, text)| (file.into(), text.into_bytes())));
+    // Add `seeded.rs` to each edited package, and declare the module in the crate's root file.
     let packages: BTreeSet<_> = edited_files.iter().filter_map(|file| Some(file.split_once("/src/")?.0)).collect();
     for src in packages.into_iter().map(|package| Path::new(package).join("src")) {
         let candidates = ["lib.rs", "main.rs"].map(|name| src.join(name));
@@ -208,6 +213,7 @@ mod tests {
         root
     }
 
+    /// Builds a defect that skips the statement `find` in `rules.rs`, and that a unit test of that crate must catch.
     fn defect(find: &str) -> Defect {
         let file = "coordinator/core/src/rules.rs".to_owned();
         let change = Change { file, find: find.to_owned(), put: "if !SEEDED { FOUND }".to_owned() };
@@ -222,6 +228,7 @@ mod tests {
         }
     }
 
+    /// Returns the path and content of every file in the copy, sorted by path.
     fn files(copy: &Path) -> Vec<(String, String)> {
         let mut files = Files::new();
         read_tree(copy, Path::new(""), &mut files).unwrap();
@@ -239,6 +246,7 @@ mod tests {
         let mut files = files(copy.path());
         // The files are sorted by path, so the second one is the root `Cargo.toml`.
         let (_, manifest) = files.remove(1);
+        // Its paths must point into `tree/`, and `exclude` must be gone.
         let manifest: Table = manifest.parse().unwrap();
         assert_eq!(
             manifest,
@@ -249,6 +257,8 @@ mod tests {
                 .parse()
                 .unwrap()
         );
+        // The package gains a target for its unit tests, the guarded edit and the module `seeded`. `which.rs` has the
+        // overlay's content, and neither `target` nor the overlay directory is copied.
         let expected = [
             ("Cargo.lock", "locked"),
             (
@@ -270,11 +280,13 @@ mod tests {
         update_copy(root.path(), copy.path(), &[defect("check();")]).unwrap();
         let lib = copy.path().join(TREE).join(CORE);
         let before = fs::metadata(&lib).unwrap().modified().unwrap();
+        // Delete both versions of `which.rs`, change `rules.rs`, and leave `lib.rs` as it is. Then update the copy.
         fs::remove_file(root.path().join("tests/simulation/src/which.rs")).unwrap();
         fs::remove_dir_all(root.path().join("tests/simulation/overlay")).unwrap();
         write_if_changed(&root.path().join("coordinator/core/src/rules.rs"), b"fn rule() { check(); more(); }")
             .unwrap();
         update_copy(root.path(), copy.path(), &[defect("more();")]).unwrap();
+        // `which.rs` must be gone from the copy, and `rules.rs` must have the new text with the new defect.
         let names: Vec<_> = files(copy.path()).into_iter().map(|(path, _)| path).collect();
         let rules = "tree/coordinator/core/src/rules.rs";
         let core_files = ["Cargo.toml", "src/lib.rs", "src/rules.rs", "src/seeded.rs"];

@@ -28,6 +28,7 @@ impl World {
                 }
             }
             6 | 7 if self.mix.process_faults => {
+                // Freeze a process, as a long garbage collection pause would.
                 let millis = self.draw(|rng| rng.between(20, 900));
                 if let Some(process) = self.pick_killable() {
                     self.scheduler.borrow_mut().freeze(process, millis);
@@ -48,6 +49,7 @@ impl World {
         killable.iter().nth(index).copied()
     }
 
+    /// Restarts the participants: the external systems that poll the coordinator for decisions and acknowledge them.
     fn restart_participants(self: &Rc<Self>) {
         let actors = self.actors.borrow();
         for participant in self.responsive_participants(&actors.participants) {
@@ -60,6 +62,7 @@ impl World {
         self.trace(|| "faults stop".to_owned());
         self.is_healed.set(true);
         {
+            // Cancel the planned I/O errors, and any crash that is planned for the coordinator's next start.
             let mut disk = self.disk.state();
             disk.failures_left = 0;
             disk.load_crash_point = None;
@@ -86,18 +89,19 @@ impl World {
         }
     }
 
-    /// Returns the participants that no job needs. A participant is a system that must acknowledge the outcomes of its
-    /// transactions. After the operator *retires* these, no transaction waits for them. `p0` to `p3` name external
-    /// participants, and `r0` and `r1` the fuzzing clients.
+    /// Returns the participants that no job needs. The simulated operator *retires* these, so that no transaction waits
+    /// for their acknowledgements.
     fn participants_to_retire(&self) -> Vec<String> {
-        // The random clients name themselves as participants, and they stop when the faults stop.
+        // `r0` and `r1` are the clients that send random requests. They name themselves as participants, but stop when
+        // the faults stop.
         let mut names = vec!["r0".to_owned(), "r1".to_owned()];
-        // In some runs `p1` never acknowledges. It then stays, so that the run checks that it delays only its own
-        // transactions.
+        // `p0` to `p3` are external participants. In some runs, `p1` is stuck and never acknowledges. It is then not
+        // retired, so that the run can check that it delays only its own transactions.
         if !self.mix.stuck_participant {
             names.extend(["p1".to_owned(), "p2".to_owned(), "p3".to_owned()]);
         }
-        // If `p0` runs, an engine job may need it.
+        // Retire `p0` only if it does not run. If it runs, a job's transactions may name it, and could not begin after
+        // its retirement.
         if self.mix.participants == 0 {
             names.push("p0".to_owned());
         }

@@ -27,7 +27,7 @@ pub struct Mix {
     pub loss: u64,
     /// The probability that a message arrives twice.
     pub duplication: u64,
-    /// The maximum ordinary delay of a message.
+    /// The maximum delay of a message, unless `long_delay` applies.
     pub delay_ms: u64,
     /// The probability that a message is delayed beyond the caller's timeout.
     pub long_delay: u64,
@@ -70,11 +70,13 @@ pub struct Mix {
     pub rewinds: bool,
     /// Whether the prepared transactions of engine jobs have a timeout.
     pub prepared_timeouts: bool,
-    /// How a worker treats a prepared transaction that the restored checkpoint covers but no snapshot lists.
+    /// How a worker treats a transaction that was prepared at or before the restored checkpoint, but that no worker's
+    /// snapshot lists: it fails, or leaves the transaction prepared.
     pub unnamed: UnnamedPolicy,
-    /// Whether workers open their clients with the attempt number as generation, which fences older attempts.
+    /// Whether workers send their attempt number as a fencing token (a *generation*). The coordinator then rejects a
+    /// late worker of an older attempt, which could otherwise fence the current one.
     pub generations: bool,
-    /// Whether participant `p1` never runs, and the final cleanup does not retire it.
+    /// Whether the second participant, `p1`, never runs and is never declared gone. Its transactions then cannot end.
     pub stuck_participant: bool,
     /// The time at which a backup is taken, if any. The end of the run restores and checks it.
     pub backup_at: Option<u64>,
@@ -86,6 +88,7 @@ impl Mix {
         // In a calm run, every configurable fault rate is 0.
         let is_calm = rng.permille(60);
         let fault_rate = |rng: &mut Rng, rates: &[u64]| if is_calm { 0 } else { *rng.pick(rates) };
+        // How long a client may be idle before the coordinator deletes it. `None` means forever.
         let client_retention_ms = *rng.pick(&[None, None, Some(400), Some(1500)]);
         Self {
             defect,
@@ -95,6 +98,7 @@ impl Mix {
                 bytes: *rng.pick(&[64, 600, 1 << 20]),
             },
             periods: Periods {
+                // These sweeps abort timed-out transactions, remove outcomes by age, and remove outcomes by count.
                 timeouts_ms: *rng.pick(&[40, 150, 600]),
                 expiry_ms: *rng.pick(&[50, 300, 900]),
                 gc_ms: *rng.pick(&[50, 300, 900]),
@@ -143,6 +147,10 @@ fn peek(rng: &Rng, skip: usize) -> Rng {
 }
 
 /// Draws the coordinator's limits. Most values are small, so that a short run reaches them.
+///
+/// The first five limit the stored outcomes of a client's finished transactions. An outcome is removed by count once
+/// `persist_count` newer ones exist and it is `gc_retention_ms` old. It is removed by age after `persist_time_ms`,
+/// except for the `min_committed_per_client` newest commits. `max_outcomes_per_client` is a hard limit.
 fn draw_limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
     let persist_count = *rng.pick(&[0, 1, 2, 3, 8]);
     Limits {
@@ -155,9 +163,11 @@ fn draw_limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
         max_clients: 1000,
         max_open_per_client: *rng.pick(&[3, 6, 1000]),
         max_unfinished_per_client: 10_000,
+        // The number of long polls and multi-step requests that may wait at once.
         max_waiting: *rng.pick(&[0, 1, 1000]),
         max_audit_records: 10_000,
         audit_retention_ms: 1_000_000,
+        // The number of entries that one step of a large request or of a compaction processes.
         page: *peek(rng, 0).pick(&[1, 2, 256, 256]),
     }
 }

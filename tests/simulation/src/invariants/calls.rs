@@ -23,9 +23,10 @@ pub enum Call<'a> {
     Abort(Option<Epoch>),
     /// Extends its timeout, with the caller's epoch.
     KeepAlive(Option<Epoch>),
-    /// Reads it. A lookup of its final outcome (`PreserverLookup`) and a dry run of `resolve` are also reads.
+    /// Reads it. A lookup in the table of finished transactions' outcomes (`PreserverLookup`) is also a read, and so is
+    /// the dry run of an operator's `resolve`.
     Get,
-    /// Adds a participant to it, with the caller's epoch.
+    /// Adds a participant, which is a system that must acknowledge the outcome. The epoch is the caller's.
     Register(&'a ParticipantName, Option<Epoch>),
     /// A participant acknowledges that it has applied this outcome.
     Ack(&'a ParticipantName, Outcome),
@@ -74,6 +75,7 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
             vec![(client, *txn_id, call)]
         }
         Request::Batch { client, items, .. } => {
+            // Each item is a `Result`, and `flatten` skips the invalid ones.
             items.iter().flatten().map(|item| (client, item.txn_id, of_batch_item(&item.op))).collect()
         }
         Request::PreserverLookup { client, txn_id } => vec![(client, *txn_id, Call::Get)],

@@ -55,6 +55,8 @@ impl ClientChange<'_> {
     }
 }
 
+/// A new epoch must be the old one plus 1, and must come from an `open` whose sender becomes the owner. The record
+/// lists the recent incarnations, with the owner's last. A new or forgotten client also needs `create` in that `open`.
 fn only_open_raises_epoch(change: &ClientChange<'_>) -> CheckResult {
     let old_epoch = change.before.map_or(Epoch::new(0), |before| before.epoch);
     let new_epoch = change.after.epoch;
@@ -69,6 +71,8 @@ fn only_open_raises_epoch(change: &ClientChange<'_>) -> CheckResult {
     ensure(opener_is_owner && exists_or_is_created && is_next_epoch, || format!("{old_epoch} became {new_epoch}"))
 }
 
+/// An `open` with an incarnation that the record already lists is a retry, or a delayed request of an earlier owner.
+/// Raising the epoch for it would fence the current owner.
 fn repeated_open_keeps_epoch(change: &ClientChange<'_>) -> CheckResult {
     let (Some(before), Some(open)) = (change.before, change.open_request()) else { return Ok(()) };
     let is_repeated = before.incarnations.contains(&open.incarnation);
@@ -97,11 +101,13 @@ fn last_committed_is_greatest(change: &ClientChange<'_>) -> CheckResult {
     }
     let old_id = change.before.and_then(|before| before.last_committed).map(|last| last.txn_id);
     let new_id = change.after.last_committed.map(|last| last.txn_id);
+    // The stored id must not decrease, and must be at least the greatest commit that the reference model knows.
     ensure(old_id <= new_id, || format!("{old_id:?} became {new_id:?}"))?;
     let greatest = change.step.oracle.newest_commit(change.name, change.step.machine);
     ensure(greatest <= new_id, || format!("has {new_id:?}, but {greatest:?} is committed"))
 }
 
+/// Checks a step that turns the record into a tombstone, or a tombstone back into a client.
 fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
     let ClientChange { step, name, before, after } = *change;
     let was_forgotten = before.is_some_and(|before| before.forgotten);
@@ -112,6 +118,8 @@ fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
         let is_recreated = change.open_request().is_some_and(|open| open.create);
         return ensure(is_recreated, || "was recreated without an open that sets `create`".to_owned());
     }
+    // The sweep may forget only a client without stored outcomes or commits. Any other step needs an operator's
+    // request.
     let is_permitted = match step.input {
         Input::Sweep(Sweep::IdleClients) => {
             let has_outcomes = step.oracle.outcomes(name).next().is_some();
@@ -120,6 +128,7 @@ fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
         input => step.oracle.may_forget(input, name),
     };
     ensure(is_permitted, || "was forgotten by a step that may not forget it".to_owned())?;
+    // In both cases, none of the client's transactions may still be unfinished after the step.
     let has_unfinished = step.oracle.unfinished_txns().any(|(client, id, _)| {
         client == name && step.machine.record_at(&Key::Transaction(client.clone(), id)).is_some()
     });

@@ -89,8 +89,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Timed-out and decided transactions must end without their client. A stuck participant may block only the
-    /// decided transactions that it has not acknowledged.
+    /// Checks that no transaction is unfinished, even if its client has disappeared. The only exception is a decided
+    /// transaction that waits for the acknowledgement of the `stuck` participant.
     fn check_all_txns_ended(&self, stuck: Option<&ParticipantName>) -> CheckResult {
         for (client, id, txn) in self.unfinished_txns() {
             // An operator can *retire* a participant, and the transaction then no longer waits for it.
@@ -105,7 +105,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks eviction by count and expiry by age. Commits and aborts have separate quotas.
+    /// Checks that a client keeps no outcome that a sweep should have removed. One sweep removes (*evicts*) outcomes by
+    /// count, and another expires them by age. Commits and aborts are counted separately.
     fn check_outcome_retention(&self, client: &ClientName, now: Uptime, periods: &Periods) -> CheckResult {
         let limits = self.limits;
         for outcome in Outcome::ALL {
@@ -113,6 +114,7 @@ impl Oracle {
             // `termination` numbers a client's outcomes in the order in which their transactions ended.
             newest_first.sort_by_key(|(_, kept)| Reverse(kept.termination));
 
+            // By count: all but the newest `persist_count` outcomes must go, once they are `gc_retention_ms` old.
             let by_count = RetentionRule {
                 keep_newest: limits.persist_count,
                 min_age_ms: limits.gc_retention_ms,
@@ -122,6 +124,8 @@ impl Oracle {
                 return Err(format!("outcomes beyond persist_count are evicted: {client} still has {overdue:?}"));
             }
 
+            // By age: an outcome must go after `persist_time_ms`. The newest commits stay, because a job's checkpoint
+            // may still list them.
             let by_age = RetentionRule {
                 keep_newest: if outcome == Outcome::Committed { limits.min_committed_per_client } else { 0 },
                 min_age_ms: limits.persist_time_ms,
@@ -143,7 +147,8 @@ impl Oracle {
     ) -> Option<(TxnId, &'a OutcomeRecord)> {
         for (index, &(id, outcome)) in newest_first.iter().enumerate().skip(rule.keep_newest) {
             // An outcome may be removed once it is old enough and `keep_newest` newer ones exist. The second condition
-            // became true when `displacing` ended, which is `keep_newest` places newer.
+            // became true when the transaction of `displacing` ended. For example, with `keep_newest` 2, the outcome at
+            // index 5 got its second newer outcome when the one at index 3 ended.
             let (_, displacing) = newest_first[index - rule.keep_newest];
             let removable_at = displacing.ended.max(outcome.ended.plus_millis(rule.min_age_ms));
             if self.is_sweep_overdue(removable_at, rule.sweep_period_ms, now) {
@@ -153,7 +158,8 @@ impl Oracle {
         None
     }
 
-    /// An idle client must be forgotten, which leaves only a tombstone. A client that has committed is never idle.
+    /// Checks that a client which has been idle for `client_retention_ms` is deleted (*forgotten*), which leaves only a
+    /// tombstone. A client that has committed never counts as idle, because its record holds its last commit.
     fn check_client_retention(
         &self,
         name: &ClientName,
@@ -182,7 +188,7 @@ impl Oracle {
     }
 }
 
-/// When a sweep has to remove a preserved outcome.
+/// When a sweep has to remove the stored outcome of an ended transaction.
 struct RetentionRule {
     /// This many of the newest outcomes stay, whatever their age.
     keep_newest: usize,

@@ -48,6 +48,8 @@ impl Oracle {
             format!("a batch contains every change of its steps: {}", first_difference(&self.after_sync, &self.memory))
         })?;
         if is_full_check {
+            // The oracle copies only the records that the state machine marks as changed. A difference here therefore
+            // means that a change was not marked, and would never be written.
             let actual = records_of(machine);
             ensure(are_equal(&self.memory, &actual), || {
                 format!("a step marks every record that it changes: {}", first_difference(&self.memory, &actual))
@@ -71,6 +73,7 @@ impl Oracle {
         let mut writes = Vec::new();
         let mut uptime = Uptime::default();
         for change in &batch.changes {
+            // A change without a value is a deletion. Its key can be decoded only from an earlier write of that key.
             let known_key = self.decoded_keys.get(&change.key).cloned();
             match (&change.value, known_key) {
                 (None, Some(key)) => writes.push((key, None)),
@@ -93,11 +96,12 @@ impl Oracle {
         Ok((writes, uptime))
     }
 
-    /// The required order is: sync the decision, report it, preserve the outcome, delete the transaction's record. The
-    /// last two share a batch. Otherwise a crash between them would leave a retried commit without its outcome.
+    /// Checks that a batch which deletes a transaction's durable record also writes its outcome. If these were in
+    /// separate batches, a crash between them would leave a retried commit without its outcome.
     fn check_outcomes_written(&self, writes: &[(Key, Option<Record>)]) -> CheckResult {
         for (key, record) in writes {
             let (Key::Transaction(client, id), None) = (key, record) else { continue };
+            // Skip a transaction whose record was never synced.
             if !self.durable.contains_key(key) {
                 continue;
             }
@@ -122,7 +126,10 @@ impl Oracle {
     /// Records that the coordinator has crashed. `probes`, the coverage counters, count the decided transactions that
     /// the crash interrupted.
     pub fn record_crash(&mut self, probes: &mut Probes) {
+        // An operator's request to delete (*forget*) a client can take several steps, and does not survive a crash.
         self.forget_requested.clear();
+        // Count each decided transaction by whether any participant has acknowledged it. `C03` and `C05` are crash
+        // points in `tests/failure-cases.md`.
         for (client, id, txn) in self.unfinished_txns().filter(|(_, _, txn)| txn.decision.is_some()) {
             let has_acks = txn
                 .participants
@@ -149,6 +156,7 @@ impl Oracle {
             format!("the recovered state matches the disk: {}", first_difference(&on_disk.records, &recovered))
         })?;
         self.check_synced_records_survive(&recovered)?;
+        // The monotonic clock, or at least the state machine's copy of it, must continue from the stored uptime.
         ensure(now.uptime >= on_disk.uptime || on_disk.uptime == machine.uptime(), || {
             "uptime never decreases across a restart".to_owned()
         })?;
@@ -180,6 +188,7 @@ impl Oracle {
         })
     }
 
+    /// Recovers a second state machine from the same disk contents, as the next start would. Its records must be equal.
     fn check_recovery_is_idempotent(&self, on_disk: &DiskContents, recovered: &Records, now: Now) -> CheckResult {
         let mut recovery = Recovery::new(self.limits, on_disk.loads + 1);
         for record in on_disk.records.values() {
@@ -192,6 +201,8 @@ impl Oracle {
         })
     }
 
+    /// Checks rule 3: first for every reported transaction, and then for the epoch and `evicted_through` that each
+    /// client's `open` responses reported.
     fn check_reported_state_survives(&self) -> CheckResult {
         for (key, reported) in &self.reported_txns {
             if reported.exists || reported.expired {
@@ -215,11 +226,11 @@ impl Oracle {
         let describe = |found: &str| format!("reported state survives a crash: {key:?} was {reported:?}, is {found}");
         let (client, id) = key;
         let unfinished = self.unfinished_txn(client, *id);
-        // Case 1: the outcome is evicted, so there is nothing to compare. Only then may it have been reported as
-        // expired.
+        // Case 1: the outcome is evicted, so there is nothing to compare.
         if self.was_evicted(key) && unfinished.is_none() {
             return Ok(());
         }
+        // A response that said "expired" promised an eviction, so that transaction must not reappear.
         ensure(!reported.expired, || describe("not evicted"))?;
         // Case 2: the transaction is unfinished. Its state must not be earlier than the reported one.
         if let Some(txn) = unfinished {
@@ -254,7 +265,7 @@ impl Oracle {
 #[derive(Default)]
 struct DiskContents {
     records: Records,
-    /// How often the store has been loaded.
+    /// How often a coordinator has started on this store.
     loads: u64,
     uptime: Uptime,
 }

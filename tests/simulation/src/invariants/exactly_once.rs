@@ -21,7 +21,8 @@ use crate::{
 /// Names such a transaction.
 pub fn check_outcomes_applied(world: &World, job: &EngineJob) -> CheckResult {
     let state = job.state.borrow();
-    // A zombie, which is a replaced attempt that still runs, may prepare a transaction that no snapshot lists.
+    // Skip a job that has not finished. Also skip one that had zombies, which are replaced workers that kept running. A
+    // zombie may prepare a transaction that no snapshot lists, and that no worker therefore finishes.
     if state.status != Status::Done || state.had_zombies {
         return Ok(());
     }
@@ -55,7 +56,7 @@ pub fn check_self_checkpointing_job(world: &World, job: &SelfCheckpointingJob) -
             // The job has finished. Its rows carry its number plus 100, to keep them apart from the engine jobs' rows.
             // Its source has only partition 0.
             check_visible_once(world, 100 + job.number, 0)?;
-            // A job that commits directly also writes each record to its own destination.
+            // A job with a `destination` also writes each record to that database, which must have them all too.
             job.destination.as_ref().map_or(Ok(()), |destination| destination.check_has_all_records(world.mix.records))
         }
     }

@@ -214,15 +214,18 @@ impl Oracle {
         for key in machine.dirty_keys() {
             compare(key.clone());
         }
+        // Both loops can add the same outcome. This drops the second entry where the two are adjacent.
         changed.dedup_by(|(key, _), (previous_key, _)| key == previous_key);
         changed
     }
 
+    /// Counts one change. The model still has the state from before the step.
     fn count_in_stats(&self, key: &Key, after: Option<&Record>, stats: &mut BatchStats) {
         match key {
             Key::Transaction(client, id) => {
                 let has_ended = after.is_none();
                 let is_decided = has_ended || as_txn(after).is_some_and(|txn| txn.decision.is_some());
+                // Count the decision only if it is new in this step.
                 if is_decided && !self.is_awaiting_acks(client, *id) {
                     stats.decisions += 1;
                 }
@@ -240,12 +243,14 @@ impl Oracle {
     /// [`rare_paths`] counts the others.
     fn count_rare_paths(&self, key: &Key, after: Option<&Record>, probes: &mut Probes) {
         match (key, after) {
+            // An outcome was removed. The rare case is that it had never reached the disk.
             (Key::Outcome(..), None) => {
                 let is_in_flight = self.in_flight_writes.iter().flatten().any(|(written, _)| written == key);
                 if !is_in_flight && !self.durable.contains_key(key) {
                     probes.hit(Probe::DroppedUnflushed);
                 }
             }
+            // The rare case is that a transaction commits after one with a greater id.
             (Key::Transaction(client, id), Some(Record::Transaction(_, _, txn))) => {
                 let is_new_commit = txn.state == TxnState::Committing && !self.is_awaiting_acks(client, *id);
                 if is_new_commit && self.last_committed_id(client) > Some(*id) {
@@ -256,7 +261,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a transaction that `input` addresses reached its deadline while the request was queued.
+    /// Returns whether a transaction that `input` addresses reached its deadline while the request was queued. The
+    /// coordinator must treat such a request as having arrived in time.
     pub fn has_deadline_passed_in_queue(&self, arrived_at: Uptime, applied_at: Uptime, input: &Input) -> bool {
         calls::of_input(input).into_iter().any(|(client, id, _)| {
             let deadline = self.deadlines.get(&(client.clone(), id));
@@ -264,11 +270,13 @@ impl Oracle {
         })
     }
 
+    /// Copies one changed record into the model, and updates the deadline and client history that depend on it.
     fn apply_change(&mut self, now: Now, key: Key, after: Option<Record>) {
         if let Key::Transaction(client, id) = &key {
             let txn_key = (client.clone(), *id);
             if let Some(txn) = as_txn(after.as_ref()) {
                 let old_state = self.unfinished_txn(client, *id).map(|before| before.state);
+                // Entering a state starts that state's timeout.
                 if old_state != Some(txn.state) {
                     self.set_deadline(&txn_key, txn, now.uptime);
                 }
@@ -303,7 +311,8 @@ impl Oracle {
         };
     }
 
-    /// Remembers each acknowledgement in `input` that the coordinator may have accepted.
+    /// Remembers each acknowledgement in `input` that the coordinator may have accepted. The last one leaves no record,
+    /// because it ends the transaction. `state_changes.rs` needs this list to check that no transaction ends early.
     fn record_acks(&mut self, now: Now, input: &Input) {
         let is_batch = matches!(input, Input::Request { request: Request::Batch { .. }, .. });
         for (client, id, call) in calls::of_input(input) {
@@ -312,8 +321,9 @@ impl Oracle {
             let txn = self.unfinished_txn(client, id);
             let may_be_accepted = match txn.and_then(|txn| txn.state.outcome()) {
                 Some(decided_outcome) => decided_outcome == acked_outcome,
-                // The same step may still decide the transaction. An earlier item of a batch can do so. Any call also
-                // aborts a transaction that has timed out, or that a newer epoch has fenced.
+                // The transaction is undecided, but this step may decide it before it applies the acknowledgement. That
+                // happens in two ways. An earlier item of a batch request may decide it. Also, any call first aborts a
+                // transaction that has timed out, or that a newer epoch has fenced.
                 None => {
                     let is_fenced =
                         txn.is_some_and(|txn| self.client(client).is_some_and(|owner| owner.epoch > txn.epoch));
@@ -411,14 +421,15 @@ impl Oracle {
         self.reported_txns.get(key)
     }
 
-    /// Records that an operator or a stale attempt of the job is about to decide a transaction. The outcome may then
-    /// differ from the one that the job needs, and the job may halt without violating an invariant.
+    /// Records that a transaction is about to be decided against the job's will: by an operator, or by a worker that
+    /// was replaced or has restored an old checkpoint. The job may then fail permanently without violating an
+    /// invariant.
     pub fn mark_overridden(&mut self, key: TxnKey) {
         self.overridden.insert(key);
     }
 
-    /// Returns whether `input` may forget a client on an operator's behalf. It is either the `forget` request, or the
-    /// sweep that continues such a request over several steps.
+    /// Returns whether `input` may delete (*forget*) a client on an operator's behalf. It is either the `forget`
+    /// request, or `Sweep::Calls`, the input that continues a large request in later steps.
     pub(crate) fn may_forget(&self, input: &Input, client: &ClientName) -> bool {
         match input {
             Input::Sweep(Sweep::Calls) => self.forget_requested.contains(client),

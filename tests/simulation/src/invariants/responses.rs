@@ -40,7 +40,8 @@ enum Statement<'a> {
     /// A process opened this client, which is like a Kafka transactional id, and received an epoch. The incarnation is
     /// the unique id of that process.
     Opened(&'a ClientName, &'a OpenAnswer, Incarnation),
-    /// The caller is fenced. The epoch is the one in its transaction call, if any.
+    /// The caller is fenced, because a newer owner has opened the client. The `Problem` is the error response, and the
+    /// epoch is the one that the caller sent, if any.
     Fenced(&'a ClientName, &'a Problem, Option<Epoch>),
     /// The coordinator requests the transaction's outcome from a producer group, as in RocketMQ. This implies that the
     /// transaction is `PREPARED`.
@@ -112,6 +113,8 @@ impl Oracle {
         Ok(())
     }
 
+    /// Adds a statement to the facts that later responses must agree with. `reported.prepared` means any state after
+    /// `OPEN`, so a decision sets it too.
     fn remember(&mut self, pending: &PendingRequest, statement: &Statement<'_>) {
         match statement {
             Statement::Txn(txn) => {
@@ -182,7 +185,8 @@ impl Oracle {
 /// Drops the statements that a later item of the same batch request may have made stale.
 ///
 /// For example, a batch reads a transaction as `OPEN` and then commits it. Another caller may receive the commit before
-/// the batch's response leaves, and `OPEN` would then look like a contradiction.
+/// the batch's response leaves, and `OPEN` would then look like a contradiction. Likewise, "not found" is stale if the
+/// same batch begins that transaction.
 fn drop_superseded_reads(statements: &mut Vec<Statement<'_>>, batch: &Request) {
     let mut begun = Vec::new();
     let mut decided = Vec::new();
@@ -211,6 +215,7 @@ fn stored_payload<'a>(pending: &'a PendingRequest, txn: &Txn) -> Option<&'a Payl
     }
 }
 
+/// Splits a response into its statements. `known()` is `None` for a value that this version does not recognize.
 fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statement<'a>> {
     let mut statements = Vec::new();
     let client = client_of(request);
@@ -235,17 +240,20 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
                 }
             }
         }
+        // A participant, which is a system that applies outcomes, polled for decisions.
         Answer::Decisions(list) => {
             for decision in &list.decisions {
                 let Some(outcome) = decision.outcome.known() else { continue };
                 statements.push(Statement::Outcome((decision.client_name.clone(), decision.txn_id), outcome, None));
             }
         }
+        // A producer group polled for check-backs.
         Answer::Checks(list) => {
             for check in &list.checks {
                 statements.push(Statement::CheckBack((check.client_name.clone(), check.txn_id)));
             }
         }
+        // This lists all of a client's preserved outcomes.
         Answer::Preserver(list) => {
             for preserved in &list.outcomes {
                 let Some(outcome) = preserved.outcome.known() else { continue };
@@ -253,6 +261,7 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
                 statements.push(Statement::Outcome(key, outcome, preserved.end_reason.known()));
             }
         }
+        // This is the preserved outcome of one transaction.
         Answer::Preserved(preserved) => {
             let (Some(client), Some(outcome)) = (client, preserved.outcome.known()) else { return statements };
             let key = (client.clone(), preserved.txn_id);
@@ -328,6 +337,7 @@ fn agrees_with_earlier_responses(oracle: &Oracle, statement: &Statement<'_>) -> 
     let keeps_outcome = earlier.outcome.is_none() || outcome == earlier.outcome;
     let keeps_reason = reason.is_none() || earlier.reason.is_none() || reason == earlier.reason;
     ensure(keeps_outcome && keeps_reason, || format!("{key:?} was reported as {earlier:?}"))?;
+    // After an "expired" error, the transaction must not be reported as undecided.
     ensure(outcome.is_some() || !earlier.expired, || format!("{key:?} was reported as expired"))
 }
 
@@ -350,18 +360,23 @@ fn undecided_state_is_durable(oracle: &Oracle, statement: &Statement<'_>) -> Che
     };
     let (client, id) = &key;
     let is_durable = match as_txn(oracle.durable.get(&Key::Transaction(client.clone(), *id))) {
+        // Any stored record backs `OPEN`. `PREPARED` needs a record in a later state than `OPEN`.
         Some(on_disk) => is_reported_open || on_disk.state != TxnState::Open,
+        // Without a record, the transaction must have ended on disk.
         None => oracle.durable_outcome(&key).is_some() || oracle.is_evicted_durably(&key),
     };
     ensure(is_durable, || format!("{key:?} has not reached this state on disk"))
 }
 
+/// A transaction's record is deleted when it ends. A response may report that end only once the deletion is durable.
 fn terminal_state_is_durable(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::Txn(txn) = statement else { return Ok(()) };
     let is_unfinished_on_disk = oracle.durable.contains_key(&Key::Transaction(txn.client_name.clone(), txn.txn_id));
     ensure(!(txn.state.is_terminal() && is_unfinished_on_disk), || format!("{} is unfinished on disk", txn.txn_id))
 }
 
+/// A payload is the opaque data that a prepare or commit stored. A response may lack it only if the transaction has
+/// ended, or if it was omitted to limit the response's size.
 fn payload_is_unchanged(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::Txn(txn) = statement else { return Ok(()) };
     let key = key_of(txn);
@@ -381,6 +396,7 @@ fn not_found_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResu
     ensure(!was_reported, || format!("{key:?} was reported as {earlier:?}"))
 }
 
+/// The id must be at or below the watermark on disk. Otherwise a crash could bring the transaction back.
 fn expired_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::Expired(key) = statement else { return Ok(()) };
     ensure(oracle.is_evicted_durably(key), || format!("{key:?} is above it"))
@@ -405,6 +421,7 @@ fn epoch_is_durable_and_unique(oracle: &Oracle, statement: &Statement<'_>) -> Ch
     })
 }
 
+/// The error names the client's current epoch. That must be greater than the caller's, and must already be on disk.
 fn fenced_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::Fenced(client, problem, caller_epoch) = statement else { return Ok(()) };
     let durable_epoch = oracle.durable_client(client).map(|on_disk| on_disk.epoch);
@@ -430,6 +447,7 @@ fn client_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> Chec
 fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckResult {
     let Answer::Txn(status, txn) = response else { return Ok(()) };
     let is_decision = calls::of_request(&pending.request).iter().any(|(_, _, call)| match call {
+        // A response to a check-back decides the transaction, unless it is "unknown".
         Call::Check(request) => request.answer != Verdict::Unknown,
         call => matches!(call, Call::Commit(_) | Call::Abort(_) | Call::Resolve(_)),
     });

@@ -24,7 +24,8 @@ use uuid::Uuid;
 use super::{CheckResult, Oracle, ReportedTxn, TxnKey, ensure};
 use crate::coverage::probes::{Probe, Probes};
 
-/// The backup's load count: how often a coordinator had started on the store. The value is arbitrary.
+/// The backup's load count: how often a coordinator had started on the store, which is like a Raft term. The value is
+/// arbitrary.
 const BACKUP_LOADS: u64 = 1000;
 /// A time long after every deadline. No timeout may decide a transaction of a client that is not accepted yet.
 const NOW: Now = Now { uptime: Uptime::from_millis(1 << 40), wall: WallTime::from_unix_millis(1_700_000_000_000) };
@@ -59,6 +60,7 @@ impl RestoredCoordinator {
         Ok(Self { machine, requests_sent: 0 })
     }
 
+    /// Applies a request to the state machine, and returns its response.
     fn send(&mut self, request: Request) -> Answer {
         self.requests_sent += 1;
         // The ticket matches the reply to this request.
@@ -99,17 +101,19 @@ impl Oracle {
         let Some(backup) = &self.backup else { return Ok(()) };
         let mut restored = RestoredCoordinator::from_backup(backup, self.limits)?;
         let is_in_backup = |client: &ClientName| backup.contains_key(&Key::Client(client.clone()));
+        // Rules 1 and 2, for each reported transaction whose client is in the backup.
         let reported_txns: Vec<_> =
             self.reported_txns.iter().filter(|((client, _), txn)| txn.exists && is_in_backup(client)).collect();
         for (key, reported) in &reported_txns {
             check_no_contradiction(&mut restored, key, reported, probes)?;
             check_read_only(&mut restored, key)?;
         }
+        // Rule 3. This accepts and opens each client.
         for (client, reported) in &self.reported_clients {
             let newest_epoch = reported.epochs.keys().max().copied();
             check_no_reuse(&mut restored, client, newest_epoch, self.newest_reported_id(client))?;
         }
-        // The clients are accepted and open at this point, which must not have introduced a contradiction.
+        // Rule 1 again: accepting and opening the clients must not have introduced a contradiction.
         for (key, reported) in &reported_txns {
             check_no_contradiction(&mut restored, key, reported, probes)?;
         }
@@ -122,8 +126,11 @@ impl Oracle {
     }
 }
 
-/// The restored coordinator may have lost a decision. It must not report the opposite outcome, report the transaction
-/// as `OPEN`, or claim that it never existed.
+/// Reads a transaction from the restored coordinator, which may have lost its decision. Three responses are forbidden:
+///
+/// - The opposite of the reported outcome.
+/// - `OPEN`, which a timeout could abort although the original coordinator may have committed it.
+/// - "Not found", which claims that the transaction never began.
 fn check_no_contradiction(
     restored: &mut RestoredCoordinator,
     key: &TxnKey,
@@ -167,6 +174,7 @@ fn check_no_reuse(
     let describe = |response: &Answer| {
         format!("a restore reuses no epoch or id: {client} had {newest_epoch:?} and {newest_id:?}, got {response:?}")
     };
+    // The reason is arbitrary text for the audit log, and the incarnation is an arbitrary id of the opening process.
     let reason = ShortText::try_from("compared".to_owned()).ok();
     restored.send(Request::Operate(Box::new(OperatorRequest::new(OperatorAction::Accept(client.clone()), reason))));
 
@@ -180,5 +188,6 @@ fn check_no_reuse(
     let Some(used_id) = newest_id else { return Ok(()) };
     let begin = TxnCall::Begin(BeginRequest { epoch: Some(opened.epoch), ..BeginRequest::default() });
     let response = restored.send_txn_call(&(client.clone(), used_id), begin);
+    // An error or the earlier transaction's state is fine. Only `Created` would mean that the id was reused.
     ensure(!matches!(response, Answer::Txn(Success::Created, _)), || describe(&response))
 }

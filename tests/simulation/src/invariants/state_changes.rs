@@ -133,6 +133,7 @@ impl RecordChange<'_> {
 
     /// Returns all outcomes of a client: the earlier ones that remain, and those that this step has added.
     fn outcomes_after_step(&self, client: &ClientName) -> BTreeMap<TxnId, OutcomeRecord> {
+        // The dirty keys are those changed since the last write batch. They include the transactions that just ended.
         let touched_ids = self.machine.dirty_keys().filter_map(|key| match key {
             Key::Transaction(name, id) if name == client => Some(*id),
             _ => None,
@@ -225,6 +226,8 @@ fn transition_is_legal(change: &TxnChange<'_>) -> CheckResult {
     ensure(moves_forward && keeps_decision, || format!("{} became {}", before.state, after.state))
 }
 
+/// A new record needs a `begin` with the current epoch, and an id that no ended transaction has used. Otherwise a
+/// delayed `begin` could give one id two outcomes.
 fn only_begin_creates(change: &TxnChange<'_>) -> CheckResult {
     if change.before.is_some() {
         return Ok(());
@@ -248,6 +251,8 @@ fn parameters_never_change(change: &TxnChange<'_>) -> CheckResult {
         && before.labels == after.labels
         && before.begun == after.begun;
     ensure(keeps_begin, || "changed a parameter of its begin".to_owned())?;
+    // `terms()` returns the check-back's settings, without its progress. An `OPEN` transaction is exempt, because this
+    // step may be the prepare that sets these parameters.
     let check_back_terms = |txn: &TransactionRecord| txn.check_back.as_ref().map(|check_back| check_back.terms());
     let keeps_prepare = before.checkpoint_id == after.checkpoint_id
         && before.prepared_timeout_ms == after.prepared_timeout_ms
@@ -266,7 +271,9 @@ fn prepare_needs_current_epoch(change: &TxnChange<'_>) -> CheckResult {
     ensure(has_prepare, || "became PREPARED without a prepare of the current epoch".to_owned())
 }
 
-/// A duplicated `UNKNOWN` response must not use up another of the allowed check-backs.
+/// A producer group may respond to a check-back with `UNKNOWN` only a limited number of times. Check-backs are
+/// numbered, and the count may rise only for the response to the next number. A duplicated response therefore counts
+/// once.
 fn unknown_responses_count_once(change: &TxnChange<'_>) -> CheckResult {
     let Some(before) = change.pending_check_back() else { return Ok(()) };
     let Some(after) = change.after.and_then(|after| after.check_back.as_ref()) else { return Ok(()) };
@@ -281,6 +288,7 @@ fn decision_has_valid_cause(change: &TxnChange<'_>) -> CheckResult {
     let Some((outcome, reason)) = change.new_decision() else { return Ok(()) };
     let is_commit = outcome == Outcome::Committed;
     let is_valid = match reason {
+        // The client itself requested the commit or abort.
         EndReason::Client if is_commit => has_valid_client_commit(change),
         EndReason::Client => {
             change.calls().any(|call| matches!(call, Call::Abort(_)) && change.has_current_epoch(&call))
@@ -298,6 +306,7 @@ fn decision_has_valid_cause(change: &TxnChange<'_>) -> CheckResult {
             let response = if is_commit { Verdict::Commit } else { Verdict::Abort };
             change.has_check_back_response(response, None)
         }
+        // The step must carry an `UNKNOWN` response to the last allowed check-back, which aborts the transaction.
         EndReason::ChecksExhausted => {
             let check_back = change.pending_check_back();
             let max_checks = check_back.and_then(|check_back| check_back.max_checks).map(u64::from);
@@ -342,6 +351,8 @@ fn ends_only_when_all_acked(change: &TxnChange<'_>) -> CheckResult {
     ensure(missing.is_none(), || format!("ended without the acknowledgement of {missing:?}"))
 }
 
+/// A participant joins only by a `Register` call with the current epoch, while the transaction is `OPEN`. Its entry is
+/// never removed: an operator's action only marks it as retired.
 fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
     let (Some(before), Some(after)) = (change.before, change.after) else { return Ok(()) };
     if before.participants == after.participants {
@@ -350,6 +361,7 @@ fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
     for entry in &after.participants {
         let name = &entry.name;
         let old_entry = before.participants.iter().find(|old| old.name == *name);
+        // A retired participant that becomes active again also counts as joining.
         let has_joined = old_entry.is_none_or(|old| old.retired && !entry.retired);
         let has_retired = old_entry.is_some_and(|old| !old.retired && entry.retired);
         if has_joined {
@@ -373,6 +385,7 @@ fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
     ensure(before.participants.len() <= after.participants.len(), || "lost a participant".to_owned())
 }
 
+/// An acknowledgement's record may be added only to a decided transaction, and deleted only when that transaction ends.
 fn check_ack(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
     let txn = step.txn_after_step(client, id);
     if step.after.is_some() {
@@ -420,6 +433,8 @@ fn check_audit_record(step: &RecordChange<'_>, number: u64) -> CheckResult {
     }
 }
 
+/// Checks a new preserved outcome: it matches the decision, replaces the transaction's record, and is the client's
+/// newest.
 fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, added: &OutcomeRecord) -> CheckResult {
     let txn_before = step.oracle.unfinished_txn(client, id);
     let matches_txn = match txn_before {
@@ -437,10 +452,9 @@ fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, 
     })?;
     ensure(added.ended <= step.machine.uptime(), || format!("an end time is not in the future: {client}/{id}"))?;
 
-    // `termination` numbers a client's outcomes in the order in which they ended. The added outcome must therefore have
-    // a higher number than every outcome that the model already has. There are two exemptions: steps that are sweeps,
-    // and another outcome whose transaction this same request addresses. The second is needed because one step's
-    // outcomes are checked in order of id.
+    // `termination` is a sequence number: it counts a client's outcomes in the order in which they ended. The added
+    // outcome must therefore have a higher number than every outcome from an earlier step. The check applies only to
+    // requests, and tolerates an outcome whose transaction the same request addresses.
     let ended_later = step
         .oracle
         .outcomes(client)
@@ -451,6 +465,7 @@ fn check_added_outcome(step: &RecordChange<'_>, client: &ClientName, id: TxnId, 
     ensure(is_in_order || !is_request, || format!("outcomes are numbered in the order they ended: {client}/{id}"))
 }
 
+/// Checks that the retention rules allowed the removal of a preserved outcome.
 fn check_removed_outcome(
     step: &RecordChange<'_>,
     client: &ClientName,
@@ -464,11 +479,12 @@ fn check_removed_outcome(
     let is_below_watermark = record.evicted_through.is_some_and(|watermark| id <= watermark);
     let is_last_committed = record.last_committed.is_some_and(|last| last.txn_id == id);
     ensure(is_below_watermark || is_last_committed, || describe("did not raise the watermark"))?;
+    // An operator who deletes (*forgets*) a client removes all its outcomes, whatever the retention rules say.
     if record.forgotten && step.oracle.may_forget(step.input, client) {
         return Ok(());
     }
 
-    // Commits and aborts have separate quotas.
+    // Commits and aborts have separate quotas, so `kept` has only the remaining outcomes of the same kind.
     let kept: Vec<_> =
         step.outcomes_after_step(client).into_values().filter(|other| other.outcome == removed.outcome).collect();
     let keeps_older = kept.iter().any(|other| other.termination < removed.termination);
@@ -514,11 +530,12 @@ pub fn check_after_step(oracle: &Oracle, now: Now, input: &Input, machine: &Stat
     if matches!(input, Input::Sweep(Sweep::Timeouts)) {
         let missed = oracle.deadlines.keys().find(|key| oracle.has_timed_out(key, now));
         ensure(missed.is_none(), || format!("the timeout sweep aborts every timed-out transaction: {missed:?}"))?;
-        // A deadline in the past would wake the writer in a busy loop.
+        // A deadline in the past would make the coordinator wake up again at once, in a busy loop.
         ensure(next_wake_up.is_none_or(|next| next > now.uptime), || {
             format!("the timeout sweep leaves no deadline in the past: {next_wake_up:?} at {now:?}")
         })?;
     }
+    // If the coordinator plans to wake up, it must do so by the earliest deadline that the model has computed.
     let earliest = oracle.deadlines.values().min().copied();
     ensure(earliest.is_none() || next_wake_up <= earliest, || {
         format!("the coordinator wakes by the earliest deadline: it is {earliest:?}, not {next_wake_up:?}")

@@ -40,11 +40,11 @@ type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 /// The extra bytes that the log may hold before it needs compaction. The value is small so that most runs compact.
 const SLACK_BYTES: u64 = 2000;
 
-/// A batch that is written but not yet durable.
+/// A batch in the *tail*: the end of the log, which is written but not yet durable.
 #[derive(Debug)]
 struct TailBatch {
     batch: Batch,
-    /// A synced batch stays in the tail while an unsynced batch precedes it.
+    /// Whether a sync has covered the batch. It still stays in the tail while an unsynced batch precedes it.
     is_synced: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct DiskState {
     pub successes_before_failure: u64,
     /// How many operations then fail with an I/O error. Loads, writes and syncs all count.
     pub failures_left: u64,
-    /// Describes the last batch that was written out of sequence, which the `Store` contract forbids.
+    /// Describes the last batch whose number did not follow the previous one, which the `Store` contract forbids.
     pub contract_violation: Option<String>,
 }
 
@@ -155,6 +155,7 @@ impl Disk {
         let mut state = self.state();
         let unsynced_count = state.unsynced().count();
         let survivors = rng.below(unsynced_count as u64 + 1) as usize;
+        // Keep every synced batch, and the first `survivors` unsynced ones.
         let mut unsynced_seen = 0;
         state.tail.retain(|written| {
             if written.is_synced {
@@ -207,7 +208,8 @@ impl Store for Disk {
         self.crash_if_planned(LoadCrashPoint::Reading)?;
         self.fail_if_planned()?;
         if !self.defect.is(ModelDefect::LoadNotRewritten) {
-            // The coordinator acts on every visited entry, so the unsynced ones must become durable too.
+            // The coordinator acts on every visited entry, so the unsynced ones must become durable too. The defect
+            // skips this, so a second crash can lose state that the coordinator has since reported.
             let mut state = self.state();
             let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
             state.durable_batches = vec![Batch { changes: changes.collect(), ..Batch::default() }];
@@ -233,9 +235,11 @@ impl Store for Disk {
 
     fn sync(&mut self) -> Result<(), StoreError> {
         self.fail_if_planned()?;
+        // Defect: the sync reports success and does nothing, so a crash can lose changes that were reported as durable.
         if !self.defect.is(ModelDefect::SyncSkipped) {
             let mut state = self.state();
-            // The pages that an earlier process wrote appear clean, so this sync skips them.
+            // Skip the unsynced batches of an earlier process. This models a page cache that has marked their pages as
+            // clean although they never reached the disk.
             let inherited = state.inherited_batches;
             for written in state.tail.iter_mut().skip(inherited) {
                 written.is_synced = true;

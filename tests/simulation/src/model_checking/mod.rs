@@ -2,8 +2,11 @@
 //! one and two transactions.
 //!
 //! Messages stay in the network for ever, so each may arrive now, later, again, or never. Between any two requests, a
-//! sync may complete, time may pass, a sweep (periodic timeouts or eviction) may run, and the coordinator may crash.
-//! As in the real group commit, a batch is written as soon as none is in flight, and later changes join the next one.
+//! disk sync may complete, time may pass, and the coordinator may crash. It may also run a *sweep*: periodic work that
+//! aborts timed-out transactions, or removes (*evicts*) the outcomes of ended ones.
+//!
+//! As in the real group commit, only one batch of writes is *in flight* (written but not synced) at a time. Later
+//! changes join the next batch.
 //!
 //! All transactions belong to one *client*, which is like a Kafka transactional id. Each process that opens it gets a
 //! higher epoch, which fences the previous owner.
@@ -66,9 +69,11 @@ fn open(number: u128) -> Request {
 pub struct SearchResult {
     /// The number of distinct states visited.
     pub states: usize,
-    /// A violated `always` property: its name, the details, and the actions that lead to the violation.
+    /// A violated invariant (an `always` property in Stateright): its name, the details, and the actions that lead to
+    /// the violation.
     pub broken: Option<(String, String, Vec<Action>)>,
-    /// The `sometimes` properties that no state satisfied. If there are any, the search is too small to be meaningful.
+    /// The expected states (`sometimes` properties) that the search never reached. If there are any, the search is too
+    /// small to be meaningful.
     pub unreached: Vec<String>,
 }
 
@@ -114,7 +119,7 @@ impl StateSpace {
             txn(begin(epoch, TIMEOUT_MS, true, participants)),
             // 5 is an arbitrary checkpoint id, and `None` means no timeout.
             txn(prepare(epoch, 5, handle_payload(id), None)),
-            // The commit has no epoch, and the abort has the second owner's.
+            // The commit has no epoch, which a prepared transaction allows. The abort has the second owner's epoch.
             txn(commit(None)),
             txn(TxnCall::Abort(EpochRequest { epoch: Some(Epoch::new(2)) })),
             ack("p", Outcome::Committed),
@@ -133,8 +138,9 @@ impl StateSpace {
         }
     }
 
-    /// Returns the space of two transactions that commit or abort without a prepare. They interact in two ways: their
-    /// outcomes share write batches, and the client has one watermark for the ids whose outcomes were evicted.
+    /// Returns the space of two transactions that commit or abort without a prepare. They interact in two ways. Their
+    /// outcomes share write batches. Also, the client remembers evictions only as the greatest evicted id, so evicting
+    /// the second transaction affects calls on the first.
     pub fn two_txns() -> Self {
         let ids = [txn_id_from_number(1), txn_id_from_number(2)];
         let epoch = Epoch::FIRST;
@@ -201,6 +207,7 @@ impl Model for StateSpace {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        // A violation ends this path of the search.
         if state.violation.is_some() {
             return;
         }
@@ -217,6 +224,7 @@ impl Model for StateSpace {
                 actions.push(Action::Crash(true));
             }
         }
+        // With the maximum of queued changes, only a sync or a crash can happen. This bounds the search.
         if state.is_queue_full(self) {
             return;
         }
@@ -252,6 +260,7 @@ impl Model for StateSpace {
         }
         state.write_batch();
         state.update_fingerprint();
+        // An action that changes nothing is not a transition.
         (state != *previous).then_some(state)
     }
 

@@ -2,10 +2,6 @@
 //!
 //! Stateright evaluates a property on a single state. Most properties here concern a transition or a response instead.
 //! The code that makes the transition checks those, and stores the name of a violated one in [`State::violation`].
-//!
-//! An *epoch* fences a client's earlier owners, as in Kafka, and an *incarnation* is the unique id of the process that
-//! received it. The coordinator eventually *evicts* the outcome of an ended transaction, and then reports it as
-//! expired. The *watermark* is the greatest evicted id.
 
 use ratified_protocol::{Outcome, TxnId, TxnState};
 use stateright::Property;
@@ -18,6 +14,7 @@ use super::{
 pub(super) const INTERNAL_INVARIANTS_HOLD: &str = "the state machine's own invariants hold";
 pub(super) const ONLY_BEGIN_CREATES: &str = "only begin creates a transaction, and only once";
 pub(super) const PREPARED_IS_KEPT: &str = "open and sweeps never end a PREPARED transaction";
+// As in Kafka, each new owner of a client gets a higher epoch, which fences the earlier owners.
 pub(super) const OLD_EPOCHS_ARE_FENCED: &str = "a call with a superseded epoch has no effect";
 pub(super) const ENDS_ONLY_WHEN_ALL_ACKED: &str = "a transaction ends only after every participant has acknowledged";
 pub(super) const DECISION_IS_FINAL: &str = "a durable decision never changes";
@@ -25,7 +22,10 @@ pub(super) const RECOVERY_IS_IDEMPOTENT: &str = "recovery is idempotent";
 pub(super) const STORE_CAN_BE_LOADED: &str = "the stored records can be loaded";
 const RESPONSE_IS_DURABLE: &str = "a response reports only durable state";
 const NOT_FOUND_IS_CORRECT: &str = "NOT_FOUND is never returned for a reported transaction";
+// The coordinator eventually removes (*evicts*) the outcome of an ended transaction, and then reports it as expired.
+// The *watermark* is the greatest evicted id.
 const EXPIRED_IS_CORRECT: &str = "EXPIRED is returned only at or below the durable watermark";
+// An *incarnation* is the unique id of a process, so no two processes may receive the same epoch.
 const EPOCH_IS_UNIQUE: &str = "an epoch belongs to one incarnation";
 
 /// Builds the property that fails once a transition has recorded a violation of `$name`. This is a macro because
@@ -85,6 +85,8 @@ fn is_any_reported_as(space: &StateSpace, state: &State, status: ReportedStatus)
 /// Checks one fact that a response reports, at the moment the response is sent. Records a violation in `state`.
 pub fn check_observation(state: &mut State, observation: Observation) {
     let (property, holds) = match observation {
+        // The disk must have reached the reported state, and may be ahead of it. `durable_state` is the state of an
+        // unfinished transaction on disk.
         Observation::Began(id) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_some() || is_decided(state, id)),
         Observation::Prepared(id) => {
             let is_past_open = state.durable_state(id).is_some_and(|durable| durable != TxnState::Open);
@@ -93,9 +95,11 @@ pub fn check_observation(state: &mut State, observation: Observation) {
         Observation::Outcome(id, outcome) => {
             (RESPONSE_IS_DURABLE, state.durable_outcome(id) == Some(outcome) || state.is_evicted(id))
         }
+        // An ended transaction must no longer be unfinished on disk.
         Observation::Terminal(id, _) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_none()),
         Observation::NotFound(id) => (NOT_FOUND_IS_CORRECT, !state.reported.contains_key(&id)),
         Observation::Expired(id) => (EXPIRED_IS_CORRECT, state.is_evicted(id)),
+        // The epoch must be new, or must go to the same process again after a retry.
         Observation::Opened(incarnation, epoch) => {
             (EPOCH_IS_UNIQUE, state.epochs.get(&epoch).is_none_or(|holder| *holder == incarnation))
         }

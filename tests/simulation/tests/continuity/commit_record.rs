@@ -23,11 +23,14 @@ const ABORT_IS_FINAL: &str = "no aborted transaction commits";
 /// A deliberate violation of one rule of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mistake {
-    /// A transaction checks only the owner, and not the previous commit.
+    /// A transaction checks only the owner, and not the previous commit. If a failover has lost batch 0, the owner
+    /// still commits batch 1, which leaves a gap.
     PredecessorNotChecked,
-    /// A transaction prepares at the coordinator before it has locked the record.
+    /// A transaction prepares at the coordinator before it has locked the record. A new owner finds no lock to end, and
+    /// aborts it. If a failover then restores the old claim, the aborted transaction commits.
     PreparedBeforeLocking,
-    /// A new owner neither waits for nor ends the transaction that has locked the record.
+    /// A new owner neither waits for nor ends the transaction that has locked the record. It sees no commit and aborts
+    /// that transaction at the coordinator, but the destination can still commit it.
     OpenDoesNotWait,
 }
 
@@ -41,7 +44,8 @@ enum Step {
     Claim,
     /// Ends the destination's transaction that has locked the record, if any.
     Fence,
-    /// Resolves the previous owner's prepared transaction from the destination's commits, and reads the position.
+    /// Commits the previous owner's prepared transaction at the coordinator if the destination has it, and otherwise
+    /// aborts it. Then reads the last commit, after which this process continues.
     Recover,
     /// Locks and checks the record in a new transaction of the destination.
     LockRecord,
@@ -93,8 +97,9 @@ struct Coordinator {
 struct Destination {
     /// The process that the record names as the owner.
     claim: Option<usize>,
-    /// The record's other keys, with one bit for each of [`CommitRecordModel::all_keys`].
+    /// The record's other keys, as a bit set: bit `i` is set if key `i` of [`CommitRecordModel::all_keys`] is stored.
     key_bits: u16,
+    /// The job's output: the committed transactions, in order.
     commits: Vec<Txn>,
 }
 
@@ -115,6 +120,7 @@ struct World {
     /// The process whose open transaction has locked the record.
     lock_holder: Option<usize>,
     standby: Standby,
+    /// Two independent coordinators. Only a misconfigured copy of the job uses the second.
     coordinators: [Coordinator; 2],
     /// The transactions that a coordinator has aborted, with one bit for each [`Txn::number`].
     aborted_bits: u8,
@@ -133,7 +139,8 @@ struct CommitRecordModel {
     /// The coordinator that each process uses. Epochs cannot fence a process that uses a different one.
     coordinator_of: [usize; PROCESSES],
     mistake: Option<Mistake>,
-    /// Every key besides the claim that the record can contain: `commit_ID` and `done_ID` for each transaction.
+    /// Every key besides the claim that the record can contain: `commit_ID` and `done_ID` for each transaction. The
+    /// first proves the commit, and the second says that all of the job's sinks have published it.
     all_keys: Vec<String>,
 }
 
@@ -151,6 +158,7 @@ impl CommitRecordModel {
         if self.mistake == Some(Mistake::PredecessorNotChecked) {
             return keys == [record.claim()];
         }
+        // Add the stored keys within the ranges that the check needs to read.
         let ranges = record.key_ranges();
         for (bit, key) in self.all_keys.iter().enumerate() {
             let is_stored = destination.key_bits & (1 << bit) != 0;
@@ -163,7 +171,8 @@ impl CommitRecordModel {
 
     /// Applies the record's key changes and the transaction's batch to the destination.
     fn commit(&self, record: CommitRecord, txn: Txn, destination: &mut Destination) {
-        // The model needs no value in the keys. `true` says that no other sink has yet to publish its part.
+        // `changes` lists the keys to store (`Some`) and to delete (`None`). The model ignores their values, so it
+        // passes an empty one. `true` says that the job has no other sink to wait for.
         for (key, value) in record.prepared(Vec::new(), true).changes() {
             let bit = 1 << self.all_keys.iter().position(|known| *known == key).unwrap();
             if value.is_some() {
@@ -179,6 +188,7 @@ impl CommitRecordModel {
     fn step(&self, world: &mut World, number: usize) -> Option<Step> {
         let process = &mut world.processes[number];
         let coordinator = &mut world.coordinators[self.coordinator_of[number]];
+        // The process's current transaction writes the batch after its predecessor's.
         let predecessor = process.last_committed;
         let txn = Txn { batch: predecessor.map_or(0, |last| last.batch + 1), process: number };
         let record = || CommitRecord::new(number.to_string(), txn.id(), predecessor.map(Txn::id));
@@ -219,6 +229,7 @@ impl CommitRecordModel {
                 let is_input_exhausted = process.last_committed.is_some_and(|last| last.batch + 1 == BATCHES);
                 if is_input_exhausted { Step::Ended } else { first_step }
             }
+            // Wait while another process holds the lock. Then stop if the record names another owner or commit.
             Step::LockRecord if world.lock_holder.is_some() => return None,
             Step::LockRecord if !self.passes_check(&record(), &world.destination) => Step::Ended,
             Step::LockRecord => {
@@ -288,12 +299,15 @@ impl Model for CommitRecordModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
+            // The destination's commit number `n` must be batch `n`.
             Property::always(IN_ORDER, |_, world: &World| {
                 world.destination.commits.iter().zip(0..).all(|(txn, batch)| txn.batch == batch)
             }),
+            // The destination must have no transaction that a coordinator has aborted.
             Property::always(ABORT_IS_FINAL, |_, world: &World| {
                 world.destination.commits.iter().all(|txn| world.aborted_bits & (1 << txn.number()) == 0)
             }),
+            // Some state must satisfy this, which proves that the search covers a takeover.
             Property::sometimes("a second process continues after the first one's commit", |_, world: &World| {
                 let commits = &world.destination.commits[..];
                 matches!(commits, [first, second] if first.process != second.process)
@@ -315,6 +329,7 @@ fn every_batch_is_committed_once_and_in_order() {
 
 #[test]
 fn breaking_any_rule_of_the_record_violates_a_property() {
+    // Each pair is a mistake and the property that it must violate. A "discovery" is the checker's counterexample.
     for (mistake, property) in [
         (Mistake::PredecessorNotChecked, IN_ORDER),
         (Mistake::PreparedBeforeLocking, ABORT_IS_FINAL),

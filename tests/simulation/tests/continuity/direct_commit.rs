@@ -31,19 +31,25 @@ const NO_NEEDLESS_STOP: &str = "only a forced outcome stops the job";
 /// A deliberate violation of one rule of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mistake {
-    /// The job commits in the destination without preparing at the coordinator.
+    /// The job commits in the destination without preparing at the coordinator. The next owner's `open` aborts the
+    /// unprepared transaction, and that owner writes the batch again.
     DecidesUnprepared,
-    /// The payload does not name the deciding sink, so recovery treats the transaction as an ordinary staged one.
+    /// The payload does not mark the transaction as direct. Recovery therefore aborts it without reading the marker,
+    /// and writes the batch again.
     DeciderUnnamed,
-    /// The job commits in the destination although the coordinator rejected the prepare.
+    /// The job commits in the destination although the coordinator rejected the prepare as fenced. The new owner writes
+    /// the same batch.
     FailedPrepareIgnored,
-    /// The job reads the marker while the destination's transaction can still commit.
+    /// The job reads the marker while the destination's transaction can still commit. It finds none and aborts, and the
+    /// delayed commit then arrives.
     MarkerReadEarly,
-    /// After a failed commit, the job assumes this outcome instead of reading the marker.
+    /// After a failed commit, the job assumes this outcome instead of reading the marker. A wrong abort duplicates the
+    /// batch, and a wrong commit loses it.
     PresumedAfterError(Outcome),
-    /// After a restart, the job assumes this outcome instead of reading the marker.
+    /// After a restart, the job assumes this outcome instead of reading the marker, with the same effects.
     PresumedAtOpen(Outcome),
-    /// The job resumes from the position that `open` returned, although recovery has since recorded a later commit.
+    /// The job resumes from the position that `open` returned, although recovery has since recorded a later commit. It
+    /// therefore writes that batch again.
     PositionFromOpen,
 }
 
@@ -72,7 +78,7 @@ enum StagingState {
 struct Txn {
     /// The state at the coordinator, or `None` before the transaction begins.
     state: Option<TxnState>,
-    /// Whether the coordinator has a payload that names the deciding sink.
+    /// Whether the payload at the coordinator marks the transaction as direct.
     is_direct: bool,
     destination: DestinationState,
     staging: StagingState,
@@ -145,11 +151,13 @@ enum Event {
 }
 
 impl World {
+    /// Returns each owner's transaction for this batch.
     fn txns_of_batch(&self, batch: usize) -> impl Iterator<Item = &Txn> {
         self.txns.iter().skip(batch).step_by(BATCHES)
     }
 
-    /// Returns whether both sinks have every batch before the position of each owner that is between transactions.
+    /// Returns whether no batch was skipped: both sinks must have every batch before an owner's position. Only owners
+    /// that are between transactions count, because the others may still be publishing.
     fn has_no_gap(&self) -> bool {
         let is_written =
             |txn: &Txn| txn.destination == DestinationState::Committed && txn.staging == StagingState::Published;
@@ -172,6 +180,8 @@ impl World {
         let Some(txn) = self.txns.iter().position(|txn| txn.state.is_some_and(|state| !state.is_terminal())) else {
             return Owner { step: Step::Begin, position, ..Owner::default() };
         };
+        // For a direct transaction, the destination has the outcome. Any other is published if the coordinator has
+        // committed it, and is aborted otherwise.
         let step = match self.txns[txn] {
             Txn { is_direct: true, .. } => Step::EndInDestination,
             Txn { state: Some(TxnState::Committing), .. } => Step::Publish,
@@ -219,7 +229,7 @@ impl DirectCommitModel {
         let has_current_epoch = world.epoch == number + 1;
         let txn = &mut world.txns[owner.txn];
         let step = match owner.step {
-            // A repeated `open` is rejected once the client has a newer owner.
+            // An owner opens a second time after it has recovered a commit. That fails if a newer owner exists.
             Step::Open if world.epoch > number + 1 => Step::Failed,
             // The owners start in order.
             Step::Open if world.epoch < number => return None,
@@ -260,6 +270,7 @@ impl DirectCommitModel {
         Some(Owner { step, ..owner })
     }
 
+    /// Prepares at the coordinator, and returns the next step. A fenced owner is rejected, and must roll back.
     fn prepare(&self, txn: &mut Txn, has_current_epoch: bool) -> Step {
         if has_current_epoch && !self.has(Mistake::DecidesUnprepared) {
             txn.state = Some(TxnState::Prepared);
@@ -295,11 +306,13 @@ impl DirectCommitModel {
         let is_recovering = owner.state_at_open.is_some();
         // Compare the requested outcome with the one that the coordinator now has.
         match (outcome, txn.record(outcome, has_current_epoch)) {
+            // The owner is fenced.
             (_, None) => Step::Failed,
             // The commit has advanced the position, so the owner opens again to read it.
             (_, Some(Outcome::Committed)) if is_recovering && !self.has(Mistake::PositionFromOpen) => Step::Open,
             (Outcome::Committed, Some(Outcome::Committed)) => Step::Publish,
             (Outcome::Aborted, Some(Outcome::Aborted)) => Step::Remove,
+            // The coordinator has the opposite outcome.
             _ => Step::Stopped,
         }
     }
@@ -308,6 +321,7 @@ impl DirectCommitModel {
 /// Applies the outcome in the second sink, acknowledges it, and returns the owner's new state.
 fn apply_outcome(owner: Owner, txn: &mut Txn) -> Owner {
     let outcome = if owner.step == Step::Publish { Outcome::Committed } else { Outcome::Aborted };
+    // The acknowledgement ends the transaction, as `COMMITTED` or `ABORTED`.
     txn.state = Some(outcome.terminal());
     if txn.staging == StagingState::Staged {
         txn.staging = if outcome == Outcome::Committed { StagingState::Published } else { StagingState::Absent };
@@ -380,6 +394,7 @@ impl Model for DirectCommitModel {
                 })
             }),
             Property::always(NO_LOSS, |_, world: &World| world.has_no_gap()),
+            // Once the second sink has published or removed a transaction, the destination must have the same outcome.
             Property::always(SINKS_AGREE, |_, world: &World| {
                 let agrees = |txn: &Txn| {
                     (txn.destination == DestinationState::Committed) == (txn.staging == StagingState::Published)
@@ -394,6 +409,7 @@ impl Model for DirectCommitModel {
                 let mut later = world.owners.iter().skip_while(|owner| owner.step != Step::Stopped);
                 later.all(|owner| !matches!(owner.step, Step::Begin | Step::Finished))
             }),
+            // Some state must satisfy each of these, which proves that the search covers the case.
             Property::sometimes("a contradiction stops all owners", |_, world: &World| all_are(world, Step::Stopped)),
             Property::sometimes("a job finishes after a forced outcome", |_, world: &World| {
                 world.was_forced && all_are(world, Step::Finished)
@@ -416,6 +432,7 @@ fn every_batch_is_written_once_to_both_sinks() {
 
 #[test]
 fn breaking_any_rule_of_a_direct_commit_violates_a_property() {
+    // Each pair is a mistake and a property that it must violate. A "discovery" is the checker's counterexample.
     for (mistake, property) in [
         (Mistake::DecidesUnprepared, NO_DUPLICATE),
         (Mistake::DeciderUnnamed, NO_DUPLICATE),

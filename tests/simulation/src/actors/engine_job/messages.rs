@@ -66,11 +66,12 @@ pub enum Report {
 pub enum Failure {
     /// The SDK's runtime returned an error.
     Runtime(Rc<RuntimeError>),
-    /// During this worker's recovery, a newer worker fenced it and wrote to the sink.
+    /// During this worker's recovery, a newer worker took over its client (fenced it) and wrote to the sink.
     Superseded,
     /// A write or flush in the sink failed.
     Sink,
-    /// The sink has neither the staged rows nor the commit marker of this committed transaction.
+    /// The coordinator has committed this transaction, but the sink has lost it: it has neither the staged (still
+    /// invisible) rows nor the marker that proves an earlier commit.
     LostBySink(TxnKey),
 }
 

@@ -213,7 +213,8 @@ async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
             stop_workers(&world, &job);
             return;
         };
-        // A rewind that failed for an unrelated reason is tried again. A rejected one is given up.
+        // If the SDK rejected a rewind, the engine gives that rewind up. If it failed for another reason, such as a
+        // killed worker, the next attempt picks a random checkpoint again.
         retry_rewind = is_rewind && !failure.as_ref().is_some_and(is_rewind_rejection);
         if world.mix.process_faults && world.draw_fault(300) {
             abandon_as_zombies(&world, &job);
@@ -239,7 +240,7 @@ async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
 fn choose_checkpoint(world: &World, job: &EngineJob, retry_rewind: bool) -> Option<Checkpoint> {
     let state = job.state.borrow();
     if retry_rewind || (world.mix.rewinds && world.draw_fault(150)) {
-        // The extra index selects no checkpoint.
+        // The last of the choices is past the end of the list. It yields `None`, a start from the beginning.
         let choices = state.checkpoints.len() as u64 + 1;
         let index = world.draw(|rng| rng.below(choices)) as usize;
         return state.checkpoints.get(index).cloned();
@@ -261,6 +262,7 @@ fn start_workers(world: &Rc<World>, job: &Rc<EngineJob>, restored: Option<&Check
     let is_first_start = !state.has_completed_checkpoint;
     drop(state);
 
+    // Distribute the checkpoint's unfinished transactions (its elements) among the workers.
     let mut elements_by_worker: Vec<Vec<Element>> = vec![Vec::new(); parallelism as usize];
     if let Some(checkpoint) = restored {
         for element in &checkpoint.elements {
@@ -269,6 +271,7 @@ fn start_workers(world: &Rc<World>, job: &Rc<EngineJob>, restored: Option<&Check
             elements_by_worker[index].push(element.clone());
         }
     }
+    // Start the workers. The source partitions are assigned round-robin, each with its offset in the checkpoint.
     let restored_position =
         |partition| restored.and_then(|checkpoint| checkpoint.positions.get(&partition)).copied().unwrap_or_default();
     let mut workers = Vec::new();
@@ -325,9 +328,7 @@ fn is_rewind_rejection(failure: &Failure) -> bool {
 /// event of this run justifies it, such as a rewind or an operator action.
 fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: bool) -> Option<String> {
     let state = job.state.borrow();
-    // The oracle, the simulation's reference model, remembers the events that justify a halt. A transaction was
-    // *overridden* if an operator or a stale attempt decided it. The coordinator may also have *evicted* an old
-    // outcome, or *forgotten* a client.
+    // The oracle, the simulation's reference model, remembers the events that justify a halt.
     let oracle = world.oracle.borrow();
     let is_checkpointed = |client: &ClientName, id: TxnId| {
         let mut elements = state.checkpoints.iter().flat_map(|checkpoint| &checkpoint.elements);
@@ -340,20 +341,25 @@ fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: boo
         Failure::Runtime(_) if is_rewind && is_rewind_rejection(failure) => return None,
         Failure::Runtime(error) => {
             let is_justified = match &**error {
-                // The committed output is ahead of the newest checkpoint.
+                // The committed output is ahead of the newest checkpoint. An earlier rewind can cause this, and so can
+                // an *overridden* transaction: one that an operator or a replaced attempt has decided.
                 RuntimeError::Rewound { .. } | RuntimeError::SinkAhead { .. } => {
                     state.was_rewound || oracle.has_overridden_txn(&job.sink_name)
                 }
-                // A completed checkpoint lists a transaction that cannot be committed.
+                // A completed checkpoint lists a transaction that has aborted, so its records are lost. The abort is
+                // justified if it was overridden, followed a rewind, or may have been a timeout.
                 RuntimeError::TxnAborted { client, txn_id, .. } if is_checkpointed(client, *txn_id) => {
                     let was_overridden = oracle.was_overridden(&(client.clone(), *txn_id));
                     was_overridden || state.was_rewound || world.mix.prepared_timeouts
                 }
+                // A completed checkpoint lists a transaction that the coordinator does not know. That is justified only
+                // if its outcome was removed (*evicted*) under the retention limits.
                 RuntimeError::TxnExpired { client, txn_id } | RuntimeError::TxnNotFound { client, txn_id }
                     if is_checkpointed(client, *txn_id) =>
                 {
                     oracle.was_evicted(&(client.clone(), *txn_id))
                 }
+                // A client can be unknown only if it was deleted (*forgotten*), by an operator or for being idle.
                 RuntimeError::ClientUnknown { .. } => oracle.has_forgotten_client(&job.sink_name),
                 // No snapshot lists a prepared transaction. A zombie that prepares late can cause this.
                 RuntimeError::Unnamed { .. } => state.had_zombies || state.was_rewound,
@@ -363,6 +369,8 @@ fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: boo
                 | RuntimeError::TxnNotFound { .. } => {
                     return None;
                 }
+                // These errors are temporary: a newer owner took the client, a call to the coordinator failed, recovery
+                // kept racing with another process, or too many checkpoints were incomplete.
                 RuntimeError::Fenced { .. }
                 | RuntimeError::Coordinator(_)
                 | RuntimeError::Contended { .. }
@@ -404,6 +412,7 @@ async fn run_attempt(
     let open_deadline = world.now() + OPEN_TIMEOUT_MS;
     loop {
         while let Some(QueuedReport { attempt, worker_index, report }) = job.pop_report() {
+            // Ignore the reports of workers from earlier attempts.
             if attempt != current_attempt {
                 continue;
             }
@@ -419,9 +428,9 @@ async fn run_attempt(
                     }
                 }
             }
-            // A worker that reports `Opened` has accepted the rewind. Once all have, the checkpoints after the restored
-            // one are obsolete. The condition stays true, so every later report repeats the discard. That also removes
-            // the checkpoints that this attempt has completed.
+            // `Opened` means that a worker's recovery has succeeded, so it has accepted the rewind. Once all workers
+            // have, the checkpoints after the restored one are obsolete. The condition then stays true for the rest of
+            // the attempt. Every later report therefore also discards the checkpoints that this attempt has completed.
             if is_rewind && opened_count == worker_count {
                 discard_checkpoints_after(world, job, restored_id);
             }
@@ -502,6 +511,7 @@ fn complete_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>, pending: PendingC
 fn notify_workers(world: &Rc<World>, job: &Rc<EngineJob>, command: Command) {
     let workers = job.state.borrow().workers.clone();
     let is_reliable = matches!(command, Command::Barrier(_) | Command::Close);
+    // Deliver a reliable command at once. Otherwise drop it, or send one or two copies that may each be late.
     for worker in workers {
         if is_reliable {
             worker.deliver(world, command);

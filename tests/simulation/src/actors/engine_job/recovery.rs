@@ -77,10 +77,12 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     let is_first_start = worker.config.is_first_start;
     // Step 1: open the clients.
     let known_clients = list_clients(worker).await?;
-    // `clients_to_open` lists the clients whose epochs this worker must raise. Its own client comes first.
+    // `clients_to_open` lists the clients whose epochs this worker must raise. Its own client comes first, so index 0
+    // below refers to that client.
     let mut to_open =
         clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
+        // Defect: no worker opens the clients of removed slots, so their transactions may stay unfinished.
         to_open.truncate(1);
     }
     let mut opened_clients = Vec::new();
@@ -92,15 +94,18 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     let findings = read_state(worker, &opened_clients).await?;
     set_epoch_and_newest_id(worker, &opened_clients[0], &findings.owned[0]);
 
-    // Step 3: compare the checkpoint with the coordinator's state, and then with the sink's.
+    // Step 3: compare the checkpoint with the coordinator's state. A *rewind* is a restore of a checkpoint that is
+    // older than the committed output. The defect skips this check, so the job writes committed records again.
     if !worker.world.has_defect(ModelDefect::RewindNotRejected)
         && let Err(error) = check_restore(&worker.recovery_rules, &findings)
     {
         worker.world.hit_probe(Probe::RewindRejected);
         return Err(error.into());
     }
+    // The sink must not have published a transaction that is unknown, or that this recovery would abort.
     if let Err(error) = check_sink(&worker.recovery_rules, &findings, is_first_start) {
-        // A worker that was fenced during its recovery finds its successor's rows, so this error is expected.
+        // If a newer worker has fenced this one meanwhile, those rows may be the newer worker's, and the error is
+        // harmless.
         return Err(if is_fenced(worker, &opened_clients) { Failure::Superseded } else { error.into() });
     }
 
@@ -121,7 +126,8 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     Ok(RecoveryPass::Done)
 }
 
-/// Lists the clients of the job's sink with their slots, except forgotten clients. The small pages test pagination.
+/// Lists the clients of the job's sink with their slots, except those that were deleted (*forgotten*). It requests
+/// pages of two, to test pagination.
 async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
     let mut clients = Vec::new();
     let mut token = None;
@@ -132,6 +138,7 @@ async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failur
         let result = worker.world.call_with_retries(&request, Some(RETRY_TIMEOUT_MS)).await;
         let response = interpret_client_response(&worker.client, result.map_err(CallError::into_api_error))?;
         let Answer::Clients(page) = response else { return Ok(clients) };
+        // `filter_sink_client` keeps the clients of this sink, and extracts each one's slot.
         clients.extend(page.items.into_iter().filter_map(|item| filter_sink_client(&worker.sink_name, item)));
         token = page.next_page_token;
         if token.is_none() {
@@ -183,6 +190,8 @@ async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<
         .iter()
         .map(|OpenedClient { client, response }| OwnedClient {
             client: client.clone(),
+            // The first two fields come from the coordinator. The last two are the ids of the transactions that the
+            // sink has published, and of those that it has only staged.
             unfinished: unfinished_states(&response.unfinished),
             newest: response.newest_txn_id,
             visible: Some(sink.visible(client)),
@@ -200,7 +209,8 @@ fn is_fenced(worker: &Worker, opened_clients: &[OpenedClient]) -> bool {
         .any(|opened| oracle.client(&opened.client).is_some_and(|current| current.epoch > opened.response.epoch))
 }
 
-/// Lists the prepared transactions of the job's sink, each with the label of the run that began it.
+/// Lists the prepared transactions of the job's sink. Each comes with a label that identifies the submission (*run*) of
+/// the job that began it.
 async fn list_prepared_txns(worker: &Worker) -> Result<Vec<PreparedTxnOrigin>, Failure> {
     let client_prefix = Some(format!("{}.", worker.job.sink_name));
     let filter = TxnFilter { state: Some(TxnState::Prepared), client_prefix, ..TxnFilter::default() };
@@ -225,6 +235,7 @@ async fn list_prepared_txns(worker: &Worker) -> Result<Vec<PreparedTxnOrigin>, F
 fn set_epoch_and_newest_id(worker: &Worker, own: &OpenedClient, found: &OwnedClient) {
     let mut state = worker.state.borrow_mut();
     state.epoch = own.response.epoch;
+    // Defect: the worker ignores the known ids, so it reuses the ids of earlier attempts.
     if worker.world.has_defect(ModelDefect::IdsRestart) {
         return;
     }
@@ -244,23 +255,29 @@ async fn execute_command(
 ) -> Result<RecoveryPass, Failure> {
     let world = &worker.world;
     match command {
+        // The restored checkpoint lists this transaction.
         RecoveryStep::Commit((id, client)) => commit_restored_txn(worker, findings, (client, id)).await?,
+        // Defect: a transaction that the coordinator has committed is skipped, so its rows stay invisible.
         RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
-        // The coordinator has decided to commit, but the sink has not acknowledged that.
+        // The coordinator has decided to commit, but the sink has not acknowledged that. Publish the rows in the sink,
+        // and acknowledge.
         RecoveryStep::Apply((id, client)) => {
             world.hit_probe(Probe::FinishedCommitting);
             worker.finish_commit(&(client, id), CommitStep::after_decision(&TxnState::Committing.into())).await?;
         }
-        // The coordinator has decided to abort, but the sink has not acknowledged that.
+        // The coordinator has decided to abort, but the sink has not acknowledged that. Remove the staged rows, and
+        // acknowledge.
         RecoveryStep::Remove((id, client)) => {
             world.hit_probe(Probe::FinishedAborting);
             apply_abort(worker, &(client, id)).await?;
         }
-        // Another worker may have restored this prepared transaction, and then commits it.
+        // Another worker may have restored this prepared transaction, and then commits it. With the defect, the next
+        // arm aborts it instead, although a completed checkpoint may list it.
         RecoveryStep::LeaveAlone((id, client)) if !world.has_defect(ModelDefect::AbortsUnnamed) => {
             world.hit_probe(Probe::LeftPrepared);
             worker.state.borrow_mut().unclaimed.push((client, id));
         }
+        // The restored checkpoint does not cover this prepared transaction, so the job will write its records again.
         RecoveryStep::Abort((id, client)) | RecoveryStep::LeaveAlone((id, client)) => {
             world.hit_probe(Probe::AbortedUncheckpointed);
             let opened = opened_clients.iter().find(|opened| opened.client == client);
@@ -291,8 +308,9 @@ async fn commit_restored_txn(worker: &Worker, findings: &RecoveryInput, key: Txn
     }
 }
 
-/// Returns whether the job's policy allows it to continue without a transaction that it failed to commit. Skipping
-/// loses records, so only deliberate bugs set such a policy here.
+/// Returns whether the job's policy allows it to continue without a transaction that it failed to commit, because that
+/// transaction has aborted or its outcome is no longer kept (*expired*). The source resumes after those records, so
+/// skipping can lose them. Only planted defects set such a policy here.
 fn may_skip_lost_txn(worker: &Worker, findings: &RecoveryInput, error: &RuntimeError, (client, id): &TxnKey) -> bool {
     let mut policies = BTreeMap::new();
     if worker.world.has_defect(ModelDefect::SkipOnAborted) {
@@ -335,6 +353,7 @@ async fn apply_abort(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
 async fn remove_aborted_rows(worker: &Worker, client: &ClientName) -> Result<(), Failure> {
     let staged_ids = worker.world.sink.borrow().staged(client);
     for id in staged_ids {
+        // `Get` reads the transaction's state. `txn` is `None` if the coordinator does not know it.
         let result = worker.world.call_txn((client, id), TxnCall::Get, Some(RETRY_TIMEOUT_MS)).await;
         let txn = interpret_lookup(client, result)?;
         if staged_data_action(txn.as_ref().map(|txn| &txn.state)) == StagedDataAction::Remove {

@@ -84,7 +84,8 @@ pub struct WorkerState {
     pub barriers: Barriers<Element>,
     /// The transactions that a completed checkpoint covers, until the committer has finished them.
     commit_queue: UnfinishedCommits<Element>,
-    /// The prepared transactions that recovery left alone, because another worker may have restored them.
+    /// The prepared transactions that recovery left alone, because they may be in a snapshot that another worker has
+    /// restored. `check_unclaimed` later checks that they have not stayed prepared.
     pub unclaimed: Vec<TxnKey>,
     /// The transaction that receives new records, if one has begun.
     pub open_txn: Option<TxnId>,
@@ -129,6 +130,7 @@ fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> Reco
         unnamed: world.mix.unnamed,
         // The label that marks this job's own transactions.
         run: Some(job.sink_name.clone()),
+        // The SDK must reject a checkpoint that is older than the committed output.
         accept_rewind: false,
     }
 }
@@ -141,6 +143,8 @@ pub fn spawn(world: &Rc<World>, job: &Rc<EngineJob>, config: WorkerConfig) -> Wo
     let process = world.new_killable_process();
     let inbox = Rc::new(RefCell::new(VecDeque::new()));
     let slot = config.assignment.slot();
+    // Defect: all attempts of a slot use the same id. The coordinator takes a new attempt's `open` for a retry, and so
+    // does not fence the old attempt.
     let incarnation = if world.has_defect(ModelDefect::IncarnationPerHost) {
         Incarnation::new(uuid::Uuid::from_u128(1 + u128::from(slot.as_u32())))
     } else {
@@ -230,6 +234,7 @@ impl Worker {
             self.world.park(self.world.now() + 50).await;
             return Ok(());
         };
+        // This fails if `MAX_PREPARED` transactions already wait for a completed checkpoint.
         self.state.borrow().barriers.check_write()?;
         let id = self.ensure_open_txn().await?;
         if self.world.draw_fault(self.world.mix.sink_failure) {
@@ -250,6 +255,7 @@ impl Worker {
             return Ok(id);
         }
         let newest = self.state.borrow().newest_txn_id;
+        // Defect: each attempt counts from 1, so it reuses the ids of earlier attempts.
         let id = if self.world.has_defect(ModelDefect::IdsRestart) {
             txn_id_from_number(1 + newest.map_or(0, txn_number))
         } else {
@@ -257,8 +263,9 @@ impl Worker {
         };
         self.state.borrow_mut().newest_txn_id = Some(id);
         let epoch = self.state.borrow().epoch;
-        // A participant must acknowledge the outcome before the transaction ends. The worker's own sink is always one.
-        // The second job also has an external participant, `p0`.
+        // A *participant* is a system that must acknowledge the outcome before the transaction ends. The worker's own
+        // sink is always one, under the client's name. Job number 1 also has the external participant `p0`, if that
+        // runs.
         let mut participants = vec![(&self.client).into()];
         if self.job.number == 1 && self.world.mix.participants > 0 {
             participants.push(participant_name("p0"));
@@ -291,6 +298,8 @@ impl Worker {
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {
             let result = self.flush_and_prepare(checkpoint, id).await;
+            // Defect: the error is ignored. The snapshot's positions then pass records whose transaction it does not
+            // list, so those records are lost.
             if !self.world.has_defect(ModelDefect::PreCommitErrorNotSticky) {
                 result?;
             }
@@ -306,9 +315,11 @@ impl Worker {
     fn snapshot(&self) -> Vec<Element> {
         let state = self.state.borrow();
         let mut elements = Vec::new();
+        // Both defects omit transactions. After a restore from this snapshot, no worker is obliged to commit them.
         if !self.world.has_defect(ModelDefect::SnapshotWithoutDecided) {
             elements.extend(state.commit_queue.unfinished().cloned());
         }
+        // Add the prepared transactions that no completed checkpoint covers yet.
         elements.extend(state.barriers.uncovered().cloned());
         if self.world.has_defect(ModelDefect::SnapshotNewestOnly) {
             elements.drain(..elements.len().saturating_sub(1));
@@ -316,6 +327,7 @@ impl Worker {
         elements
     }
 
+    /// Flushes the sink, prepares the transaction at the coordinator, and remembers it for the snapshots.
     async fn flush_and_prepare(self: &Rc<Self>, checkpoint: u64, id: TxnId) -> Result<(), Failure> {
         let has_flush_failed = self.world.draw_fault(self.world.mix.sink_failure);
         if has_flush_failed {
@@ -333,6 +345,8 @@ impl Worker {
     /// Passes the transactions that a completed checkpoint covers to the committer. A checkpoint also covers all
     /// earlier ones, so lost, late and repeated notifications are harmless.
     fn on_checkpoint_completed(self: &Rc<Self>, checkpoint: u64) {
+        // Defect: the worker also commits for later checkpoints. If those never complete, a restore finds output that
+        // is ahead of its checkpoint.
         let commit_up_to =
             if self.world.has_defect(ModelDefect::CommitAboveCheckpoint) { u64::MAX } else { checkpoint };
         let mut state = self.state.borrow_mut();
@@ -346,6 +360,8 @@ impl Worker {
         if let Some(committer_task) = state.committer_task {
             self.world.wake(committer_task);
         }
+        // Check the transactions that recovery left to other workers. A separate task does so, because it waits for the
+        // coordinator.
         let unclaimed_txns = std::mem::take(&mut state.unclaimed);
         let worker = self.clone();
         self.world.spawn(self.world.current_process(), async move {
@@ -359,11 +375,13 @@ impl Worker {
     /// worker has recovered, so a transaction that is still prepared is in no snapshot. The job's policy then decides
     /// whether the worker fails.
     async fn check_unclaimed(&self, txns: Vec<TxnKey>) -> Result<(), Failure> {
+        // "Unnamed" is the SDK's word for a prepared transaction that no snapshot lists.
         if self.world.mix.unnamed == UnnamedPolicy::LeaveAlone {
             return Ok(());
         }
         let mut orphans = Vec::new();
         for (client, id) in txns {
+            // Read the transaction's state. `None` as the last argument retries without a time limit.
             let result = self.world.call_txn((&client, id), TxnCall::Get, None).await;
             let state = match interpret_txn_response(&client, id, result) {
                 Ok(txn) => Some(txn.state),
@@ -380,6 +398,7 @@ impl Worker {
 
     /// Ignores an aborted checkpoint. Its transactions stay prepared, and the next completed checkpoint covers them.
     async fn on_checkpoint_aborted(&self, checkpoint: u64) -> Result<(), Failure> {
+        // Defect: the source does not go back after an aborted checkpoint, so no other transaction gets these records.
         if self.world.has_defect(ModelDefect::CheckpointAbortedAborts) {
             self.abort_prepared(|element| element.checkpoint == checkpoint).await?;
         }
@@ -389,6 +408,7 @@ impl Worker {
     /// Tries to abort the open transaction. Prepared transactions stay, because a completed checkpoint may list them.
     async fn close(self: &Rc<Self>) -> Result<(), Failure> {
         let open_txn = self.state.borrow_mut().open_txn.take();
+        // Defect: the next attempt then cannot commit the transactions that its checkpoint lists.
         if self.world.has_defect(ModelDefect::CloseAbortsPrepared) {
             self.abort_prepared(|_| true).await?;
         }
@@ -419,6 +439,7 @@ impl Worker {
                 self.world.park(self.world.now() + 10_000).await;
                 continue;
             };
+            // `Decide` is the first step, the commit at the coordinator.
             let result = self.finish_commit(&(element.client, element.txn_id), CommitStep::Decide).await;
             let mut state = self.state.borrow_mut();
             match result {
@@ -438,10 +459,13 @@ impl Worker {
             next_step = match next_step {
                 CommitStep::Decide => self.request_commit(key).await?,
                 CommitStep::Apply(_) => {
+                    // Defect: the acknowledgement ends the transaction. After a crash before the sink's commit, the
+                    // coordinator no longer lists it as unfinished.
                     if self.world.has_defect(ModelDefect::AckBeforeSinkCommit) {
                         self.acknowledge(key, Outcome::Committed).await?;
                     }
                     self.commit_in_sink(key).await?;
+                    // This is `Acknowledge`, or `Done` if an earlier attempt has already acknowledged.
                     next_step.after_apply()
                 }
                 CommitStep::Acknowledge => {
@@ -458,6 +482,7 @@ impl Worker {
     /// # Errors
     /// Fails if the coordinator rejects the commit.
     pub async fn request_commit(&self, key: &TxnKey) -> Result<CommitStep, Failure> {
+        // Defect: the rows become visible while the transaction can still abort.
         if self.world.has_defect(ModelDefect::SinkCommitBeforeDecision) {
             self.commit_in_sink(key).await?;
         }
@@ -465,6 +490,7 @@ impl Worker {
         // The epoch is optional for a prepared transaction, so the worker tests both forms on its own client.
         let sends_epoch = *client == self.client && self.world.draw(Rng::coin);
         let mut epoch = sends_epoch.then(|| self.state.borrow().epoch);
+        // Defect: once the client has been opened again, the coordinator rejects this epoch as fenced.
         if self.world.has_defect(ModelDefect::CommitWithOldEpoch) {
             epoch = Some(Epoch::FIRST);
         }

@@ -112,11 +112,15 @@ pub(super) async fn commit(
 ) -> Result<(), StopReason> {
     let (client, id) = key;
     let epoch = request.epoch.unwrap();
-    // Step 2: prepare at the coordinator. A `None` argument means no timeout.
+    // Step 2: prepare at the coordinator. The first `None` below sets no timeout for the prepared transaction, and the
+    // second retries the call without a time limit.
     let payload = add_deciding_sink(&request.payload.unwrap());
     let prepare = actors::prepare(epoch, request.checkpoint_id.unwrap().as_u64(), payload.clone(), None);
+    // Defect: without a prepare, the coordinator can still abort the transaction after the database has committed it.
     if !world.has_defect(ModelDefect::DecidesUnprepared) {
         let prepared = world.call_txn((client, *id), prepare, None).await;
+        // A rejected prepare means, for example, that a newer instance has fenced this one. The defect commits in the
+        // database anyway, so both instances write the same records.
         if prepared.is_err() && !world.has_defect(ModelDefect::FailedPrepareIgnored) {
             destination.roll_back(*id);
             return Err(StopReason::Restart);
@@ -136,13 +140,14 @@ pub(super) async fn commit(
     let result = world.call_txn((client, *id), TxnCall::Commit(request), None).await;
     match interpret_txn_response(client, *id, result) {
         Ok(_) => Ok(()),
+        // The database has committed, but the coordinator has aborted. A restart would duplicate the records.
         Err(RuntimeError::TxnAborted { .. }) => Err(halt_on_conflict(world, key, Probe::DirectUnrecorded)),
         Err(_) => Err(StopReason::Restart),
     }
 }
 
-/// Names the sink `db` as the one that decides. This converts a version 1 payload to version 2, which has the
-/// length-prefixed name after the six-byte header. The header's first byte is the version.
+/// Adds to the payload that the database, here named `db`, decides the outcome. This converts a version 1 payload to
+/// version 2, which has the length-prefixed name after the six-byte header. The header's first byte is the version.
 fn add_deciding_sink(payload: &Payload) -> Payload {
     let (header, body) = payload.as_bytes().split_at(6);
     // Version 2, the rest of the header, the name's length (2, as a little-endian u32), the name, and the body.
@@ -152,6 +157,7 @@ fn add_deciding_sink(payload: &Payload) -> Payload {
 /// Sends the commit to the database. Returns whether the job has received a confirmation. Without one, the commit may
 /// have happened, or may still happen.
 async fn commit_in_destination(world: &Rc<World>, destination: &Rc<Destination>, id: TxnId) -> bool {
+    // A slow commit usually arrives after the job has stopped waiting for it.
     let is_slow = world.draw_fault(150);
     let max_delay = if is_slow { 20 * COMMIT_TIMEOUT_MS } else { COMMIT_TIMEOUT_MS };
     let delay = world.draw(|rng| rng.below(max_delay));
@@ -165,6 +171,8 @@ async fn commit_in_destination(world: &Rc<World>, destination: &Rc<Destination>,
         let database_process = world.new_process();
         world.spawn(database_process, commit_after_delay(world.clone(), destination.clone(), id, delay));
     }
+    // Wait until just after the commit or the timeout. If the commit has happened by then, the database confirms it,
+    // but that response can be lost.
     world.sleep(delay.min(COMMIT_TIMEOUT_MS) + 1).await;
     if destination.outcome_from_marker(id) != Outcome::Committed {
         return false;
@@ -184,10 +192,13 @@ async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outc
     let max_pause = if world.draw_fault(100) { 400 } else { 5 };
     let pause = world.draw(|rng| rng.below(max_pause));
     world.sleep(pause).await;
-    // The rollback comes first, so that a delayed commit cannot succeed after the marker was read.
+    // The rollback comes first, so that a delayed commit cannot succeed after the marker was read. The defect omits it,
+    // so the job can record an abort for a transaction that then commits.
     if !world.has_defect(ModelDefect::MarkerReadEarly) {
         destination.roll_back(id);
     }
+    // These two defects guess instead of reading the marker. A wrong abort duplicates records, and a wrong commit loses
+    // them.
     if world.has_defect(ModelDefect::AbortPresumed) {
         Outcome::Aborted
     } else if world.has_defect(ModelDefect::CommitPresumed) {
@@ -197,7 +208,8 @@ async fn settle(world: &Rc<World>, destination: &Destination, id: TxnId) -> Outc
     }
 }
 
-/// Settles the direct commits that earlier instances of the job left unfinished.
+/// Settles the direct commits that earlier instances of the job left unfinished. `opened` is the coordinator's response
+/// to this instance's `open` request, which fenced those instances and lists their transactions.
 pub(super) async fn recover(
     world: &Rc<World>,
     destination: &Destination,
@@ -212,8 +224,10 @@ pub(super) async fn recover(
         let outcome = settle(world, destination, txn.txn_id).await;
         // The SDK's `settlement` compares the coordinator's state with the database's outcome.
         match settlement(txn.state.known(), outcome) {
+            // The database has committed, and the transaction is still prepared at the coordinator.
             Settlement::RecordCommit => record_recovered_commit(world, &key, opened.epoch).await?,
-            // The job's ordinary recovery runs next, and finishes the transactions of these two arms.
+            // In these two arms, nothing contradicts the database. The job's ordinary recovery runs next, and finishes
+            // the transaction.
             Settlement::Aborted if txn.state == TxnState::Prepared => world.hit_probe(Probe::DirectAbortedAtOpen),
             Settlement::Aborted | Settlement::Committed => {}
             // The coordinator has a commit that the database lacks.
@@ -231,6 +245,7 @@ async fn record_recovered_commit(world: &Rc<World>, (client, id): &TxnKey, epoch
     let result = world.call_txn((client, *id), actors::commit(Some(epoch)), None).await;
     if result.is_ok() {
         world.hit_probe(Probe::DirectRecordedAtOpen);
+        // Defect: the job continues from the old position, so it writes this transaction's records again.
         if world.has_defect(ModelDefect::PositionFromOpen) {
             return Ok(());
         }

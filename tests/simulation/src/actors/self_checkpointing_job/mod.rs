@@ -123,6 +123,7 @@ async fn run_instance(
 
 /// Recovers, and then commits one transaction after another until the source is exhausted.
 async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<(), StopReason> {
+    // Step 1: open the client, and finish the transactions of earlier instances.
     let is_first_start = !job.has_opened.get();
     let opened = open_client(world, job).await?;
     let epoch = opened.epoch;
@@ -132,13 +133,14 @@ async fn process_source(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result
     }
     finish_earlier_txns(world, job, &opened, is_first_start).await?;
 
-    // The SDK's `Progress` tracks the source position and the checkpoint number of the last commit.
+    // Step 2: resume. The SDK's `Progress` tracks the source position and the checkpoint number of the last commit.
     let resumed = Progress::resumed(opened.last_committed.as_ref());
     let mut progress = resumed.map_err(|error| halt_with_violation(world, job, &error))?;
     if progress.position().is_some() {
         world.hit_probe(Probe::ResumedFromLastCommitted);
     }
     let mut position = committed_position(&progress);
+    // Steps 3 to 5, once per transaction. Each id must be greater than the previous one.
     while position < world.mix.records {
         let id = world.new_txn_id([newest_id]);
         newest_id = Some(id);
@@ -165,6 +167,8 @@ async fn finish_earlier_txns(
     opened: &OpenAnswer,
     is_first_start: bool,
 ) -> Result<(), StopReason> {
+    // Collect the plan's input: the client's transactions at the coordinator, and the ids that the sink has published
+    // (`visible`) or only staged.
     let owned = OwnedClient {
         client: job.client.clone(),
         unfinished: unfinished_states(&opened.unfinished),
@@ -175,12 +179,14 @@ async fn finish_earlier_txns(
     let findings = RecoveryInput { owned: vec![owned], ..RecoveryInput::default() };
     // These are the recovery rules for a job that resumes from its last commit, and has no engine's checkpoint.
     let rules = RecoveryRules::LastCommit;
+    // `check_sink` fails if the sink has published a transaction that is unknown or must abort.
     let commands = check_sink(&rules, &findings, is_first_start)
         .and_then(|()| plan(&rules, &findings))
         .map_err(|error| stop_after_failed_recovery(world, job, opened.epoch, &error))?;
     // `Apply` and `Remove` finish a transaction that the coordinator has already committed or aborted, respectively.
     for command in commands {
         match command {
+            // Defect: the position has passed these records, but their rows are never published.
             RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
             RecoveryStep::Apply((id, client)) => apply_commit(world, job, &(client, id)).await?,
             RecoveryStep::Remove((id, client)) => apply_abort(world, job, &(client, id)).await?,
@@ -188,7 +194,10 @@ async fn finish_earlier_txns(
             RecoveryStep::Abort((id, client)) if job.destination.is_some() => {
                 let result = world.call_txn((&client, id), abort(opened.epoch), None).await;
                 match interpret_abort(&client, id, result) {
+                    // The transaction has aborted.
                     Ok(Some(_)) => apply_abort(world, job, &(client, id)).await?,
+                    // Defect: the abort found the transaction committed, but the job keeps the position from before
+                    // that commit. It therefore writes the same records again.
                     Ok(None) if world.has_defect(ModelDefect::PositionFromOpen) => {
                         apply_commit(world, job, &(client, id)).await?
                     }
@@ -197,6 +206,7 @@ async fn finish_earlier_txns(
                     Ok(None) | Err(_) => return Err(StopReason::Restart),
                 }
             }
+            // Any other step is a violation: this job has no snapshots, and without direct commit never prepares.
             other => world.record_violation(|| format!("{} has prepared nothing: {other:?}", job.client)),
         }
     }
@@ -249,7 +259,7 @@ async fn open_client(world: &Rc<World>, job: &SelfCheckpointingJob) -> Result<Op
             job.has_opened.set(true);
             Ok(*opened)
         }
-        // The client can be unknown only if an operator or the retention limit made the coordinator forget it.
+        // The client can be unknown only if it was deleted (*forgotten*), by an operator or for being idle.
         Err(error @ RuntimeError::ClientUnknown { .. }) => {
             let was_forgotten = world.oracle.borrow().was_forgotten(&job.client);
             if was_forgotten {
@@ -271,7 +281,8 @@ async fn begin_and_write(
     start: u64,
 ) -> Result<u64, StopReason> {
     // A participant must acknowledge the outcome before the transaction ends. The job's sink is one, so the coordinator
-    // keeps the transaction until the sink has applied its outcome.
+    // keeps the transaction until the sink has applied its outcome. With the defect, the commit ends the transaction at
+    // once. If the job then crashes, the next instance does not learn that it must publish the rows.
     let participants =
         if world.has_defect(ModelDefect::NotAParticipant) { Vec::new() } else { vec![(&job.client).into()] };
     // The transaction times out after 300 ms. `false` allows a commit without a prepare.
@@ -288,7 +299,8 @@ async fn begin_and_write(
         if world.draw_fault(world.mix.sink_failure) {
             return Err(StopReason::Restart);
         }
-        // The offset of 100 keeps these rows apart from those of the engine jobs.
+        // All simulated jobs share one sink. Adding 100 to the job number keeps these rows apart from those of the jobs
+        // in `engine_job`.
         let row = Row { job: 100 + job.number, partition: 0, index };
         world.sink.borrow_mut().write(&(job.client.clone(), id), &[row]);
     }
@@ -311,6 +323,7 @@ async fn commit_with_position(
     let (client, id) = key;
     // The handle is the data that another instance needs to finish the transaction. This sink needs only the id.
     let handle = Some(id.as_bytes().to_vec());
+    // The payload holds the worker's index (`Slot`, always 0 here), the handle and the source position.
     let payload = progress.payload(Slot::new(0), handle, &position.to_be_bytes());
     let commit = CommitRequest {
         epoch: Some(epoch),
@@ -321,6 +334,8 @@ async fn commit_with_position(
         direct_commit::commit(world, destination, key, commit).await?;
         return Ok(true);
     }
+    // Defect: the commit is sent only once. If it is lost, the next commit's position passes these records, which are
+    // never published.
     if world.has_defect(ModelDefect::CommitNotAwaited) {
         let response = world.call_once(&txn_request(client, *id, TxnCall::Commit(commit))).await;
         return Ok(matches!(response, Some(Answer::Txn(..))));
@@ -328,6 +343,7 @@ async fn commit_with_position(
     let result = world.call_txn((client, *id), TxnCall::Commit(commit), None).await;
     match interpret_txn_response(client, *id, result) {
         Ok(_) => Ok(true),
+        // Defect: the job continues after records that were not committed.
         Err(_) if world.has_defect(ModelDefect::RejectionIsSuccess) => Ok(false),
         Err(_) => Err(StopReason::Restart),
     }
@@ -335,9 +351,12 @@ async fn commit_with_position(
 
 /// Publishes a committed transaction in the sink, and then acknowledges it. The SDK's `CommitStep` names the next step.
 async fn apply_commit(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey) -> Result<(), StopReason> {
+    // Defect: the acknowledgement ends the transaction. After a crash before the sink's commit, the next instance does
+    // not learn that it must publish the rows.
     if world.has_defect(ModelDefect::AckBeforeSinkCommit) {
         acknowledge(world, key, Outcome::Committed).await?;
     }
+    // The coordinator has already decided, so start with publishing (`Apply`), which is not yet acknowledged.
     let mut next_step = CommitStep::Apply(Acked::NotYet);
     loop {
         next_step = match next_step {

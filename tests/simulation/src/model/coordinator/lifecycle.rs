@@ -56,7 +56,8 @@ impl World {
         if self.coordinator.borrow().process.is_some() {
             return;
         }
-        // A load has four crash points, and one draw covers all of them.
+        // Decide whether and where this load crashes. `mix.crash` is the run's probability per crash point, and a load
+        // has four of them.
         let will_crash = self.draw_fault(self.mix.crash.saturating_mul(4));
         let planned_crash = if will_crash { Some(self.draw(|rng| *rng.pick(&LOAD_CRASH_POINTS))) } else { None };
         self.disk.state().load_crash_point = planned_crash;
@@ -74,6 +75,7 @@ impl World {
             self.hit_probe(Probe::LoadedUnsyncedTail);
         }
 
+        // Check the recovered state machine against the oracle, and then run its own consistency checks.
         let machine = loaded.pipeline.machine();
         let mut probes = self.probes.borrow_mut();
         let result = self.oracle.borrow_mut().check_recovery(machine, &self.disk, clock.now(), &mut probes);
@@ -109,11 +111,13 @@ impl World {
             Some(LoadCrashPoint::Rewritten) => self.hit_probe(Probe::C17LoadRewritten),
             Some(LoadCrashPoint::Written) => self.hit_probe(Probe::C17LoadWritten),
             Some(LoadCrashPoint::Synced) => self.hit_probe(Probe::C17LoadSynced),
+            // The simulated disk returned an injected I/O error.
             None if error.contains("input/output") => self.hit_probe(Probe::C18LoadFailed),
             None => self.record_violation(|| format!("a load was refused: {error}")),
         }
         let (lost, _) = self.draw(|rng| self.disk.crash(rng));
         self.scheduler.borrow_mut().schedule_after(5, Event::StartCoordinator);
+        // A batch survived the previous crash without being synced, and this second crash has lost it.
         if had_unsynced && lost > 0 {
             self.hit_probe(Probe::UnsyncedTailVanished);
         }
@@ -131,9 +135,11 @@ impl World {
         self.with_coordinator(|process| {
             self.hit_probe(Probe::GracefulStop);
             self.drain_pipeline(process)?;
+            // Store the uptime, so that the next process's monotonic clock continues from it.
             let uptime = Meta::Uptime(process.uptime());
             self.write_batch(process, &[uptime])?;
             self.drain_pipeline(process)?;
+            // Reject the applied requests that still wait, such as long polls, and then those that were never applied.
             for ticket in process.pipeline.take_waiting() {
                 if let Some((call_id, _)) = process.pending.remove(&ticket) {
                     self.reject(call_id, Code::ShuttingDown);
@@ -162,6 +168,7 @@ impl World {
     /// Makes the coordinator's clocks jump. The wall clock moves in either direction. The monotonic clock only moves
     /// forward, as it does when a machine resumes from suspension.
     pub fn jump_clock(&self) {
+        // The wall clock jumps by up to 10,000 seconds.
         let wall_jump_ms = self.draw(|rng| rng.between(0, 20_000_000)) as i64 - 10_000_000;
         let monotonic_jump_ms = self.draw(|rng| rng.between(0, 900));
         let mut host = self.coordinator.borrow_mut();

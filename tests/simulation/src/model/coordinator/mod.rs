@@ -92,7 +92,7 @@ pub struct CoordinatorProcess {
     started_at: u64,
     /// How far this process's monotonic clock has jumped ahead of simulated time.
     clock_skew_ms: u64,
-    /// The proof of store ownership that each write carries.
+    /// The fencing token that each write carries. Its `loads` counts the coordinator's starts, like a Raft term.
     claim: Claim,
     /// The requests that have arrived but are not yet applied.
     inbox: VecDeque<QueuedRequest>,
@@ -291,10 +291,12 @@ impl World {
         let revision_before = process.pipeline.machine().revision();
         let stats_before = *process.pipeline.machine().stats();
         self.trace(|| format!("step at {} {}", now.uptime.as_millis(), describe_input(&input)));
+        // This fails only if a changed record cannot be encoded ("written down").
         if process.pipeline.step(now, input.clone(), REQUEST_BYTES).is_err() {
             self.record_violation(|| "a record could not be written down".to_owned());
         }
         let machine = process.pipeline.machine();
+        // The hash of the run lets a test check that the same random seed always gives the same run.
         self.add_to_hash(machine.revision().0);
         if machine.revision() != revision_before {
             if let Input::Request { ticket, .. } = &input
@@ -332,6 +334,7 @@ impl World {
         };
         let Some(batch) = batch else { return Ok(()) };
         self.trace(|| format!("batch {} with {} changes", batch.number, batch.changes.len()));
+        // Check the batch against the oracle, and count the rare kinds of batch.
         let result = self.oracle.borrow_mut().check_batch(&batch, process.pipeline.machine());
         self.check(result);
         process.in_flight_batch = std::mem::take(&mut process.next_batch);
@@ -346,15 +349,18 @@ impl World {
             self.hit_probe(Probe::CompactionFinished);
         }
         self.crash_point()?;
+        // Write the batch. The process can crash just before and just after the write.
         self.plan_storage_error();
         if self.disk.clone().write(process.claim, batch).is_err() {
             self.hit_probe(Probe::C18WriteFailed);
             return Err(ExitReason::StorageFailure);
         }
         self.crash_point()?;
+        // Defect: the pipeline releases the responses now, so a crash can lose a change that a caller has seen.
         if self.has_defect(ModelDefect::ReleasedBeforeSync) {
             process.pipeline.synced();
         }
+        // Start the sync, which ends with a later event.
         let sync_number = self.scheduler.borrow_mut().next_unique_id();
         process.sync_number = Some(sync_number);
         let sync_ms = self.draw(|rng| rng.between(1, self.mix.sync_ms));
@@ -388,6 +394,7 @@ impl World {
     /// Syncs the disk, and notifies the pipeline that the batch in flight is durable.
     fn finish_sync(&self, process: &mut CoordinatorProcess) -> Result<(), ExitReason> {
         process.sync_number = None;
+        // After a failed sync, the process must exit. With the defect, it reports changes that are not durable.
         if self.disk.clone().sync().is_err() && !self.has_defect(ModelDefect::FailedSyncIgnored) {
             self.hit_probe(Probe::C18SyncFailed);
             return Err(ExitReason::StorageFailure);

@@ -25,6 +25,7 @@ pub(super) fn fingerprint_of(writes: impl IntoIterator<Item = Write>) -> Fingerp
 impl State {
     /// Recomputes the fingerprint. Time enters it only as whether the next deadline has passed.
     pub fn update_fingerprint(&mut self) {
+        // Encode the state machine's records. The machine is `None` while the coordinator is down.
         let machine = self.machine.as_ref().map(|machine| {
             let mut bytes = Vec::with_capacity(512);
             for record in machine.records() {
@@ -42,6 +43,7 @@ impl State {
         let in_flight = self.in_flight.as_ref().map(|batch| (batch.fingerprint, &batch.held));
         // The remaining bounds of the search, and whether a property is violated.
         let budgets = (self.crashes_left, self.ticks_left, self.evictions_left, self.violation.is_some());
+        // The unsent responses, and what the sent ones have reported. Later responses are checked against these.
         let responses = (&self.held, &self.reported, &self.epochs, &self.received_decisions);
         self.fingerprint = hash_of(&(machine, self.durable_fingerprint, in_flight, budgets, responses));
     }
@@ -58,6 +60,7 @@ fn hash_of(value: &impl Hash) -> Fingerprint {
 /// take a fifth of the search time.
 struct DoubleHasher(Fingerprint);
 
+/// Adds a word to a hash: multiplies to 128 bits, and folds the two halves together. The constants are arbitrary.
 fn mix(hash: u64, word: u64, odd_multiplier: u64) -> u64 {
     let product = u128::from(hash ^ word) * u128::from(odd_multiplier);
     (product as u64) ^ ((product >> 64) as u64).rotate_left(17) ^ hash.rotate_left(29)

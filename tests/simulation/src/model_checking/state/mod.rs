@@ -51,8 +51,9 @@ struct InFlightBatch {
 /// One state of the search. Two states are equal if their fingerprints are.
 #[derive(Debug, Clone)]
 pub struct State {
-    /// `None` between a crash and the next load.
+    /// The coordinator's memory. It is `None` between a crash and the next load.
     machine: Option<StateMachine>,
+    /// The records that are synced to disk.
     durable: Arc<BTreeMap<Key, Record>>,
     durable_fingerprint: Fingerprint,
     /// The responses that wait for the next batch, which is not written yet.
@@ -199,6 +200,7 @@ impl State {
     }
 
     fn step_request(&mut self, space: &StateSpace, request: &Request) {
+        // A ticket matches a response to its request. No request here waits for a later step, so one ticket is enough.
         let input = Input::Request { ticket: Ticket(0), request: request.clone() };
         self.step(space, Some(request), input);
     }
@@ -222,6 +224,7 @@ impl State {
         let Some(machine) = &mut self.machine else { return };
         let mut effects = Vec::new();
         let revision_before = machine.revision();
+        // Run the step. A panic or a failed internal check is a violation.
         let has_panicked = catch_unwind(AssertUnwindSafe(|| machine.step(now, input, &mut effects))).is_err();
         if machine.revision() != revision_before {
             self.queued_steps += 1;
@@ -234,11 +237,13 @@ impl State {
         if let Err(details) = ratified_core::check_invariants(machine) {
             self.record_violation(properties::INTERNAL_INVARIANTS_HOLD, || details);
         }
+        // Send each response, or hold it until its revision is synced.
         for effect in effects {
             if let Effect::Reply { after: required_revision, answer, .. } = effect {
                 self.send_or_hold(observations_of(request, answer), required_revision);
             }
         }
+        // Check how each transaction has changed. One that had a state and now has none has ended.
         for ((id, before), missing_acks) in space.ids.iter().zip(states_before).zip(missing_acks_before) {
             let after = self.state_in_memory(*id);
             self.check_transition(*id, before, after, request, is_sweep);
@@ -261,6 +266,7 @@ impl State {
         }
     }
 
+    /// Checks one transaction's change of state in a step. `None` means that it has not begun or has ended.
     fn check_transition(
         &mut self,
         id: TxnId,
@@ -281,7 +287,8 @@ impl State {
                 self.record_violation(properties::ONLY_BEGIN_CREATES, describe);
             }
         }
-        // Neither an `open` request nor a sweep may change a prepared transaction.
+        // A prepared transaction must wait for its decision. Neither a sweep nor a new owner's `open` request, which
+        // fences the previous owner, may change it.
         let is_open = matches!(request, Some(Request::Open { .. }));
         if before == Some(TxnState::Prepared) && (is_open || is_sweep) {
             self.record_violation(properties::PREPARED_IS_KEPT, describe);
@@ -293,8 +300,8 @@ impl State {
             _ => None,
         };
         let is_superseded = caller_epoch.is_some() && caller_epoch < self.epochs.keys().max().copied();
-        // A fenced call must not advance the transaction. An abort or the transaction's end is exempt, because the
-        // transaction may have timed out in the same step.
+        // A call with an older epoch than the newest reported one must not advance the transaction. An abort or the
+        // transaction's end is exempt, because the transaction may have timed out in the same step.
         let is_caused_by_call = after.is_some() && after != Some(TxnState::Aborting);
         if is_superseded && is_caused_by_call {
             self.record_violation(properties::OLD_EPOCHS_ARE_FENCED, describe);
@@ -339,6 +346,8 @@ impl State {
         }
     }
 
+    /// Records a reported fact. A transaction keeps the furthest status so far, or `BothOutcomes` after a
+    /// contradiction.
     fn remember(&mut self, observation: Observation) {
         let (id, status) = match observation {
             Observation::Began(id) | Observation::Prepared(id) => (id, ReportedStatus::Began),
@@ -386,6 +395,7 @@ impl State {
         let Some(batch) = self.in_flight.take() else { return };
         let outcomes_before: Vec<_> = space.ids.iter().map(|id| (*id, self.durable_outcome(*id))).collect();
         self.make_durable(&batch.writes);
+        // An outcome on disk must not change. It may only disappear, by eviction.
         for (id, before) in outcomes_before {
             let after = self.durable_outcome(id);
             let was_evicted = after.is_none() && self.is_evicted(id);
@@ -431,6 +441,8 @@ impl State {
         };
         match (recover(), recover()) {
             (Ok((machine, effects)), Ok((second_machine, _))) => {
+                // Recovery must also have no effects, such as writes, which would change the input of the next
+                // recovery.
                 let is_idempotent = machine.records() == second_machine.records() && effects.is_empty();
                 self.synced_revision = machine.revision();
                 self.machine = Some(machine);

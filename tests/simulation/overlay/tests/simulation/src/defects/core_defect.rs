@@ -30,5 +30,6 @@ impl CoreDefect {
 
 /// Activates a defect in every state machine on this thread. `None` deactivates all defects.
 pub fn activate(defect: Option<CoreDefect>) {
+    // Here `seed` means "plant this defect". Its argument is the index of the defect, not a random seed.
     ratified_core::seeded::seed(defect.map(|defect| defect.0));
 }
