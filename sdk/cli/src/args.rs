@@ -1,4 +1,7 @@
-//! The commands and their flags, as clap parses them.
+//! The commands and flags of `ratify`, the operator's tool for a transaction coordinator, as clap parses them.
+//!
+//! Most commands name a *client* or a *participant*. A client is the name under which a job runs its transactions, like
+//! Kafka's `transactional.id`. A participant, such as a sink, applies each commit or abort and acknowledges it.
 //!
 //! The doc comments on `Cli`, on variants and on fields are the text of `ratify --help`.
 
@@ -350,6 +353,7 @@ mod tests {
 
     #[test]
     fn operator_action_requires_a_non_empty_reason() {
+        // A missing reason and a blank one are both rejected. `p` is a participant's name.
         assert!(parse_error("ratify retire p").contains("--reason <TEXT>"));
         assert!(Cli::try_parse_from(["ratify", "retire", "p", "--reason", " "]).is_err());
         assert!(Cli::try_parse_from(["ratify", "retire", "p", "--reason", "gone"]).is_ok());
@@ -357,7 +361,9 @@ mod tests {
 
     #[test]
     fn bulk_resolve_requires_a_prefix_and_a_bounded_expected_count() {
+        // Without `--prefix`, the command must name one client and its transaction.
         assert!(parse_error("ratify resolve abort --reason x").contains("<CLIENT>"));
+        // With `--prefix`, it must state how many transactions are expected to match.
         assert!(parse_error("ratify resolve abort --prefix orders. --reason x").contains("--expect <N>"));
         assert!(
             parse_error("ratify resolve abort c --prefix orders. --older-than 1m --expect 3 --reason x")

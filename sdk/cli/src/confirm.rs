@@ -73,6 +73,7 @@ fn format_preview(preview: &Preview, subject: &str, confirmation_word: &str) -> 
         .with_row([confirmation_word, subject])
         .with_row(["current state", &preview.before.to_string()])
         .with_row(["new state", &preview.after.to_string()])
+        // `means` is the coordinator's description of the effect.
         .with_row(["effect", &preview.means]);
     table.to_string()
 }

@@ -65,6 +65,7 @@ impl Failure {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let exit = match &error {
+            // The coordinator itself rejected the request. `problem` is its error response.
             ApiError::Refused(problem) => exit_for_http_status(problem.status).unwrap_or(Exit::Rejected),
             // Another server responded, such as a proxy. It can deny access, but its other statuses prove nothing
             // about the coordinator's state: its 404 does not mean that a transaction is unknown.
@@ -72,7 +73,9 @@ impl From<ApiError> for Failure {
                 Some(Exit::Forbidden) => Exit::Forbidden,
                 _ => Exit::NoResponse,
             },
+            // No response arrived before the deadline.
             ApiError::Unanswered { .. } => Exit::NoResponse,
+            // The URL or the TLS settings are invalid.
             ApiError::Setup(_) => Exit::Usage,
             _ => Exit::Failed,
         };
@@ -117,6 +120,7 @@ mod tests {
         assert_eq!(exit(Code::OutcomeExpired), Exit::NotFound);
         assert_eq!(exit(Code::InvalidTxnState), Exit::Rejected);
         assert_eq!(exit(Code::OutcomeAborted), Exit::Rejected);
+        // An error from a proxy counts only if it denies access. `begins` is the start of the response's body.
         let proxy_error = |status| ApiError::NotTheCoordinator { call: "stuck", status, begins: String::new() };
         assert_eq!(Failure::from(proxy_error(401)).exit, Exit::Forbidden);
         assert_eq!(

@@ -54,14 +54,17 @@ mod tests {
 
     #[test]
     fn footer_reports_rows_cut_by_the_limit_or_by_permissions() {
+        // A next page token, here `x`, means that `--limit` cut the list short.
         let mut list = List::new(vec![1], Some("x".to_owned()));
         assert_eq!(footer(&list), "more rows available; raise --limit\n");
+        // The list is complete, but the credential may read only some names. The ESC in a pattern must be escaped.
         list.next_page_token = None;
         list.visible = Some(vec!["orders.*".to_owned(), "x\u{1b}".to_owned()]);
         assert_eq!(footer(&list), "rows may be hidden: this credential can read only orders.*, x\\u{1b}\n");
     }
 
-    /// Fetches from a listing of 0..5 with at most two items a page. Returns the items and the next page token.
+    /// Fetches from a listing of 0..5 with at most two items a page. A page token is the next number, as text. Returns
+    /// the items and the next page token.
     async fn fetch_numbers(limit: u32) -> (Vec<u32>, Option<String>) {
         let fetch_page = async |size: u32, token: Option<String>| {
             let start = token.map_or(0, |token| token.parse().unwrap());

@@ -95,6 +95,7 @@ mod tests {
 
     #[test]
     fn duration_is_formatted_in_at_most_two_units() {
+        // 3,605 s is 1h 0m 5s: the zero minutes are omitted, and seconds would be a third unit.
         let cases =
             [(0, "0s"), (999, "0s"), (61_000, "1m 1s"), (3_600_000, "1h"), (3_605_000, "1h"), (90_061_000, "1d 1h")];
         for (ms, text) in cases {
@@ -104,6 +105,8 @@ mod tests {
 
     #[test]
     fn table_escapes_control_characters_and_stays_aligned() {
+        // The first owner has a newline, a "clear screen" sequence and a right-to-left override. The column is as wide
+        // as their escaped form. `ä` has two bytes, but counts as one character.
         let table = Table::new(["OWNER", "N"]).with_row(["a\nb\u{1b}[2J\u{202e}", "1"]).with_row(["ä", "22"]);
         assert_eq!(
             table.to_string(),
@@ -113,7 +116,8 @@ mod tests {
 
     #[test]
     fn sparkline_shows_the_peak_of_each_bucket_and_rounds_up() {
-        // The three buckets of two values have the peaks 1, 1000 and 500.
+        // The three buckets of two values have the peaks 1, 1000 and 500. On the bars' scale of 0 to 7, they round up
+        // to 1, 7 and 4.
         assert_eq!(sparkline(&[0, 1, 1000, 0, 500, 0], 3), "▂█▅");
         assert_eq!((sparkline(&[], 10), sparkline(&[0, 0], 10)), (String::new(), "▁▁".to_owned()));
     }

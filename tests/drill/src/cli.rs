@@ -45,6 +45,7 @@ impl PlanArgs {
     /// Fills in the defaults: a random 32-bit seed, and a working directory named after the test.
     pub(crate) fn into_plan(self, name: &str) -> Plan {
         let Self { kills, seed, dir, sabotage } = self;
+        // `RandomState` has random keys, so the hash of any value is a random number.
         let seed = seed.unwrap_or_else(|| RandomState::new().hash_one(()) >> 32);
         let dir = dir.unwrap_or_else(|| Path::new("target/drill").join(name));
         Plan { dir, kills, seed, sabotage }
@@ -84,8 +85,9 @@ enum ChildProcess<J: Args> {
 
 /// Implements `main` for a crash test: parses the command line, and runs the test or one of its child processes.
 ///
-/// `run_test` gets an empty working directory and a thread that may block. It can use the runtime handle to read the
-/// job's output. `run_job` is called in the job's process.
+/// `T` is the test's own options, and `J` is the options of the job's process. `run_test` gets a `Plan` with the number
+/// of kills, the random seed and an empty working directory. It runs on a thread that may block, and can use the
+/// runtime handle to read the job's output. `run_job` is called in the job's process.
 pub async fn start<T, J, E, R>(
     name: &str,
     run_test: impl FnOnce(T, Plan, Handle) -> Result<R, CrashTestError> + Send + 'static,

@@ -20,9 +20,10 @@
 //! | `faults` | The processes that are killed and when, and any malformed input |
 //! | `invariants` | The checks of the output, and their report |
 //!
-//! The kill schedule, the kill loop and the row comparison come from the crate `ratified-crash`, whose own test suite
-//! is called the *kill matrix*. Two kinds of program differ from the steps above. `bin/cluster` has its own fault loop.
-//! The single files in `bin/` only launch a test of the kill matrix: see [`matrix`].
+//! The kill schedule, the kill loop and the row comparison come from the crate `ratified-crash`.
+//!
+//! Two kinds of program differ from the steps above. `bin/cluster` has its own fault loop. The single files in `bin/`
+//! only launch an existing test of `ratified-crash`: see [`matrix`].
 
 pub mod cli;
 mod faults;

@@ -72,16 +72,19 @@ impl Scenario {
         }
         cargo.args(["--", "--include-ignored", "--nocapture", "--exact", &format!("drills::{test}")]);
         cargo.env(Settings::VARIABLE, serde_json::to_string(settings).map_err(other_error)?);
-        // `cargo run` sets these, and build scripts that watch them would run again.
+        // Remove the variables that `cargo run` has set for this program. Otherwise the nested Cargo would see them as
+        // changed, and would rerun the build scripts that watch them.
         for (name, _) in env::vars_os() {
             if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
                 cargo.env_remove(name);
             }
         }
         let status =
+            // Cargo's output goes to stderr, so that stdout has only the report.
             cargo.stdout(io::stderr()).status().map_err(|source| CrashTestError::Process { name: "cargo", source })?;
         let text = fs::read_to_string(settings.summary()).unwrap_or_default();
-        // A test fails if a row is wrong (`NOT_EXACT`), or if its job exited or paused for too long (`NOT_AVAILABLE`).
+        // The summary's last line must agree with Cargo's status. A test that passed writes `EXACT`. One that failed
+        // writes `NOT_EXACT` if a row is wrong, or `NOT_AVAILABLE` if its job exited or paused for too long.
         let expected_results: &[&str] =
             if status.success() { &[Settings::EXACT] } else { &[Settings::NOT_EXACT, Settings::NOT_AVAILABLE] };
         let last_line = text.lines().last().unwrap_or_default();
@@ -164,7 +167,7 @@ struct LakeArgs {
     spark: bool,
 }
 
-/// Implements `main` for a lake table. `format` is `delta` or `iceberg`.
+/// Implements `main` for the crash test of a lakehouse table sink. `format` is `delta` or `iceberg`.
 pub async fn start_lake(format: &'static str) -> ExitCode {
     start(format, move |cli: LakeArgs, settings| {
         warn_of_ignored_input(cli.input.as_deref());

@@ -30,7 +30,8 @@ const LONG_FAULTS: &str = "node-stopped,all-restarted,disk-lost,etcd-full,etcd-c
 const CLUSTERS: u64 = 5;
 const FAULTS_PER_CLUSTER: u64 = 40;
 
-/// Injects `faults` faults into one cluster, each of `kinds` equally often, and checks the report.
+/// Injects `faults` faults into one cluster, each of `kinds` equally often, and checks the report. `security` is
+/// `["--secure"]` to run etcd with authentication and TLS, and is otherwise empty.
 fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let faults_text = faults.to_string();
@@ -43,10 +44,12 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     assert_eq!(output.status.code(), Some(0), "{report}");
     assert_eq!(numbers(&report, "faults survived"), [faults], "{report}");
     assert_eq!((numbers(&report, "lost"), numbers(&report, "duplicated")), (vec![0], vec![0]), "{report}");
-    // The run must also exercise the dead-letter path.
+    // The jobs reject one input in a hundred, and store it as a *dead letter*. The run must cover that path too.
     assert!(numbers(&report, "dead letters").iter().any(|count| *count > 0), "{report}");
+    // A job "reopens" when it restarts itself after an error. The SDK's retries must hide every fault from it.
     assert_eq!(numbers(&report, "reopens of the jobs"), [0], "a failover must not interrupt a job: {report}");
     assert!(report.contains("exactly once; "), "{report}");
+    // The report must have the failover latency, labelled with the security mode that was requested.
     let failover = report.lines().find(|line| line.starts_with("failover p50 ")).unwrap();
     assert_eq!(failover.contains("with authentication and TLS"), !security.is_empty(), "{report}");
     println!("{failover}");

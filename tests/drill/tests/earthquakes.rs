@@ -25,13 +25,15 @@ fn twelve_kills_lose_and_duplicate_nothing() {
     for name in ["lost", "duplicated", "corrupt or unexpected"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
-    // Every pass must have the same counts, so each total is a multiple of the count of one pass.
+    // These rows have the count of one pass, and the total of all passes. Every pass must have the same counts, so the
+    // total is a multiple of the first number.
     for name in ["records in", "out", "filtered", "rejected"] {
         let [one_pass, all_passes] = numbers(&report, name)[..] else { panic!("{report}") };
         assert!(one_pass > 0 && all_passes.is_multiple_of(one_pass) && all_passes > one_pass, "{name}: {report}");
     }
-    // The report has a row for each step of a commit at which the job can be killed. Its last number is the total of
-    // the kills at that step.
+    // The report has a row for each step of a commit at which the job can be killed, and the row's last number is the
+    // total of the kills there. Each step must get a kill. The "renames" publish the job's files. The "ack" reports
+    // that to the coordinator, and the "pending entry" is the job's local record of the unfinished transaction.
     for point in [
         "after begin",
         "after pre_commit",
@@ -51,7 +53,8 @@ fn twelve_kills_lose_and_duplicate_nothing() {
 #[test]
 fn slow_detects_a_sink_that_publishes_before_the_decision() {
     let dir = tempfile::tempdir().unwrap();
-    // The `eager` sink publishes its files during the pre-commit.
+    // The `eager` sink publishes its files during the pre-commit. If a kill then aborts the transaction, the restarted
+    // job writes the same records again.
     let output = run_with_sabotage(dir.path(), "eager");
     let report = text(&output);
     // The restarted job may detect the undecided files itself, and stop before it duplicates anything. The crash test
@@ -67,7 +70,8 @@ fn slow_detects_a_sink_that_publishes_before_the_decision() {
 
 #[test]
 fn slow_detects_a_sink_that_skips_replayed_commits() {
-    // The `forgetful` sink reports success for a commit that is replayed after a restart, but does not apply it.
+    // If the job is killed between a commit's decision and its publication, the restarted job replays that commit. The
+    // `forgetful` sink then reports success without applying it, so the records are lost.
     let report = expect_not_exact("forgetful");
     assert!(numbers(&report, "lost")[0] > 0, "{report}");
 }
@@ -75,6 +79,8 @@ fn slow_detects_a_sink_that_skips_replayed_commits() {
 #[test]
 fn slow_a_directory_with_foreign_files_is_not_deleted() {
     let dir = tempfile::tempdir().unwrap();
+    // The program empties its working directory, but only if an earlier crash test created it. This one has a user's
+    // file, so the program must stop with an error and leave the file alone.
     let user_file = dir.path().join("drill/precious");
     fs::create_dir_all(user_file.parent().unwrap()).unwrap();
     fs::write(&user_file, "x").unwrap();

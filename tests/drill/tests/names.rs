@@ -22,11 +22,15 @@ fn slow_the_exit_code_depends_on_both_the_summary_and_the_status_of_cargo() {
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
     // The summary's last line, Cargo's exit code, and the program's expected exit code.
     for (summary, cargo_code, expected) in [
+        // The test passed.
         ("exactly once", 0, 0),
+        // The test failed, because the output was wrong or the job was unavailable.
         ("NOT exactly once", 101, 1),
         ("NOT available", 101, 1),
+        // There is no result: the build failed, or no test ran.
         ("", 101, 3),
         ("", 0, 3),
+        // The summary and Cargo's status contradict each other.
         ("exactly once", 101, 3),
     ] {
         let mut program = Command::new(env!("CARGO_BIN_EXE_drill-relay"));

@@ -32,6 +32,7 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
     for name in ["lost", "duplicated", "wrong"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
+    // The report names both servers with their versions, which shows that `--seaweedfs` took effect.
     assert!(report.contains("servers: postgres (PostgreSQL) ") && report.contains(", SeaweedFS 4."), "{report}");
     // The first column is the amount of one pass, as computed with `awk` from examples/data/transactions.csv. The other
     // columns cover both passes, so they are twice that.
@@ -41,10 +42,13 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
     assert_eq!(amounts(&report, "discounts of the shop"), ["1095.67", "2191.34", "2191.34", "2191.34"]);
     assert_eq!(amounts(&report, "discounts of coupons"), ["15.05", "30.10", "30.10", "30.10"]);
     assert_eq!(amounts(&report, "matched coupons"), ["1.65", "3.30", "3.30", "3.30"]);
+    // The test adds about 200 bad rows. The columns are one pass, both passes, and the rows found in PostgreSQL.
     let rejected = numbers(&report, "rejected rows");
     assert!(rejected[0] > 100 && rejected[1] == 2 * rejected[0] && rejected[2] == rejected[1], "{report}");
     for point in [
         // Each label is a step of a commit, and the job must be killed once at each. The "store" is the object store.
+        // The "ack" reports the publication to the coordinator, and the "pending entry" is the job's local record of
+        // the unfinished transaction.
         "after begin",
         "prepared in PostgreSQL, not in the store",
         "after pre_commit",
@@ -59,13 +63,15 @@ fn slow_both_destinations_stay_exact_when_the_servers_are_killed_too() {
     let kills = numbers(&report, "all");
     assert_eq!(kills.last(), Some(&11), "{report}");
     assert!(kills[4] > 0 && kills[5] > 0, "this seed must kill both servers: {report}");
+    // Records the random seed for the report of the whole test run.
     tally::seed("drill of orders", 5);
 }
 
 #[test]
 fn slow_detects_a_sink_that_skips_replayed_commits() {
-    // The `forgetful` sink reports success for a commit that is replayed after a restart, but does not apply it. This
-    // seed kills the job after a commit is decided, and while a commit is visible only in PostgreSQL.
+    // A restarted job replays a commit that was decided but not fully published. The `forgetful` sink then reports
+    // success without applying it, so rows are lost. This random seed has two kills that cause such a replay: one right
+    // after the decision, and one while the commit is visible only in PostgreSQL.
     let args = ["--kills", "4", "--seed", "165", "--checkpoint-baskets", "8", "--sabotage", "forgetful"];
     let report = run_crash_test(ORDERS, &args, 1);
     assert!(report.contains("NOT exactly once; seed 165"), "{report}");
@@ -78,10 +84,12 @@ fn slow_each_order_has_one_message_whichever_process_is_killed() {
     assert!(report.contains("\neach order has its message; seed 8"), "{report}");
     // Two passes of 500 orders.
     assert_eq!((numbers(&report, "orders"), numbers(&report, "messages")), (vec![1000], vec![1000]), "{report}");
+    // A "phantom" is a message that matches no order.
     for name in ["lost", "duplicated", "phantom"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
-    // At this step, the order is committed in PostgreSQL, but its message is not yet committed at the coordinator.
+    // The report must have one kill at each of these steps. At `undecided`, the order is committed in PostgreSQL, but
+    // its message is not yet committed at the coordinator.
     let undecided = "committed locally, message undecided";
     for point in ["after begin", "prepared", undecided, "decided, before sink.commit", "visible, before the ack"] {
         assert_eq!(numbers(&report, point).last(), Some(&1), "{point}: {report}");
@@ -91,8 +99,9 @@ fn slow_each_order_has_one_message_whichever_process_is_killed() {
 
 #[test]
 fn slow_detects_a_check_back_that_treats_a_missing_row_as_an_abort() {
-    // In a check-back, the coordinator requests the outcome of an undecided message from the job. With this defect, the
-    // job responds with abort if PostgreSQL has no outcome yet, although the order may still commit.
+    // In a check-back, the coordinator requests the outcome of an undecided message from the job. With this planted
+    // defect, the job responds with abort if PostgreSQL has no outcome yet. If the order then commits, its message is
+    // lost.
     let report = run_crash_test(OUTBOX, &["--kills", "2", "--seed", "8", "--orders", "500", "--abort-from-absence"], 1);
     assert!(report.contains("NOT each order has its message; seed 8"), "{report}");
     assert!(numbers(&report, "lost")[0] > 0, "{report}");

@@ -1,11 +1,12 @@
 //! A deterministic simulation of the whole system: the coordinator's real HTTP router and group commit, and the SDK's
 //! real runtime and client. Sockets (with the crate turmoil), disks and clocks are simulated, and they fail.
 //!
-//! One seed is one run, in `run.rs`:
+//! Each random seed determines one run (`run.rs`):
 //!
 //! 1. The seed replaces the thread's randomness and clocks (`model/entropy.rs`, `model/clock.rs`).
 //! 2. The coordinator (`model/coordinator.rs`) and each of the [`actors`] start on hosts of their own.
-//! 3. Hosts crash and restart, links drop or delay messages, disks fail, and jobs start twice (`faults/chaos.rs`).
+//! 3. Hosts crash and restart, links drop or delay messages, and disks fail. A job may start on a second host while it
+//!    still runs on the first (`faults/chaos.rs`).
 //! 4. Each HTTP response must agree with all earlier ones (`invariants/responses.rs`). The sink must apply only one
 //!    outcome per transaction, and publish no record twice (`invariants/sink.rs`).
 //! 5. The faults stop. Every actor must then finish, with each record visible once (`invariants/convergence.rs`).

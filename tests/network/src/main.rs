@@ -1,7 +1,8 @@
-//! The command that runs the network simulation: a range of seeds, or one seed with its trace.
+//! The command that runs the network simulation, for a range of random seeds or for a single one. Each seed determines
+//! one run, whose *trace* is the log of its events.
 //!
-//! For a range, this program starts itself with `--only` for each seed and parses the report that the child prints.
-//! It can run a seed twice and compare the two reports, which checks that the simulation is deterministic.
+//! For a range, this program starts itself with `--only` for each seed and parses the report that the child prints. It
+//! can run a seed twice and compare the two reports, which checks that the simulation is deterministic.
 
 use std::{
     collections::BTreeMap,
@@ -42,8 +43,11 @@ struct Args {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Report {
     violation: Option<String>,
+    /// The hash of the trace.
     hash: String,
+    /// The number of lines in the trace.
     lines: String,
+    /// How often each kind of event, such as a fault, occurred.
     counts: BTreeMap<String, u64>,
 }
 
@@ -99,6 +103,7 @@ fn find_failure(first: &Report, second: Option<Report>) -> Option<String> {
 fn main() -> ExitCode {
     let args = Args::parse();
     if let Some(seed) = args.trace {
+        // Run without a planted defect. `true` prints the trace.
         let result = run(seed, SeededDefect::None, true);
         println!("{result:#?}");
         return if result.violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS };

@@ -1,6 +1,9 @@
-//! Runs one seed: creates the hosts, advances time step by step while injecting faults, and checks the final state.
+//! Runs the network simulation for one random seed: creates the hosts, advances time step by step while injecting
+//! faults, and checks the final state. Each event goes to a log, the *trace*, which is the same in every run of a seed.
 //!
-//! The run has two phases. Faults occur until the network "heals". All actors must then finish within a time limit.
+//! The run has two phases. Faults occur until the network "heals". The simulated jobs and the API client, called
+//! *actors*, must then finish within a time limit. The run has *converged* when they have, and no transaction is
+//! unfinished.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -43,6 +46,7 @@ pub struct RunResult {
 pub fn run(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));
     let running = thread.spawn(move || {
+        // Make the thread's randomness, its clocks and tokio's task ids independent of anything but the seed.
         seed_thread(seed);
         set_thread_time(0);
         align_task_ids();
@@ -63,6 +67,7 @@ pub fn run(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
 
 fn simulate(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
     let mut rng = Rng::new(seed);
+    // `world` is the state that all hosts share. `JobVariant` selects which of the SDK's job APIs the run uses.
     let world = WorldState::new(Rng::new(rng.next_u64()), defect, JobVariant::draw(&mut rng), verbose);
     // Turmoil simulates the hosts, the network between them and tokio's clock.
     let mut sim = Builder::new()
@@ -75,6 +80,7 @@ fn simulate(seed: u64, defect: SeededDefect, verbose: bool) -> RunResult {
         .simulation_duration(Duration::from_secs(600))
         .build();
     add_hosts(&mut sim, &world);
+    // `Chaos` injects the faults.
     let mut chaos = Chaos::new(world.clone(), rng);
     let end_ms = chaos.heal_at_ms() + CONVERGENCE_MS;
     loop {
@@ -116,6 +122,8 @@ fn add_hosts(sim: &mut Sim<'_>, world: &World) {
             let world = shared.clone();
             async move {
                 match host {
+                    // Each job has two hosts, for failovers. `ledger` calls the coordinator's API directly, and the
+                    // remaining hosts are the participants in its transactions.
                     "split-a" | "split-b" => self_checkpointing_job::run(world, host).await,
                     "engine-a" | "engine-b" => engine_job::run(world, host).await,
                     "ledger" => api_client::run(world, host).await,

@@ -13,6 +13,9 @@ const RUN_TWICE_EVERY: u64 = 5;
 
 /// The events that must occur at least once per hundred seeds. A fault that never occurs tests nothing. Each string is
 /// a name that the simulation passes to `WorldState::count`, so a search for it finds the fault.
+///
+/// An "answer" is a response. It is "replaced" if the client gets an error or a proxy's page instead, and a message is
+/// "silenced" if a one-way network partition drops it. A "race" is a commit and an abort that are sent together.
 const REQUIRED_EVENTS: [&str; 30] = [
     "answers replaced",
     "answers silenced",

@@ -22,10 +22,11 @@ fn simulate(args: &[&str]) -> String {
 
 #[test]
 fn jobs_match_the_model_under_every_valid_pair_of_choices() {
+    // The program fails if an output is wrong, or if some pair of choices never occurs.
     simulate(&["--seeds", "200"]);
 }
 
-/// Returns whether the line contains the pattern's parts in order. `*` separates them.
+/// Returns whether the line contains the pattern, in which `*` stands for any text.
 fn line_matches(line: &str, pattern: &str) -> bool {
     let mut rest = line;
     for part in pattern.split('*') {
@@ -36,7 +37,8 @@ fn line_matches(line: &str, pattern: &str) -> bool {
 }
 
 /// Returns whether the trace has a line for each pattern, in order. A pattern that starts with `!` must match no line
-/// between the lines of its neighbours.
+/// between the lines of its neighbours. For example, `["a", "!b", "c"]` needs a line with `a`, and then a line with `c`
+/// that comes before the next line with `b`.
 fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
     // Split the patterns into the leading `!` patterns, the next pattern that must match, and the rest.
     let forbidden: Vec<_> = patterns.iter().map_while(|pattern| pattern.strip_prefix('!')).collect();
@@ -77,6 +79,7 @@ fn regression_seeds_still_reach_their_scenario_and_pass() {
 
 #[test]
 fn a_campaign_fails_if_a_valid_pair_never_occurs() {
+    // Two seeds cannot cover all pairs of choices, so the program must fail and report a pair that never occurred.
     let output = Command::new(env!("CARGO_BIN_EXE_job-simulation")).args(["--seeds", "2"]).output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success() && report.contains("the rarest occurred in 0 seeds"), "{report}");

@@ -47,6 +47,7 @@ pub(crate) async fn follow(
     loop {
         let page = retry_until_response(async || api.audit(&position, Some(limit)).await).await?;
         hidden_rows_warning.print_if_changed(page.visible);
+        // `gap` means that records after `position` were deleted before this poll could read them.
         if page.gap {
             eprintln!("ratify: skipped audit records that the coordinator no longer retains");
         }
@@ -114,8 +115,8 @@ fn format_subject(subject: &Subject) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// Formats the operator's names and address. The credential's name comes first, because the coordinator authenticated
-/// it. The name from `--actor` is unverified.
+/// Formats the operator's names and address, such as `admin, mk (10.0.0.7)`. `name` is the credential's name, and comes
+/// first because the coordinator authenticated it. `actor` is the unverified name from `--actor`.
 fn format_operator(operator: &AuditActor) -> String {
     let names: Vec<_> = [&operator.name, &operator.actor].into_iter().flatten().map(String::as_str).collect();
     let names = if names.is_empty() { "-".to_owned() } else { names.join(", ") };
@@ -146,6 +147,7 @@ NUMBER  TIME                  ACTION   SUBJECT                                 B
 3       2026-01-01T00:00:00Z  RESOLVE  c 0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f  PREPARED  ABORTED  mk (10.0.0.7)  gone
 "
         );
+        // On a cluster, the same record is shown as number 3 of partition 2.
         record.partition = Some(2);
         assert_eq!(format_number(&record), "2:3", "the format that --after accepts");
     }

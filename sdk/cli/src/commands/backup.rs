@@ -1,13 +1,17 @@
 //! `ratify backup`: writes a backup of the coordinator's database, and optionally of the jobs' state.
 //!
-//! A stateful job keeps snapshots of its state outside the coordinator, and its last commit refers to one of them. They
-//! are in the job's own directory (`--state-dir`), or in a *state store* (`--state-store`), a directory that it uses
-//! for snapshots. With these options, the command also copies one verified snapshot for each job. If a snapshot is in
-//! none of the directories, it fails and leaves the previous backup in place. Without either option, it warns and names
-//! the jobs that the backup cannot restore.
+//! A stateful job keeps snapshots of its state outside the coordinator, and its last commit refers to one of them. To
+//! restore such a job, the backup needs that snapshot too. Two options say where to find it:
 //!
-//! Jobs delete superseded snapshots. To prevent that while it copies, the command writes a marker into each state
-//! store. If the command is killed, the marker expires within ten minutes.
+//! - `--state-dir` is a job's own working directory.
+//! - `--state-store` is a directory that jobs are configured to use for their snapshots.
+//!
+//! With these options, the command copies and verifies one snapshot for each job. If a snapshot is in none of the
+//! directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs
+//! that the backup cannot restore.
+//!
+//! Jobs delete superseded snapshots. To prevent that during the copy, the command leaves a marker beside the snapshots.
+//! If the command is killed, the marker expires within ten minutes.
 
 use std::{fs, path::Path};
 
@@ -40,8 +44,10 @@ pub(crate) async fn run(
     for dir in &state.state_store {
         backup = backup.state_store(StateDirectory::new(dir));
     }
+    // Back up the coordinator inside a job's process if there is one, and otherwise the one at `--url`.
     let embedded_api = embedded_coordinator_api(state)?;
     let report = backup.write(embedded_api.as_ref().unwrap_or(api), file).await?;
+    // `incomplete` names the stateful jobs whose snapshots are not in the backup.
     if !report.incomplete.is_empty() {
         eprintln!(
             "ratify: warning: this backup alone cannot restore {}, whose state is outside the coordinator; add \
@@ -50,7 +56,8 @@ pub(crate) async fn run(
         );
     }
 
-    // The header identifies the source: `store` is the database's id, and `batch` numbers the last write included.
+    // The backup file's header identifies its source: `store` is the id of the coordinator's database, and `batch` is
+    // the sequence number of the last write that the backup includes.
     let header = &report.coordinator.header;
     let records = report.coordinator.records;
     let bytes = report.coordinator.bytes;
@@ -79,7 +86,8 @@ fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorAp
     if state.state_dir.len() > 1 {
         return Err(usage_error("so back it up without other state directories"));
     }
-    // A running job holds an exclusive lock on `lock`. Without that lock, the `url` file may be stale.
+    // The job leaves its coordinator's address in the file `url`, and the bearer token in `token`. A running job also
+    // holds an exclusive lock on the file `lock`. If that lock is free, the address may be stale.
     let is_running = fs::File::open(dir.join("lock")).is_ok_and(|lock| lock.try_lock_shared().is_err());
     let url = match fs::read_to_string(dir.join("url")) {
         Ok(url) if is_running => url,

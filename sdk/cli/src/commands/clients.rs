@@ -15,7 +15,8 @@ use crate::{
     text::{Table, format_time, or_dash},
 };
 
-/// Lists all clients, or those whose names start with `prefix`, or those of one sink: `<sink>.0`, `<sink>.1` and so on.
+/// Lists all clients, or those whose names start with `prefix`, or those of one `sink`. A sink with parallel workers
+/// has a client for each worker: `orders.0`, `orders.1` and so on for the sink `orders`.
 pub(crate) async fn run(
     api: &CoordinatorApi,
     printer: Printer,
@@ -41,6 +42,7 @@ pub(super) fn table(clients: &[ClientItem]) -> Table {
         // These transactions are decided, but a participant has not acknowledged the decision.
         let ending = client.count(TxnState::Committing) + client.count(TxnState::Aborting);
         let last_commit = client.last_committed.as_ref();
+        // A client is `forgotten` after `ratify forget` has deleted its history.
         let owner = if client.forgotten { "forgotten".to_owned() } else { or_dash(client.owner.as_ref()) };
         table.push([
             client.client_name.to_string(),

@@ -5,7 +5,7 @@
 //! - A *client* is the stable name under which a job runs its transactions, like Kafka's `transactional.id`. Its
 //!   *owner* is the process that opened it last. Each open raises the client's *epoch*, which fences earlier owners.
 //! - A *participant* stages data for a transaction. It polls for the decision, applies it and acknowledges it.
-//! - The *preserver* is the part of the coordinator that retains the outcomes of finished transactions.
+//! - The *preserver* is the coordinator's table of finished transactions' outcomes.
 //! - An *operator action* is a manual change that the audit log records. `confirm.rs` describes its steps.
 
 pub(crate) mod accept;

@@ -1,6 +1,7 @@
 //! `ratify outcome`: prints `COMMITTED` or `ABORTED` for a transaction.
 //!
-//! The outcome comes from the preserver, the part of the coordinator that retains outcomes after transactions finish.
+//! The coordinator keeps a table of finished transactions' outcomes, called the *preserver*. `api.preserved` looks up a
+//! transaction there by its id and its *client*, the name under which its job runs.
 
 use ratified_runtime::{ClientName, CoordinatorApi, TxnId};
 

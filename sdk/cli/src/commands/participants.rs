@@ -38,7 +38,9 @@ fn table(participants: &[ParticipantItem]) -> Table {
         table.push([
             participant.name.to_string(),
             status.to_owned(),
+            // The unfinished transactions in which it takes part.
             participant.transactions.to_string(),
+            // The decisions that it has not acknowledged, and then the age of the oldest one.
             participant.pending_acks.to_string(),
             or_dash(participant.oldest_pending_ms.map(format_duration)),
             or_dash(participant.last_poll_ms.map(|ms| format!("{} ago", format_duration(ms)))),

@@ -1,6 +1,7 @@
-//! `ratify reinstate`: reactivates a participant after `ratify retire`, so that it can take part in transactions again.
+//! `ratify reinstate`: reactivates a retired participant, so that it can take part in transactions again.
 //!
-//! A *participant* stages data for a transaction, and then applies and acknowledges its commit or abort.
+//! A *participant*, such as a sink, stages data for a transaction, and then applies and acknowledges its commit or
+//! abort. After `ratify retire`, the coordinator does not wait for its acknowledgements. This command ends that state.
 
 use ratified_runtime::{CoordinatorApi, ParticipantName, protocol::ReinstateRequest};
 
@@ -14,6 +15,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let request = ReinstateRequest { reason: Some(action.reason.clone()), actor: action.actor() };
     let dry_run_response = api.dry_run().reinstate(participant, &request).await?;
+    // The response's `dry_run` field is the coordinator's preview of the effect.
     let preview = dry_run_response.dry_run.as_deref();
     // `confirm` shows the dry run's preview and has the operator type the given word. It returns `false` if there is
     // nothing to send: with `--dry-run`, or if the action would change nothing.

@@ -81,6 +81,7 @@ async fn resolve_matching(
     args: &ResolveArgs,
     mut request: ResolveRequest,
 ) -> Result<(), Failure> {
+    // Find the matching transactions among the stuck ones, and check their number.
     let expected = args.expect.unwrap_or_default();
     let older_than = args.older_than.unwrap_or_default();
     let is_prepared = |item: &StuckItem| item.txn.state == TxnState::Prepared;
@@ -97,6 +98,7 @@ async fn resolve_matching(
         return Err(Failure::new(Exit::Rejected, message));
     }
 
+    // Preview the effects, have the operator confirm them once for all transactions, and then send the real requests.
     request.if_state = Some(TxnState::Prepared);
     let effects = preview_effects(api, &matching.items, &request).await?;
     let effect_lines: String = effects.iter().map(|effect| format!("  {}\n", Escaped(effect))).collect();
@@ -110,7 +112,8 @@ async fn resolve_matching(
     resolve_each(api, printer, &matching.items, &request).await
 }
 
-/// Sends a dry run for each transaction, and returns the distinct descriptions (`means`) of the effect.
+/// Sends a dry run for each transaction, and returns the distinct effects. A preview's `means` field is a sentence that
+/// describes its effect.
 async fn preview_effects(
     api: &CoordinatorApi,
     items: &[StuckItem],
@@ -156,6 +159,7 @@ async fn resolve_each(
         }
     }
     let Some(exit) = first_error_exit else { return Ok(()) };
+    // These failed or were skipped. One that got no response may have been resolved all the same.
     let unconfirmed = items.len() - resolved_count;
     let message =
         format!("{resolved_count} transactions resolved, {unconfirmed} unconfirmed; check them with `ratify stuck`");

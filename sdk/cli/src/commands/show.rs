@@ -33,6 +33,7 @@ pub(crate) async fn run(
 }
 
 async fn show_txn(api: &CoordinatorApi, printer: Printer, client: &ClientName, txn_id: TxnId) -> Result<(), Failure> {
+    // With `None`, the coordinator responds at once instead of waiting for the transaction to finish.
     let txn = api.get(client, txn_id, None).await?;
     // The text output of an unfinished transaction ends with the next steps that `ratify stuck` suggests.
     let needs_next_steps = !txn.state.is_terminal() && !printer.is_json();
@@ -84,8 +85,9 @@ fn txn_details(txn: &Txn) -> Table {
     table
 }
 
-/// Formats a check-back: the coordinator periodically requests the outcome of a prepared transaction from a group of
-/// producers. The text has the group, the interval, and the number of checks that returned UNKNOWN.
+/// Formats the state of a *check-back*, as in RocketMQ: the coordinator periodically requests the outcome of a prepared
+/// transaction from a group of producers. A producer that cannot decide yet responds with UNKNOWN. The text has the
+/// group, the interval, and the number of UNKNOWN responses with their limit.
 fn format_check_back(check_back: &CheckBackState) -> String {
     let interval = format_duration(check_back.every_ms);
     let of_limit = check_back.max_checks.map_or_else(String::new, |limit| format!(" of {limit}"));
@@ -107,7 +109,8 @@ async fn show_client(api: &CoordinatorApi, printer: Printer, name: &ClientName) 
     // This request goes first, because it fails for an unknown client.
     let preserver = api.preserver(name).await?;
 
-    // Clients are listed by name, and a name sorts before every longer name that starts with it. So one item is enough.
+    // Find the client by listing the names that start with its own. The list is sorted, so an exact match comes first:
+    // `orders` precedes `orders.0`. One item is therefore enough.
     let client_query = ClientQuery { prefix: Some(name.to_string()), page_size: Some(1), ..ClientQuery::default() };
     let page = api.clients(&client_query).await?;
     let client = page.items.into_iter().find(|item| item.client_name == *name);
@@ -166,6 +169,7 @@ mod tests {
             "participants": [{"name": "a", "acked": true}, {"name": "b", "acked": false}], "labels": {"job": "x\ny"},
         }));
         assert_eq!(
+            // There is no row for the missing prepare time, end time or payload. The label's newline is escaped.
             txn_details(&txn.unwrap()).to_string(),
             "\
 client       orders.0

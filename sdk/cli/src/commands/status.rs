@@ -85,6 +85,8 @@ mod tests {
 
     #[test]
     fn overview_shows_warnings_counts_and_the_last_hour() {
+        // `points` is the time series, here two samples that are 10 s (`pointMs`) apart. A missing count is 0. Each
+        // sparkline below therefore has two bars, scaled to the larger value: 4 and 2 open transactions give `█▅`.
         let overview = serde_json::from_value(json!({
             "ready": true, "warnings": ["the disk\nis full"], "version": "0.1.0",
             "servingForMs": 3_723_000, "pointMs": 10_000,

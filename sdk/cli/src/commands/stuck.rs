@@ -1,12 +1,12 @@
 //! `ratify stuck`: lists the transactions that have been unfinished for too long, and suggests next steps. The commands
 //! `decisions`, `resolve`, `show` and `top` use this listing too.
 //!
-//! For each transaction, the coordinator reports:
+//! A job runs its transactions under a *client* name, like Kafka's `transactional.id`, and the job's current process is
+//! that client's *owner*. A transaction can be stuck because its owner is gone. It can also be stuck after the
+//! decision, because a *participant*, such as a sink, has not acknowledged the commit or abort.
 //!
-//! - its *client*, the name under which its job runs (like Kafka's `transactional.id`), and the client's *owner*, the
-//!   job's process;
-//! - the event that it waits for, such as the acknowledgement of a *participant*, which applies its commit or abort;
-//! - the operator's options. Each is a `Choice`, with a kind (`choice`) and a description of its effect (`means`).
+//! The coordinator reports what each transaction waits for, and the operator's options. Each option is a `Choice`. Its
+//! field `choice` is the kind, such as ABORT, and `means` is a sentence that describes the effect.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -90,9 +90,11 @@ pub(super) fn table(items: &[StuckItem]) -> Table {
 
 fn format_waiting_for(item: &StuckItem) -> String {
     match item.waits_for.kind.known() {
+        // The transaction is open, so its job has yet to prepare or end it.
         Some(WaitsForKind::Job) => "its job".to_owned(),
         Some(WaitsForKind::JobCommit) => match &item.waits_for.deciding_sink {
-            // The commit in this sink decides the outcome, and the coordinator only records it.
+            // This sink's own commit decides the outcome. The job must look up there whether that commit happened, and
+            // report the result to the coordinator.
             Some(sink) => format!("its job to settle it in {sink}"),
             None => "its job to commit".to_owned(),
         },
@@ -108,6 +110,7 @@ fn format_waiting_for(item: &StuckItem) -> String {
             let suffix = if omitted > 0 { format!(" and {omitted} more") } else { String::new() };
             format!("acknowledgement from {}{suffix}", shown.join(", "))
         }
+        // The coordinator was restored from a backup, so the client is blocked until `ratify accept`.
         Some(WaitsForKind::Accept) => "an operator to accept the restore".to_owned(),
         // A newer coordinator sent a kind that this release does not know.
         None => item.waits_for.kind.to_string(),
@@ -164,6 +167,7 @@ impl NextStep<'_> {
             _ => "CLIENT TRANSACTION".to_owned(),
         };
         match self.choice.choice.known()? {
+            // The operator restarts the job with its own tools, and the job then finishes the transaction.
             ChoiceKind::StartJob => None,
             ChoiceKind::Commit => Some(format!("ratify resolve commit {subject}")),
             ChoiceKind::Abort => Some(format!("ratify resolve abort {subject}")),
@@ -180,6 +184,7 @@ mod tests {
 
     use super::*;
 
+    /// Returns a transaction that has been prepared for 603 s, and whose client sent its last request 605 s ago.
     fn prepared_item(client: &str, owner: &str) -> StuckItem {
         serde_json::from_value(json!({
             "txn": {"clientName": client, "txnId": "0190f2c4-7a61-7c3e-9d0a-0d0f6b1c2e3f", "state": "PREPARED"},
@@ -212,6 +217,7 @@ next steps, safest first:
 
     #[test]
     fn pending_check_back_names_its_group() {
+        // The coordinator waits for the producer group `payments` to report the outcome. Only the group's name matters.
         let mut item = prepared_item("payments~a", "host-7:4312");
         item.waits_for.kind = serde_json::from_value(json!("CHECK")).unwrap();
         let state = json!({"group": "payments", "afterMs": 1, "everyMs": 1, "maxChecks": null, "unknownAnswers": 0});
@@ -242,6 +248,8 @@ next steps, safest first:
 
     #[test]
     fn unknown_wait_kind_is_shown_and_control_characters_in_the_owner_are_escaped() {
+        // The owner's name is an escape sequence that would set the terminal's title. `MOON` stands for a kind that
+        // only a newer coordinator knows. The table must show both as plain text, without a raw ESC character.
         let mut item = prepared_item("orders.0", "\u{1b}]0;x\u{7}");
         item.waits_for.kind = serde_json::from_value(json!("MOON")).unwrap();
         let text = table(&[item]).to_string();

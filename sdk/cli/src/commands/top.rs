@@ -35,7 +35,8 @@ pub(crate) async fn run(
     }
     loop {
         let overview = retry_until_response(async || api.overview().await).await?;
-        // The stuck list needs every partition of a cluster. Waiting for it during an outage would hide the status.
+        // In a cluster, the stuck list needs a response from every partition of the coordinators' state. Skip it while
+        // the cluster is not ready, because waiting for it would hold up the status during an outage.
         let stuck_text = if overview.ready { fetch_stuck_text(api).await? } else { String::new() };
         // The two escape sequences move the cursor to the top left and clear the screen.
         printer.print_raw(&format!("\u{1b}[H\u{1b}[2J{}\n{stuck_text}", status::format_overview(&overview, url)))?;

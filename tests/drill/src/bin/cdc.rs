@@ -4,7 +4,8 @@
 //! 2. Run a job that mirrors the source's tables, while the job, the coordinator and both databases are killed.
 //! 3. Check pgbench's account balances in the target throughout, and compare the tables after each run of the job.
 //!
-//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/capture.rs`.
+//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/capture.rs`. `matrix::start`
+//! runs that test with `cargo test`, and a `Scenario` has the Cargo features and the test's name.
 
 use ratified_drill::matrix::{self, Scenario};
 
@@ -20,6 +21,7 @@ struct Cli {
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     matrix::start("cdc", |cli: Cli, settings| {
+        // This test reads `inputs` as the number of source transactions per second.
         settings.inputs = cli.rate;
         Ok(Scenario { features: "postgres".to_owned(), tests: vec!["capture::slow_pgbench".to_owned()] })
     })

@@ -6,6 +6,7 @@
 //! 4. With `--three-brokers`, also measure how long jobs pause while the brokers are restarted and fail.
 //!
 //! This program only passes its options to `kafka.rs` and `maintenance/` in `tests/crash/tests/matrix/drills`.
+//! `matrix::start` runs those tests with `cargo test`. A *pass* is one run of the job through the whole input topic.
 
 use ratified_drill::{
     matrix::{self, Scenario},
@@ -41,9 +42,11 @@ struct Cli {
 async fn main() -> std::process::ExitCode {
     matrix::start("kafka", |cli: Cli, settings| {
         require(cli.brokers.is_some() || Kafka::install(), NO_KAFKA)?;
+        // Each input message describes a purchase, and each checkpoint is one transaction.
         settings.inputs = cli.purchases;
         settings.per_txn = cli.checkpoint_records;
         settings.brokers = cli.brokers;
+        // The arguments of `Scenario::relay` are the Cargo feature to enable and the name of the test.
         if !cli.three_brokers {
             return Ok(Scenario::relay("kafka", "kafka::slow_one_broker"));
         }

@@ -4,7 +4,8 @@
 //! 2. Run the job, while it, its coordinator and the servers are killed.
 //! 3. Check that both outputs have each message exactly once.
 //!
-//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/relay.rs`.
+//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/relay.rs`. `matrix::start` runs
+//! that test with `cargo test`. A *pass* is one run of the job through the whole input topic.
 
 use ratified_drill::matrix::{self, Scenario};
 
@@ -26,9 +27,11 @@ struct Cli {
 #[tokio::main]
 async fn main() -> std::process::ExitCode {
     matrix::start("pulsar", |cli: Cli, settings| {
+        // Each input message describes a purchase, and each checkpoint is one transaction.
         settings.inputs = cli.purchases;
         settings.per_txn = cli.checkpoint_records;
         let brokers = if cli.two_brokers { "two_brokers" } else { "one_broker" };
+        // The arguments are the Cargo feature to enable and the name of the test.
         Ok(Scenario::relay("pulsar", &format!("relay::pulsar::slow_{brokers}")))
     })
     .await

@@ -4,7 +4,8 @@
 //! 2. Run the job, while it, its coordinator and the servers are killed.
 //! 3. Check that both outputs have each message exactly once.
 //!
-//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/relay.rs`.
+//! This program only passes its options to the test in `tests/crash/tests/matrix/drills/relay.rs`. `matrix::start` runs
+//! that test with `cargo test`.
 
 use ratified_drill::matrix::{self, Scenario};
 
@@ -27,9 +28,11 @@ struct Cli {
 async fn main() -> std::process::ExitCode {
     matrix::start("relay", |cli: Cli, settings| {
         matrix::warn_of_ignored_input(cli.input.as_deref());
+        // The input topic has 2,000 messages, and each checkpoint is one transaction.
         settings.inputs = 2000;
         settings.per_txn = cli.checkpoint_records;
         let log = if cli.nats_server { "nats" } else { "local" };
+        // The arguments are the Cargo feature to enable and the name of the test.
         Ok(Scenario::relay("topics", &format!("relay::topics::slow_{log}")))
     })
     .await

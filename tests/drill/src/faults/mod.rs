@@ -35,7 +35,7 @@ use crate::{CommonArgs, CrashTest, CrashTestError, Pass, Sabotage, other_error};
 
 /// The number of kills planned for one pass. It is low enough that a pass has a commit for each kill.
 pub const KILLS_PER_PASS: usize = 25;
-/// One pass has a coordinator process, and one has a coordinator that is embedded in the job.
+/// The passes alternate between a coordinator in its own process and one that is embedded in the job. Both must occur.
 const MIN_PASSES: usize = 2;
 
 /// The options that all crash tests share.
@@ -47,7 +47,7 @@ pub struct Plan {
     pub kills: usize,
     /// The seed of the kill schedule.
     pub seed: u64,
-    /// A deliberate defect of the sink.
+    /// A defect to plant in the sink, which proves that the test can fail.
     pub sabotage: Option<Sabotage>,
 }
 
@@ -60,12 +60,13 @@ impl Plan {
         let start = Instant::now();
         let targets = test.kill_targets();
         let faults = targets.possible_faults();
-        // A random kill comes after a delay of at most `longest`. Without an `origin`, that delay counts from the job's
-        // start, so kills also hit its recovery.
+        // A kill at a random time comes after a delay of at most `longest`. With `origin: None`, that delay counts from
+        // the start of the job's process, so kills also hit its recovery.
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
         let schedule = plan(self.seed, self.kills, choices);
         let mut runner = PassRunner::new(self, test, self.kills)?;
         let min_passes = self.kills.div_ceil(KILLS_PER_PASS).max(MIN_PASSES);
+        // Run the kill loop.
         scenario::run(&mut runner, &schedule, min_passes)?;
         runner.progress.finish();
         runner.stats.finish(&runner.trial, start.elapsed());
@@ -79,6 +80,7 @@ impl Plan {
     pub fn run_uninterrupted(&self, test: &mut dyn CrashTest, dir: &Path) -> Result<(), CrashTestError> {
         let mut runner = PassRunner::new(self, test, 0)?;
         runner.begin(Pass { number: 0, dir: dir.to_owned() })?;
+        // Start the job, and let it run to the end of its input.
         scenario::finish(&mut runner)
     }
 }
@@ -128,6 +130,7 @@ impl Subject for PassRunner<'_> {
         &mut self.trial
     }
 
+    /// Starts the job's process. `hold` is a kill point's name and a count, or `None` if the job is not to be held.
     fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError> {
         let common = CommonArgs {
             data_dir: self.pass.dir.join("data"),
@@ -174,6 +177,7 @@ impl Subject for PassRunner<'_> {
     }
 
     fn end_round(&mut self) -> Result<(), CrashTestError> {
+        // Dropping the coordinator's process stops it.
         self.coordinator = None;
         self.stats.passes += 1;
         // A job that reaches the end of its input reports a one-line summary before it exits.
@@ -182,6 +186,7 @@ impl Subject for PassRunner<'_> {
         self.test.check_pass(&self.pass, &summary)
     }
 
+    /// Counts a kill. The kill loop calls this after each one.
     fn injected(&mut self, planned: &PlannedFault) {
         self.stats.record_kill(planned, &self.pass);
         self.progress.record_kill();

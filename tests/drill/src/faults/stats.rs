@@ -30,7 +30,8 @@ pub struct KillStats {
     servers: Vec<&'static str>,
     /// The point and the victim of each kill. A kill at a random time has no point.
     kills: Vec<(Option<KillPoint>, Victim)>,
-    /// The results of the commits that a restarted job finished for the killed one.
+    /// One entry for each commit that a restarted job finished for the killed one. `Committed::Already` means that the
+    /// sink had published the data before the kill.
     replays: Vec<Committed>,
     /// The number of times that the job exited with an error because a server was killed.
     exits: u64,
@@ -51,7 +52,8 @@ impl KillStats {
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
             Moment::After { .. } => None,
         };
-        // With an embedded coordinator, every planned kill of the job or the coordinator hits the same process.
+        // If the coordinator runs inside the job, a planned kill of the job, the coordinator or both hits the same
+        // process. `with_embedded_coordinator` maps all three to `KillJob`.
         let is_embedded =
             pass.has_embedded_coordinator() && planned.fault.with_embedded_coordinator() == Fault::KillJob;
         let victim = if is_embedded { Victim::Embedded } else { Victim::KilledBy(planned.fault) };

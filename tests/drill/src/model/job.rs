@@ -75,7 +75,7 @@ impl CommonArgs {
 pub struct InstrumentedJob {
     /// Holds the job at the kill point that the parent has chosen.
     pub control: Arc<Control>,
-    /// The coordinator's client.
+    /// The HTTP client that calls the coordinator.
     pub api: CoordinatorApi,
     /// The coordinator, if it runs inside this process.
     embedded: Option<Handle>,
@@ -85,7 +85,8 @@ pub struct InstrumentedJob {
 }
 
 impl InstrumentedJob {
-    /// Returns a function that wraps the output sink, so that it reports replayed commits and can be sabotaged.
+    /// Returns a function that wraps the output sink. The wrapper notifies the parent of each commit that it finishes
+    /// for a killed process, and has the planted defect if `--sabotage` selects one.
     pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> InstrumentedSink<S> + Send + Sync + use<S> {
         let control = self.control.clone();
         let sabotage = self.sabotage;

@@ -17,7 +17,7 @@ pub trait CrashTest {
     /// Returns the processes to kill, and the points at which to kill them.
     fn kill_targets(&self) -> KillTargets;
 
-    /// Creates the output of a pass.
+    /// Creates the empty destination, such as a table, to which a pass writes.
     fn begin_pass(&mut self, _pass: &Pass) -> Result<(), CrashTestError> {
         Ok(())
     }

@@ -69,6 +69,7 @@ pub async fn run(world: World, host: Host) {
 async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     let coordinator = coordinator_api(world, host);
     let client: ClientName = CLIENT.parse().expect("a name");
+    // Only the first `open` may create the client. If the coordinator forgets it later, `open` must fail.
     let create = !world.api_client().has_opened;
     // The incarnation is a random id that lets the coordinator tell a retry of this `open` from a new owner.
     let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
@@ -100,6 +101,8 @@ impl Session {
             self.world.api_client().txns.iter().filter(|txn| !txn.is_finished).map(|txn| txn.id).collect();
         for id in unfinished {
             loop {
+                // Read the state, and wait up to a second for the transaction to finish. Commit half of the prepared
+                // transactions, and abort all other undecided ones.
                 match self.coordinator.get(&self.client, id, Some(Duration::from_secs(1))).await {
                     Ok(txn) if txn.state.is_terminal() => break,
                     Ok(txn) if txn.state == TxnState::Prepared && self.world.random_below(2) == 0 => {
@@ -131,6 +134,7 @@ impl Session {
         // The argument is the transaction's timeout in milliseconds. Plan 5 needs a short one.
         let request = self.begin_request(if plan == 5 { 300 } else { 4000 });
         self.coordinator.begin(&self.client, id, &request).await?;
+        // Sometimes add the participant `p-1` after the begin.
         if self.world.random_below(3) == 0 {
             self.coordinator.register(&self.client, id, &participant(1), self.epoch).await?;
         }
@@ -181,7 +185,8 @@ impl Session {
         accept_any_outcome(self.coordinator.prepare(&self.client, id, &request).await)
     }
 
-    /// Commits a transaction. A prepared one needs no `epoch`.
+    /// Commits a transaction. An open one needs the owner's `epoch`. A prepared one does not, because a later owner
+    /// must be able to commit it.
     async fn commit(&self, id: TxnId, epoch: Option<Epoch>) -> Result<(), ApiError> {
         let request = CommitRequest { epoch, ..Default::default() };
         accept_any_outcome(self.coordinator.commit(&self.client, id, &request, None).await)
@@ -210,7 +215,7 @@ impl Session {
             BatchOp::Get,
         ];
         let items: Vec<_> = ops.into_iter().map(|op| BatchItem { txn_id: id, op }).collect();
-        // `true` makes the batch ordered.
+        // `true` makes the batch ordered, so it stops at the first operation that fails.
         self.coordinator.batch(&self.client, &BatchRequest::new(&items, true)).await.map(drop)
     }
 }

@@ -1,8 +1,9 @@
-//! A job under a checkpointing engine such as Flink. Each attempt restarts from the last completed checkpoint, with one
-//! to three workers that each have an [`EngineSink`].
+//! A simulated job under a checkpointing engine such as Flink. It has one to three workers, which each write through an
+//! [`EngineSink`]. Each *attempt* of the job restarts from the last completed checkpoint.
 //!
-//! The engine's notifications to the sinks may be lost or late. The workers of a failed attempt may keep running, and
-//! are then called *zombies*. The simulation assumes that the engine is otherwise correct:
+//! A checkpoint prepares each worker's transaction, and the engine's notification of its completion commits them. These
+//! notifications may be lost or late. The workers of a failed attempt may keep running, and are then called *zombies*.
+//! The simulation assumes that the engine is otherwise correct:
 //!
 //! - It stores a completed checkpoint once, and only for its newest attempt.
 //! - It starts no attempt while an older one may still be opening its sinks. The last attempt to open a sink fences all
@@ -121,6 +122,7 @@ async fn run_attempt(
     let opens = elements_by_worker.into_iter().zip(0..).map(|(elements, index)| {
         let snapshot = Snapshot::from_elements(elements);
         let worker = Worker::new(index, parallelism).expect("a worker");
+        // Until a checkpoint has completed, each attempt is a first start, which may register with the coordinator.
         let builder = sink_builder(world, host, checkpoint.id == 0, worker);
         builder.open(sink_name(), Some(CheckpointId::new(checkpoint.id)), [snapshot])
     });
@@ -185,7 +187,8 @@ impl Attempt {
                 return Ok(());
             }
         }
-        // A final notification makes up for lost ones. `open` has already finished earlier attempts' transactions.
+        // Notify the last checkpoint's completion again, in case notifications were lost, and wait for the commits.
+        // This covers only this attempt's transactions. Those of earlier attempts were finished when the sinks opened.
         let newest = self.world.engine_job().last_completed.id;
         for worker in &mut self.workers {
             worker.checkpoint_completed(CheckpointId::new(newest))?;
@@ -217,7 +220,8 @@ impl Attempt {
             let snapshot = Snapshot::from_bytes(&snapshot?.to_bytes())?;
             elements.extend(snapshot.elements().iter().map(SnapshotElement::to_bytes));
         }
-        // Sometimes the engine declines the checkpoint. Otherwise it completes, unless a newer attempt has started.
+        // Sometimes the engine declines the checkpoint, and a later one then covers its records. The last checkpoint is
+        // therefore never declined.
         if !is_last && self.world.draw_fault_one_in(5) {
             self.world.count("checkpoints declined");
             for worker in &mut self.workers {
@@ -227,6 +231,7 @@ impl Attempt {
         }
         {
             let mut engine = self.world.engine_job();
+            // The checkpoint completes, unless a newer attempt has started.
             if engine.newest_attempt != self.number {
                 return Ok(false);
             }
@@ -259,7 +264,9 @@ impl Attempt {
 /// Makes a late call on a worker of a failed attempt. Errors are expected, and the invariants catch any harm.
 async fn run_zombie(world: World, mut worker: EngineSink<MemorySink<Record>>) {
     world.sleep_up_to(1500).await;
-    // The zombie reports a completed checkpoint (0), writes (1), writes and prepares (2), or closes.
+    // The zombie reports a completed checkpoint (0), writes (1), writes and prepares (2), or closes. The sleeps keep
+    // its sink alive, so that the sink's background work can run. In case 2, `STALE_OFFSET` also serves as a checkpoint
+    // id that the engine never completes.
     match world.random_below(4) {
         0 => {
             let newest = CheckpointId::new(world.engine_job().last_completed.id);

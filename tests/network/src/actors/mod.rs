@@ -1,4 +1,5 @@
-//! The programs that call the coordinator, each through the real SDK.
+//! The *actors*: the simulated programs that call the coordinator, each through the real SDK. Each job has two hosts,
+//! so that it can fail over from one to the other.
 //!
 //! | Module | Hosts | Actor |
 //! |---|---|---|
@@ -19,7 +20,7 @@ use ratified_runtime::{
 
 use crate::model::world::Host;
 
-/// Returns the name under which a host opens a client.
+/// Returns the name by which a job's process identifies itself to the coordinator, which is its host's name.
 fn owner_name(host: Host) -> ShortText {
     ShortText::try_from(host.to_owned()).expect("a short text")
 }
@@ -29,8 +30,8 @@ fn transaction_timeout() -> TimeoutMs {
     serde_json::from_value(1500.into()).expect("a timeout")
 }
 
-/// Returns only the name of the error's variant, for the trace. Its fields can hold the process id, which differs from
-/// run to run.
+/// Returns only the name of the error's variant, for the trace. The trace must be the same in every run of a random
+/// seed, but the error's fields can hold the process id.
 fn error_variant_name(error: &RuntimeError) -> String {
     let text = format!("{error:?}");
     text.split([' ', '(', '{']).next().unwrap_or_default().to_owned()

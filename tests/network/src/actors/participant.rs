@@ -1,7 +1,8 @@
-//! A participant: a service that must apply the outcome of each transaction in which it takes part.
+//! A simulated *participant*: a service that must apply the outcome of each transaction in which it takes part.
 //!
 //! It polls the coordinator for decisions, applies each one durably, and then acknowledges it. The coordinator repeats
-//! a decision until it is acknowledged, so a crash at any point must not lose one.
+//! a decision until it is acknowledged, so a crash at any point must not lose one. `World` is the simulation's shared
+//! state, which survives crashes and draws the random faults.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,6 +23,7 @@ pub async fn run(world: World, host: Host) {
     let name: ParticipantName = host.parse().expect("a name");
     let mut cursor = None;
     loop {
+        // A long poll of up to 700 ms, for the decisions after `cursor`.
         let response = coordinator.decisions(&name, Some(Duration::from_millis(700)), cursor.as_deref()).await;
         let Ok(response) = response else {
             world.sleep_up_to(100).await;
@@ -30,17 +32,21 @@ pub async fn run(world: World, host: Host) {
         let mut applied_all = true;
         for decision in response.decisions {
             let outcome = decision.outcome.known().expect("an outcome of this version");
+            // Sometimes the participant fails to apply a decision. It then skips it without an acknowledgement.
             if world.draw_fault_one_in(10) {
                 world.count("applies failed");
                 applied_all = false;
                 continue;
             }
+            // This planted defect swaps the two steps. A crash between them then loses the decision, because the
+            // coordinator does not repeat one that is acknowledged.
             let acknowledges_first = world.defect == SeededDefect::AcksBeforeApplied;
             if !acknowledges_first {
                 apply(&world, host, &decision, outcome).await;
             }
             maybe_crash(&world, host).await;
             let acked = coordinator.ack(&decision.client_name, decision.txn_id, &name, outcome).await;
+            // The SDK retries an acknowledgement until it gets a response, so an error is a rejection.
             if let Err(error) = acked {
                 world.record_violation(format!("{host} may not acknowledge {}: {error}", decision.txn_id));
             }
@@ -63,6 +69,8 @@ async fn maybe_crash(world: &World, host: Host) {
     }
 }
 
+/// Applies a decision by recording it in the simulation's `oracle`, whose entries are checked at the end of the run. A
+/// repeated decision must have the same outcome.
 async fn apply(world: &World, host: Host, decision: &Decision, outcome: Outcome) {
     world.sleep_up_to(60).await;
     let key = (decision.client_name.clone(), decision.txn_id);

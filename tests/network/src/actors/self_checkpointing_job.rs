@@ -4,8 +4,9 @@
 //! The job has two hosts, and runs on the one that `world.placement` names. After a failover the old host keeps running
 //! too, until the coordinator fences it.
 //!
-//! The random seed selects one of the SDK's two job APIs. `Job::named` restarts itself after a temporary error, and
-//! sends bad records to a dead-letter sink. The lower-level `Job::new` is *unsupervised*: it returns every error.
+//! The random seed selects one of the SDK's two job APIs. A *named* job (`Job::named`) restarts itself after a
+//! temporary error, and sends bad records to a dead-letter sink. The lower-level `Job::new` is *unsupervised*: it
+//! returns every error, and `run` below starts the next attempt.
 
 use std::time::Duration;
 
@@ -87,6 +88,7 @@ async fn run_named(world: &World, host: Host, is_first_start: bool, source: SimS
         .batch_records(BATCH_RECORDS)
         .stop_on_signals(false);
     let summary = job.run().await.map_err(|error| error.job_error().expect("a valid configuration").clone())?;
+    // Count how often the job restarted itself.
     for _ in 0..summary.restarts {
         world.count("named job reopens");
     }
@@ -130,7 +132,8 @@ fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_f
 /// Traces the error of an attempt, and records a violation if no injected fault can explain it.
 fn check_error(world: &World, host: Host, was_first_start: bool, error: &JobError) {
     world.trace(format!("{host} fails: {}", error_for_trace(error)));
-    // A first start may find that the coordinator does not know the job. On any later start, that is a violation.
+    // `ClientUnknown` means that the coordinator does not know the job. That is tolerated on a first start. After the
+    // job has registered, it means that the coordinator has lost data.
     let is_violation = match error {
         JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first_start,
         JobError::Runtime(error) => is_unexpected(error),
@@ -161,6 +164,7 @@ impl Source for SimSource {
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
+        // The SDK seeks only after it has registered the job and read its last committed position.
         self.world.self_checkpointing_job().has_opened = true;
         self.next_offset = position.copied().unwrap_or_default();
         self.world.trace(format!("split goes on from {}", self.next_offset));
@@ -194,7 +198,8 @@ impl Source for SimSource {
         SourceCapabilities::default().can_rewind(self.world.job_variant.can_rewind())
     }
 
-    /// A real source may delete acknowledged records, so all of them must be published by now.
+    /// The job calls this to report that the records before `position` are committed. A real source may then delete
+    /// them, so all of them must be published by now, as output or as dead letters.
     async fn acknowledge(&mut self, position: &u64) -> Result<(), Cause> {
         let visible = bad_records::visible_offsets(&self.world);
         if !(0..*position).all(|offset| visible.contains(&offset)) {

@@ -22,17 +22,17 @@ const FORBIDDEN: &str = "forbidden";
 /// Any other reason, which no dead letter may have.
 const UNEXPLAINED: &str = "unexplained";
 
-/// Which job API the self-checkpointing job uses in a run.
+/// Which of the SDK's two job APIs the job uses in a run. Only `Job::named` supports dead letters.
 #[derive(Debug, Clone, Copy)]
 pub enum JobVariant {
-    /// `Job::new`, without bad records.
+    /// The low-level `Job::new`, which returns every error. Such a run has no bad records.
     Unsupervised,
     /// `Job::named` with dead letters.
     Named {
         /// How the sink reports a bad record.
         rejection_point: RejectionPoint,
-        /// Whether the source can rewind. After a rejected checkpoint, the job then reads its records again instead of
-        /// keeping their outputs in memory.
+        /// Whether the source can rewind. When the sink rejects a checkpoint, the job must write its good records
+        /// again. It rereads them from a source that can rewind, and otherwise keeps them in memory.
         can_rewind: bool,
     },
 }
@@ -110,8 +110,8 @@ pub fn reject_forbidden(world: &World, current_call: RejectionPoint, records: &[
 /// Converts a dead letter into a record of its reason and the offset of its input.
 pub fn to_record(letter: &DeadLetter) -> Record {
     let reason = [UNREADABLE, FORBIDDEN].into_iter().find(|reason| letter.reason.contains(reason));
-    // A letter's content is its offset as text. The SDK also calls this function with a sample letter, which has no
-    // offset and is never written.
+    // A letter's content is its offset as text. The SDK also calls this function with a sample letter, which is never
+    // written. That letter has no offset, so it gets `RECORDS`, which is beyond the input.
     Record(reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
 }
 
@@ -124,6 +124,8 @@ pub fn visible_offsets(world: &World) -> Vec<u64> {
 
 /// Checks that each input is published exactly once: a good one as output, and a bad one as a dead letter.
 pub fn check_final_state(world: &World) {
+    // For each label, the published offsets must be exactly those that belong under it. None belongs under
+    // `UNEXPLAINED`.
     let belongs_in = |offset| if world.job_variant.is_named() { destination(offset) } else { JOB };
     for name in [JOB, UNREADABLE, FORBIDDEN, UNEXPLAINED] {
         let visible =

@@ -1,7 +1,8 @@
 //! Injects the faults that strike from outside a host: crashes, network faults, disk errors and job failovers.
 //!
-//! The main loop calls [`Chaos::step`] before each step of the simulation. Crashes and network faults are repaired
-//! after a random time. After three to eight simulated seconds the run "heals", and no more faults occur.
+//! The hosts and their network are simulated by the crate turmoil (`Sim`). The main loop calls [`Chaos::step`] before
+//! each step of the simulation. Crashes and network faults are repaired after a random time. After three to eight
+//! simulated seconds the run "heals", and no more faults occur.
 
 use std::time::Duration;
 
@@ -41,8 +42,9 @@ pub struct Chaos {
     crashed_hosts: Vec<Host>,
 }
 
-/// Returns a hook that sometimes crashes the host at a [`Point`] of the SDK's commit protocol. The crash comes after
-/// the runtime has passed the point, and before any further response can reach it.
+/// Returns a hook that sometimes crashes a job's host at a [`Point`], which is a step of the SDK's commit protocol. The
+/// hook only requests the crash. It happens before the next step of the simulation, so the job receives no further
+/// response.
 pub fn crash_at_points(world: &World, host: Host) -> impl Fn(Point) + Send + Sync + 'static {
     let world = world.clone();
     move |point| {
@@ -117,7 +119,8 @@ impl Chaos {
                 return;
             }
             3 => {
-                // A power loss. The partition keeps the other side from noticing that its connections are gone.
+                // A power loss is a crash during a network partition. The other side therefore does not see the
+                // connections close, and has to time out.
                 sim.partition(host, COORDINATOR);
                 let victim = if self.rng.one_in(2) { host } else { COORDINATOR };
                 self.crash(sim, victim);
@@ -176,6 +179,7 @@ impl Chaos {
         self.world.count(if host == COORDINATOR { "coordinator crashes" } else { "other crashes" });
         sim.crash(host);
         if host == COORDINATOR {
+            // The crash loses some of the write batches that the coordinator has not synced yet.
             let (lost, kept) = self.world.disk().crash(&mut self.rng);
             self.world.trace(format!("{host} crashes, {lost} batches lost, {kept} kept by chance"));
             for _ in 0..lost {
@@ -186,6 +190,7 @@ impl Chaos {
             }
         } else {
             self.world.trace(format!("{host} crashes"));
+            // The host's local disk may lose data, and the stream engine stops waiting for an attempt on that host.
             pending_store::on_host_crash(&self.world, host);
             engine_job::on_host_crash(&self.world, host);
         }

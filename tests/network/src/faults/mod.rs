@@ -1,4 +1,4 @@
-//! The failures that a correct system must survive.
+//! The failures that the simulation injects, and that a correct system must survive.
 //!
 //! - [`chaos`] crashes hosts, breaks links and disks, and moves jobs to other hosts.
 //! - [`bad_records`] adds records that one of the simulated jobs cannot parse, or that its sink rejects. Three runs in

@@ -1,7 +1,9 @@
 //! The checks at the end of a simulation run, after the faults have stopped.
 //!
-//! A run has three *actors* that must finish. Two are jobs, which must have published each of their records exactly
-//! once. The third calls the coordinator's API directly. Its transactions have *participants*, the hosts `p-0` and
+//! A run has three simulated programs, or *actors*, that must finish. Two are jobs: one takes its own checkpoints, and
+//! one runs under a stream engine such as Flink. Each must have published the offsets `0..RECORDS` exactly once.
+//!
+//! The third actor calls the coordinator's API directly. Its transactions have *participants*, the hosts `p-0` and
 //! `p-1`, which must have applied the outcomes that the coordinator reported.
 
 use std::collections::BTreeMap;
@@ -31,8 +33,8 @@ pub fn check_final_state(world: &World) {
     if !visible.iter().copied().eq(0..RECORDS) {
         world.record_violation(format!("of {} are visible {visible:?}", engine_job::JOB));
     }
-    // In the message, `split` is the self-checkpointing job, `ledger` is the API client, and "live" lists the
-    // unfinished transactions.
+    // All actors and transactions must have finished. In the message, `split` is the self-checkpointing job, `ledger`
+    // is the API client, and "live" lists the unfinished transactions.
     if !has_converged(world) {
         let done_flags =
             (world.self_checkpointing_job().is_done, world.engine_job().is_done, world.api_client().is_done);
@@ -41,8 +43,8 @@ pub fn check_final_state(world: &World) {
             unfinished_txns(world)
         ));
     }
-    // No participant may have applied a different outcome than the coordinator reported. `oracle()` is the record of
-    // all reported and applied outcomes.
+    // Each outcome that a participant applied must equal the one that the coordinator reported. `reported` maps a
+    // transaction id to its outcome, if any. `applied` maps `(host, (client, transaction id))` to an outcome.
     let reported: BTreeMap<_, _> = api_client::reported_outcomes(world).into_iter().collect();
     let applied = world.oracle().applied.clone();
     for ((host, (_, id)), outcome) in &applied {

@@ -7,10 +7,14 @@ use ratified_runtime::{ApiError, RuntimeError};
 pub fn is_unexpected(error: &RuntimeError) -> bool {
     use RuntimeError as E;
     match error {
+        // The sink's recovery timed out. `cause` is the last error before that.
         E::OpenIncomplete { cause, .. } => is_unexpected(cause),
         E::Coordinator(error) => {
+            // A changed store or an invalid configuration is unexpected. Faults explain the other failed requests.
             matches!(error, ApiError::StoreChanged { .. } | ApiError::Setup(_))
         }
+        // `Unflushed` means that a sink was closed with uncommitted records. `Interrupted` means that an earlier call
+        // on it was cancelled.
         E::Fenced { .. } | E::TxnAborted { .. } | E::Sink { .. } | E::Unflushed { .. } | E::Interrupted => false,
         _ => true,
     }

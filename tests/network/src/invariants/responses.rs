@@ -1,13 +1,17 @@
 //! Checks that the coordinator never contradicts an earlier response, even after a crash.
 //!
 //! The [`Oracle`] records everything that the coordinator has reported to any host. The simulated transport creates a
-//! [`SentRequest`] for each request, and passes it the response. These rules apply:
+//! [`SentRequest`] for each request, and passes it the response.
+//!
+//! A *client* is like a Kafka transactional id. A process *opens* it to get a new *epoch*, which fences the client's
+//! earlier processes. These rules apply:
 //!
 //! - A transaction has one outcome, and never becomes undecided again.
 //! - The coordinator does not forget a transaction that began, or a client that opened.
-//! - An epoch, the number that fences a client's earlier processes, goes to one process only and never decreases.
+//! - Each epoch of a client goes to one process only, and epochs never decrease.
 //!
-//! Responses can arrive out of order. A rule about order therefore uses only what was known when the request was sent.
+//! Responses can arrive out of order. For example, a delayed response may say OPEN after another has said COMMITTED.
+//! That is a violation only if COMMITTED was already known when the delayed response's request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,8 +70,9 @@ pub struct SentRequest {
     client: Option<ClientName>,
     /// The transaction in the path, if any.
     key: Option<TxnKey>,
-    /// Only an `open` request has one.
+    /// The random id of the process that sends an `open` request. Other requests have none.
     incarnation: Option<String>,
+    // The next four fields are what the oracle knew about this transaction and client when the request was sent.
     known_outcome: Option<Outcome>,
     was_begun: bool,
     was_opened: bool,
@@ -168,6 +173,7 @@ impl SentRequest {
         if (200..300).contains(&status) {
             self.check_success(&mut oracle, body)?;
         }
+        // Check the error code. A transaction or client that was known to exist must not be reported as missing.
         match (body["code"].as_str().unwrap_or_default(), &self.key) {
             ("TXN_NOT_FOUND", Some(key)) if self.was_begun => Err(format!("{key:?} had begun, now it is not found")),
             ("CLIENT_NOT_FOUND", _) if self.was_opened => Err(format!("{:?} had been opened", self.client)),

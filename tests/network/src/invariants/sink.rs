@@ -19,6 +19,7 @@ use crate::{
 };
 
 impl SinkHooks {
+    /// Checks that the coordinator has reported the commit, and that the sink has not aborted the transaction.
     pub(crate) fn before_commit(&self, txn: &TxnContext) {
         let world = &self.world;
         if world.oracle().outcome(&txn_key(txn)) != Some(Outcome::Committed) {
@@ -31,6 +32,7 @@ impl SinkHooks {
             world.record_violation(format!("the sink heard both outcomes of {}", txn.txn_id));
         }
         if self.is_committed(txn) {
+            // A retried commit is legal. It is counted to prove that the simulation covers it.
             world.count("commits repeated");
         }
         // This deliberate bug publishes a retried commit's records again. `check_visible` must detect that.
@@ -42,6 +44,7 @@ impl SinkHooks {
         }
     }
 
+    /// Checks that the coordinator has reported the abort, and that the sink has not committed the transaction.
     pub(crate) fn before_abort(&self, txn: &TxnContext) {
         let world = &self.world;
         if world.oracle().outcome(&txn_key(txn)) != Some(Outcome::Aborted) {

@@ -1,11 +1,14 @@
-//! The coordinator as a simulated process, with the real HTTP router, store recovery and group commit.
+//! The coordinator as a process of the network simulation, with its real HTTP router, store recovery and group commit.
 //!
-//! At startup, `load` rebuilds the coordinator's state from the simulated disk. The HTTP router then queues each
-//! request in an `Inbox`, from which the `Writer` feeds it to the `Pipeline`. The pipeline is the real group commit: it
-//! applies requests, collects their changes in a batch, and *releases* each response once its changes are synced.
+//! At startup, `load` rebuilds the coordinator's state from the simulated disk. Each request then takes this path:
 //!
-//! The real coordinator's writer uses two threads. The one in this file does the same work with tasks, on the simulated
-//! clock. It also runs the *sweeps*, which are the periodic scans for timeouts and expired outcomes.
+//! 1. The HTTP router (`Frontend`) queues it in an `Inbox`.
+//! 2. The `Writer` passes it to the `Pipeline`, which is the real group commit. The pipeline applies the request to the
+//!    state machine, and adds its changes to a batch.
+//! 3. The writer writes and syncs that batch. The pipeline then *releases* the response, and the writer sends it.
+//!
+//! The writer also runs the *sweeps*, which are the periodic scans for timeouts and expired outcomes. The real
+//! coordinator's writer uses two threads. The one in this file does the same work with tasks, on the simulated clock.
 
 use std::{
     collections::BTreeMap,
@@ -42,7 +45,8 @@ use crate::defects::SeededDefect;
 const BATCH_CAPACITY: BatchCapacity = BatchCapacity { requests: 8, bytes: 1 << 20 };
 const SWEEP_PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
 
-/// The clock of one coordinator process. Its uptime continues from the value in the store.
+/// The clock of one coordinator process. Its *uptime* is the total running time of all coordinator processes on this
+/// store, so it continues from the stored value after a restart.
 struct SimClock {
     world: World,
     /// The simulated time at which this process began to load.
@@ -89,11 +93,13 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
     let clock =
         Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), earlier_uptime_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
-    // The nonce identifies this load, and the cluster id identifies a new store. Both are random in production.
+    // A load needs two ids that are random in production. The nonce distinguishes this start from all others. The
+    // cluster id names the store if it is new.
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
     let drawn = RandomIds { cluster_id: Uuid::from_bytes([7; 16]), nonce };
     match load(&mut disk, Limits::default(), BATCH_CAPACITY, clock.as_ref(), drawn) {
         Ok(loaded) => {
+            // The load count is the number of starts on this store, like an owner epoch.
             world.trace(format!("coordinator load {}", loaded.history.store_id().max_load_count()));
             // The queue holds at most 100 requests and 1 MiB.
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
@@ -121,6 +127,7 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
             }
         }
     }
+    // The load or a later write has failed. Reject further requests, and then exit by crashing the host.
     frontend.close(Code::StorageUnavailable);
     world.count("coordinator exits");
     world.sleep_up_to(100).await;
@@ -143,7 +150,7 @@ async fn serve_http(listener: turmoil::net::TcpListener, router: Router) {
 struct Writer {
     world: World,
     pipeline: Pipeline,
-    /// The proof of store ownership that each write carries.
+    /// The fencing token that each write carries.
     claim: Claim,
     inbox: Arc<Inbox>,
     sweeps: Sweeps,
@@ -180,7 +187,8 @@ impl Writer {
                 sync_result?;
                 self.pipeline.synced();
             }
-            // Apply the sweeps that are due, and then the requests.
+            // Apply the sweeps that are due, and then the requests. `deadline` is the state machine's next timeout.
+            // `sweep_at` is the arrival of the oldest queued request, so that time in the queue cannot cause a timeout.
             if capacity.requests > 0 {
                 let deadline = self.pipeline.machine().next_deadline();
                 for sweep in self.sweeps.take_due(turn.sweep_at.uptime, deadline) {
@@ -219,6 +227,7 @@ impl Writer {
         let Some(batch) = self.pipeline.seal()? else { return Ok(()) };
         self.world.count("batches");
         self.disk.write(self.claim, batch)?;
+        // This planted defect reports the sync too early, which releases responses that a crash can still undo.
         if self.world.defect == SeededDefect::RepliesBeforeSync {
             self.pipeline.synced();
         }
@@ -243,7 +252,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends the responses that the pipeline has released, and schedules unfinished sweeps for the next turn.
+    /// Sends the responses that the pipeline has released. A sweep does a limited amount of work per turn, so this also
+    /// schedules the unfinished ones for the next turn.
     fn send_released(&mut self) {
         for release in self.pipeline.take_released() {
             if let Release::Reply(ticket, response) = release {

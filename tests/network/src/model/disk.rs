@@ -28,10 +28,12 @@ pub struct DiskState {
     durable: Entries,
     /// The batches that produce `durable`. A load replaces them with one batch of all entries.
     durable_batches: Vec<Batch>,
+    /// The log's sizes, from which the coordinator decides when to compact.
     status: Arc<StoreStatus>,
     /// The batches that are written but not yet durable, oldest first. They follow `durable_batches`.
     tail: Vec<TailBatch>,
-    /// How many batches at the start of `tail` an earlier process wrote. This process's syncs do not cover them.
+    /// How many batches at the start of `tail` survived a crash without being synced. An earlier process wrote them, so
+    /// this process's syncs do not cover them.
     inherited_batches: usize,
     /// The number of the last batch that this process wrote, or 0 before the first.
     last_batch_number: u64,
@@ -63,8 +65,7 @@ impl DiskState {
             }
         }
         let bytes = self.durable_batches.iter().map(Batch::bytes).sum::<usize>() as u64;
-        // The coordinator decides from these sizes when to compact. The arguments are the log's size, and the bytes
-        // that a compaction would free.
+        // The arguments are the log's size, and the size of the part that a compaction would delete, here all of it.
         self.status.set_log_bytes(bytes, bytes);
         self.status.set_slack_bytes(SLACK_BYTES);
     }
@@ -83,6 +84,7 @@ impl DiskState {
     pub fn crash(&mut self, rng: &mut Rng) -> (u64, u64) {
         let unsynced = self.tail.iter().filter(|written| !written.is_synced).count() as u64;
         let kept = rng.below(unsynced + 1);
+        // Keep every synced batch, and the first `kept` unsynced ones.
         let mut unsynced_seen = 0;
         self.tail.retain(|written| {
             if written.is_synced {
@@ -148,6 +150,7 @@ impl Store for Disk {
         }
         let mut disk = self.0.disk();
         disk.fail_if_due()?;
+        // The planted defect skips this rewrite. A second crash can then lose data that the coordinator has served.
         if self.0.defect != SeededDefect::LoadNotRewritten {
             // The coordinator is about to serve these entries, so they must become durable first.
             let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
@@ -162,6 +165,7 @@ impl Store for Disk {
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let mut disk = self.0.disk();
         disk.fail_if_due()?;
+        // A process must number its batches consecutively.
         assert!(disk.last_batch_number == 0 || batch.number == disk.last_batch_number + 1, "batch {}", batch.number);
         disk.last_batch_number = batch.number;
         disk.tail.push(TailBatch { batch, is_synced: false });

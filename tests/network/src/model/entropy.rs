@@ -91,8 +91,9 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) 
 
 /// Spawns empty tasks until tokio's next task id, which is process-wide, is a multiple of 64.
 ///
-/// A runtime that shuts down drops its tasks shard by shard, and a task's shard is its id modulo a small power of two.
-/// Without this, the order in which a crashed host's connections close would depend on earlier runs in the process.
+/// Turmoil, the network simulator, crashes a host by shutting down its tokio runtime. The runtime then drops its tasks
+/// in an order that depends on each task's id modulo a small power of two. Without this alignment, the order in which a
+/// crashed host's connections close would depend on earlier runs in the process.
 pub fn align_task_ids() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     loop {

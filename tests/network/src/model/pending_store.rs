@@ -3,7 +3,8 @@
 //! The SDK keeps a *pending log* on such a disk. It records a transaction's id there before it begins the transaction,
 //! so that a restarted job can finish it. A log belongs to one *client*, which is a job's name at the coordinator.
 //!
-//! Only `begin` and `begin_at_least_once` sync. A crash may undo all later changes, or lose the host's whole disk.
+//! The log is synced only when an id is added (`begin` and `begin_at_least_once`). A crash may undo all changes since
+//! the last sync, or lose the host's whole disk.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -92,7 +93,7 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
-    // Stores the transaction's *handle*: the data that the sink needs to finish it.
+    // Stores the transaction's *handle*: the data that the sink needs to commit or abort it, such as a file's name.
     async fn attach(&self, id: TxnId, handle: Vec<u8>) -> Result<(), PendingError> {
         self.with_log(|log| log.current.entries.insert(id, Some(handle)));
         Ok(())

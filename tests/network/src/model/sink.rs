@@ -54,6 +54,7 @@ pub fn dead_letter_sink(world: &World) -> MemorySink<Record> {
     SinkHooks { world: world.clone(), is_dead_letters: true }.into_sink()
 }
 
+/// The hooks of one of the two sinks: the output sink, or the one for dead letters, which are rejected records.
 pub(crate) struct SinkHooks {
     pub(crate) world: World,
     is_dead_letters: bool,
@@ -63,7 +64,8 @@ pub(crate) fn txn_key(txn: &TxnContext) -> TxnKey {
     (txn.client.clone(), txn.txn_id)
 }
 
-/// A call takes effect at some moment within its duration, and can fail before or after that.
+/// `before` and `after` run around each call of the sink. Each adds a random delay and may inject an error, so a failed
+/// call may or may not have taken effect.
 #[async_trait]
 impl MemoryHooks<Record> for SinkHooks {
     async fn before(&self, call: SinkCall<'_>) -> Result<(), SinkError> {
@@ -101,6 +103,7 @@ impl MemoryHooks<Record> for SinkHooks {
                 world.trace(format!("sink commits {}", world.short_id(txn.txn_id)));
                 self.check_visible(txn);
             }
+            // `error` comes from the sink itself, not from an injected fault. A decided commit must never fail there.
             (SinkMethod::Commit, Some(txn), Some(error)) => {
                 world.record_violation(format!("{} is committed, but the sink cannot publish it: {error}", txn.txn_id));
             }
@@ -117,8 +120,8 @@ impl MemoryHooks<Record> for SinkHooks {
 
 impl SinkHooks {
     fn into_sink(self) -> MemorySink<Record> {
-        // The clone shares its contents with the original. `store_claims(false)` disables the keys with which a job
-        // marks a destination as its own.
+        // The clone shares its contents with the original. A job can store a *claim* in a sink, to mark the destination
+        // as its own. `store_claims(false)` simulates a sink without that feature.
         self.state().memory.clone().store_claims(false).hooks(self)
     }
 
@@ -143,6 +146,7 @@ impl SinkHooks {
         let memory = &self.state().memory;
         let records = memory.with_contents(|contents| contents.staged[&txn_key(txn)].clone());
         world.trace(format!("sink stages {} records of {}", records.len(), world.short_id(txn.txn_id)));
+        // This planted defect publishes the records before the commit, which leads to duplicates.
         if world.defect == SeededDefect::PublishesStaged {
             memory.with_contents(|contents| contents.committed.push((txn_key(txn), records)));
             self.check_visible(txn);

@@ -1,7 +1,8 @@
-//! The state that all hosts of one run share: the time, the random generator, the trace and the first violation.
+//! The state that all simulated hosts of one run share. It has the time, the random generator, the *trace* (a log of
+//! the run's events) and the first violation of an invariant.
 //!
-//! A crash drops all tasks of a host, so everything that must survive one is also here: the disks, the sinks and the
-//! actors' progress.
+//! A crash drops all tasks of a host, so everything that must survive one is also here: the disks, the sinks, and the
+//! progress of the *actors*, which are the simulated programs that call the coordinator.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,7 +61,7 @@ struct RunState {
 pub struct WorldState {
     /// The deliberate bug of this run, if any.
     pub defect: SeededDefect,
-    /// Which job API the self-checkpointing job uses.
+    /// Which of the SDK's job APIs the self-checkpointing job, the one without a stream engine, uses in this run.
     pub job_variant: JobVariant,
     run_state: Mutex<RunState>,
     disk: Mutex<DiskState>,
@@ -211,7 +212,8 @@ impl WorldState {
 
     /// Returns a short name such as `t3` for a transaction id.
     ///
-    /// The first call traces the full id. If real time or real randomness leaks into an id, two runs then differ.
+    /// The first call also writes the full id to the trace. An id depends on the clock and on randomness, so comparing
+    /// two traces of one random seed reveals any use of the real ones.
     pub fn short_id(&self, id: TxnId) -> String {
         let mut run_state = self.run_state();
         let next = run_state.short_ids.len();

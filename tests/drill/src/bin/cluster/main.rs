@@ -87,9 +87,11 @@ async fn main() -> ExitCode {
     let mut cli = Cli::parse();
     cli.secure |= cli.kinds.iter().any(|fault| fault.needs_auth());
     match cli.child.take() {
+        // The test starts this same executable with the subcommand `node` to run each coordinator.
         Some(ChildProcess::Node(node)) => cli::exit_code(node.run().await),
         None => {
-            // This text describes the length of the run, for the first line of the output.
+            // The output's first line reports the length of the run as "N kills", or as "N minutes of kills". Here
+            // every fault counts as a kill.
             let kills = match (cli.max_faults(), cli.minutes) {
                 (Some(faults), _) => faults.to_string(),
                 (None, minutes) => format!("{} minutes of", minutes.unwrap_or_default()),
@@ -110,6 +112,7 @@ impl Cli {
 
     /// Runs the four steps that the top of this file lists. Blocks the thread.
     fn run(self, runtime: &Handle, interrupt: &Interrupt) -> Result<ClusterReport, CrashTestError> {
+        // Step 1: start the cluster.
         recreate_work_dir(&self.dir)?;
         // The coordinators run in this directory, so the paths below it must be absolute.
         let dir = self.dir.canonicalize().map_err(|source| CrashTestError::Io { path: self.dir.clone(), source })?;
@@ -117,6 +120,7 @@ impl Cli {
         // inverted seed, which gives an independent sequence.
         let victim_rng = SeededRng::new(!self.seed);
         let mut cluster = Cluster::start(runtime, self.lease_ttl, self.secure, &dir, victim_rng)?;
+        // Step 2: start the jobs and the prober. `OutcomeChecker` reads back the state of each of the prober's commits.
         let urls = cluster.nodes.urls();
         let pause = Duration::from_millis(self.pace);
         let new_api = || CoordinatorApi::new(&urls.join(",")).map_err(other_error);
@@ -127,6 +131,7 @@ impl Cli {
         }
         let prober = Prober::start(runtime, new_api()?, OutcomeChecker::new(urls.clone()), pause);
         prober.wait_for_commits()?;
+        // Steps 3 and 4: inject the faults, and then stop the prober and the jobs and collect their results.
         let mut latencies = FaultLatencies::default();
         let injected = self.inject_faults(&mut cluster, &prober, interrupt, &mut latencies);
         let stopped = injected.and_then(|()| {

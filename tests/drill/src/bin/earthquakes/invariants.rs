@@ -1,7 +1,8 @@
 //! Compares the output of each pass with the expected bytes, and prints the totals.
 //!
-//! A pass is one run of the job through its whole input. Each input line must be written, filtered out or rejected as a
-//! dead letter, exactly once.
+//! A *pass* is one run of the job through its whole input, a CSV file of earthquakes. Each line must be handled exactly
+//! once: written as an *event*, filtered out for its low magnitude, or written to a separate file of *rejects*.
+//! `Written` has the bytes of the events and of the rejects, and a `Tally` counts the lines of each kind.
 
 use std::fmt;
 
@@ -17,13 +18,13 @@ pub(crate) struct EarthquakesFindings {
     lines: u64,
     /// The lines that the job reports as filtered out.
     filtered: u64,
-    /// The comparison of the output.
+    /// The numbers of found, lost, duplicated and unexpected lines among the events.
     events: RowCounts,
-    /// The comparison of the dead letters.
+    /// The same numbers for the rejects.
     rejects: RowCounts,
     /// The number of passes whose output equals the expected one, byte for byte.
     equal_passes: u64,
-    /// Whether the run without kills wrote those bytes too.
+    /// Whether a reference run, in which nothing is killed, wrote the expected bytes too.
     pub(crate) is_uninterrupted_exact: bool,
 }
 

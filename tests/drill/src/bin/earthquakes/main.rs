@@ -1,13 +1,11 @@
 //! Crash test of the example `earthquakes`, which writes a CSV catalogue of earthquakes to files.
 //!
-//! 1. Copy the catalogue, and add malformed lines that must become dead letters (`faults/malformed_input.rs`).
-//! 2. Compute the expected output without a sink. Check that a run without kills writes exactly that.
+//! 1. Copy the catalogue, and add malformed lines (`faults/malformed_input.rs`). The job must store each of them with a
+//!    reason, as a *dead letter*. The example calls these `rejects`.
+//! 2. Compute the expected output in memory. Check that a run without kills writes exactly that.
 //! 3. Run the job (`model/`) through the whole input several times, while it and its coordinator are killed
-//!    (`faults/`). Each such run is a pass, and has its own output.
+//!    (`faults/`). Each such run is a *pass*, and has its own output.
 //! 4. After each pass, compare the output and the dead letters with the expected bytes (`invariants.rs`).
-//!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The example calls
-//! them `rejects`.
 
 mod faults;
 mod invariants;
@@ -49,6 +47,8 @@ async fn main() -> ExitCode {
 impl Cli {
     /// Runs the steps that the top of this file lists. Blocks the thread.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, CrashTestError> {
+        // One kill must come between the rename of the events' file and that of the dead letters' file. That needs a
+        // checkpoint with both an event and a dead letter.
         if self.checkpoint_records < 2 {
             let message =
                 "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
@@ -60,6 +60,7 @@ impl Cli {
         // Step 2. `Written` is the content of the output files, and the tally counts the kept, filtered and rejected
         // lines.
         let (mut expected, expected_tally) = Written::without_sink(&input).map_err(other_error)?;
+        // The job under test writes its dead letters in another format than the example does.
         expected.rejects = dead_letters::expected_lines(&input).map_err(other_error)?;
         let findings = EarthquakesFindings::new(expected_tally);
         let mut test = EarthquakesTest { cli: self, input, expected, findings };
@@ -95,6 +96,7 @@ impl CrashTest for EarthquakesTest {
     }
 
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), CrashTestError> {
+        // `summary` is the job's last message to the test, with its own counts of the lines.
         let tally = model::parse_tally(summary)
             .ok_or_else(|| CrashTestError::UnexpectedOutput { name: "job", line: summary.to_owned() })?;
         self.findings.add_pass(tally, &self.expected, &read_output(&pass.dir)?);

@@ -32,8 +32,8 @@ pub(crate) fn kill_targets() -> KillTargets {
         servers: vec!["PostgreSQL"],
         // The longest random delay of a kill: about the time from the service's start to its first commits.
         longest_delay: Duration::from_millis(300),
-        // An error suggests lowering this flag if a run has too few commits for its kills. Each order is one
-        // transaction, so there is no checkpoint size to lower.
+        // If a run has too few commits for its kills, the error suggests lowering this flag. Other tests name their
+        // checkpoint size here. This service commits each order separately, so only the number of kills can be lowered.
         checkpoint_flag: "--kills",
     }
 }

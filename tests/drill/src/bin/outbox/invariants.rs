@@ -1,4 +1,5 @@
-//! Checks that each order has exactly one message, and prints the totals. A pass is one run through all orders.
+//! The result of the crash test of the example `outbox`, a shop that stores each order in PostgreSQL and must publish
+//! exactly one message about it. A *pass* is one run of the shop through all orders.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use ratified_drill::{Findings, KillStats};
 pub(crate) struct OutboxFindings {
     /// The number of orders in one pass.
     pub(crate) orders: u32,
-    /// The example's own comparison of orders and messages, summed over the passes.
+    /// The numbers of orders and messages, and of lost, duplicated and unexpected messages, summed over the passes.
     pub(crate) found: Comparison,
 }
 

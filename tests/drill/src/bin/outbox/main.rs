@@ -7,8 +7,9 @@
 //! 3. Meanwhile, kill and restart the shop, its coordinator and PostgreSQL (`faults.rs`).
 //! 4. After each pass, check that each order has exactly one message, and each message an order (`invariants.rs`).
 //!
-//! The shop records each local transaction's outcome in a *decision row* in PostgreSQL, so that it can look it up after
-//! a crash.
+//! The local transaction also writes a *decision row*, which records its outcome. After a crash, the shop reads that
+//! row to decide whether to publish the message. The hidden flag `--abort-from-absence` plants a defect there: the shop
+//! treats a missing row as an abort, although the transaction may still commit. The message is then lost.
 
 mod faults;
 mod invariants;
@@ -26,8 +27,8 @@ use tokio::runtime::Handle;
 
 use self::invariants::OutboxFindings;
 
-/// The number of instance names that the shop's processes use in turn. Each process must therefore take over the
-/// messages that another instance has left unfinished.
+/// Each process of the shop runs under an instance name, and each restart takes the next of this many names. A process
+/// must therefore take over the messages that another instance has left unfinished.
 const INSTANCES: u64 = 3;
 
 /// Crash test: runs `outbox` while killing the service, coordinator and PostgreSQL, then compares orders with messages.

@@ -18,11 +18,12 @@ use ratified::{
 };
 use ratified_drill::CommonArgs;
 
-/// The delay before the first check-back. It exceeds a local transaction's duration, even on a busy machine. A local
-/// transaction that begins after its message's check-back can never commit, so its order has to be retried.
+/// The delay before the first check-back. It exceeds a local transaction's duration, even on a busy machine. A
+/// check-back that finds no decision row records an abort in its place. The local transaction can then never commit,
+/// and its order has to be retried.
 const FIRST_CHECK: Duration = Duration::from_secs(1);
-/// The same delay for the self-test, which plants the bug `absent_is_aborted`. That bug loses a message only if a
-/// check-back arrives while the local transaction is running.
+/// The delay before the first check-back if `--abort-from-absence` plants the defect `absent_is_aborted`. It is short,
+/// because that defect loses a message only if a check-back arrives while the local transaction is running.
 const EARLY_FIRST_CHECK: Duration = Duration::from_millis(5);
 /// The interval between later check-backs.
 const NEXT_CHECK: Duration = Duration::from_millis(20);
@@ -59,10 +60,12 @@ impl JobArgs {
     /// Runs the shop until it has taken all orders, and reports the end to the parent process.
     pub(crate) async fn run(self) -> Result<(), Error> {
         let instrumented = self.common.start().await?;
+        // Create the shop's tables, and open the topic that receives its messages.
         let schema = Schema::new(&self.postgres, &self.schema)?;
         schema.make().await?;
         let messages = Topic::new(LocalLog::open(&self.topic).await?)?;
         let sink = instrumented.wrap_sink(messages.sink());
+        // Configure the producer of half messages. `control.point` holds the process at the chosen kill point.
         let control = instrumented.control.clone();
         let first_check = if self.abort_from_absence { EARLY_FIRST_CHECK } else { FIRST_CHECK };
         let mut builder = half_messages(&schema, &self.instance, sink, instrumented.api.clone())?
@@ -70,6 +73,7 @@ impl JobArgs {
             .takeover(TAKEOVER)
             .on_point(move |point| control.point(point));
         if self.abort_from_absence {
+            // Replace the correct check-back handler with the defective one.
             let schema = schema.clone();
             builder = builder.serve_checks(move |check| absent_is_aborted(schema.clone(), check.txn_id.to_string()));
         }
@@ -80,8 +84,9 @@ impl JobArgs {
     }
 }
 
-/// A deliberately wrong check-back handler, with the bug that `DecisionRow` prevents. A missing row does not prove an
-/// abort, because the local transaction may still be running.
+/// A check-back handler with a planted defect: it treats a missing decision row as an abort, and writes nothing. The
+/// local transaction may still be running, and then commits an order whose message is already aborted. The SDK's
+/// `DecisionRow` prevents this by recording the abort, which makes that transaction fail.
 async fn absent_is_aborted(schema: Schema, txn_id: String) -> Result<Verdict, Error> {
     let query = "SELECT FROM half_decision WHERE txn_id = $1::text::uuid";
     let row = schema.connect().await?.query_opt(query, &[&txn_id]).await?;

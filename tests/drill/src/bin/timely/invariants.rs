@@ -27,6 +27,7 @@ impl Findings for TimelyFindings {
         writeln!(f, "{:<44}{:>14}{:>14}", "", "one pass", format!("{passes} passes"))?;
         writeln!(f, "{:<44}{:>14}{:>14}", "epochs", self.epochs, self.epochs * passes)?;
         writeln!(f, "{:<44}{:>14}{:>14}", "rows", self.expected_rows, self.rows.found)?;
+        // `unequal` counts the passes whose output differed from the expected one.
         let equal = format!("{} of {passes} passes", passes - self.rows.unequal);
         writeln!(f, "{:<44}{equal:>28}", "equal to independently computed totals")
     }

@@ -48,7 +48,7 @@ impl Cli {
     /// seed. `other_error` converts any error to a `CrashTestError`, which ends the test.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<TimelyFindings>, CrashTestError> {
         let epoch_events = usize::try_from(self.epoch_events).map_err(other_error)?;
-        // Read the file once, to count its epochs.
+        // Read the file once, to count its epochs. The `1` is the number of times to repeat its events.
         let file_events = events_of(&self.input, 1, epoch_events).map_err(other_error)?;
         let epochs_in_file = file_events.last().map_or(1, |event| event.epoch);
         // Repeat the input until a pass has `EPOCHS_PER_KILL` epochs for each of its kills.

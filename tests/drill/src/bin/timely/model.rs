@@ -41,14 +41,15 @@ impl JobArgs {
         let instrumented = common.start().await?;
         let flow = Flow { input, passes, epoch_events, workers, dir: dir.clone() };
         let api = instrumented.api.clone();
-        // `wrap` makes a sink report replayed commits to the parent. `apply_options` adds the kill points, and the
-        // directory in which the SDK records unfinished transactions.
+        // `wrap` makes a sink notify the parent of each commit that it finishes for a killed process. `apply_options`
+        // adds the kill points, and the directory in which the SDK records unfinished transactions.
         let wrap = instrumented.sink_wrapper();
         let apply_options = instrumented.sink_options();
         let sink_for_worker = move |worker| {
             let builder = EngineSinkBuilder::new(wrap(sink(&dir)?), api.clone());
-            // A kill may come before the dataflow has registered with the coordinator, so any start may be the first.
-            // Declaring that is safe here, because the test never loses the coordinator's store.
+            // The SDK registers an unknown job only on a declared first start, because the coordinator might have lost
+            // its data. A kill may come before that registration, so every start is declared as the first. That is safe
+            // here, because the test never loses the coordinator's data.
             Ok(apply_options(builder).worker(worker).first_start(true))
         };
         let tokio = tokio::runtime::Handle::current();

@@ -62,7 +62,8 @@ pub(super) fn rolling_restart(cluster: &mut Cluster, prober: &Prober) -> Result<
 /// Revokes a coordinator's lease with `etcdctl`. The others then take over from a coordinator that is still running.
 pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), CrashTestError> {
     let Cluster { etcd, rng, .. } = cluster;
-    // A lease can have no member key: a coordinator does not use a lease if the response to its grant was lost.
+    // A coordinator joins the cluster by attaching a key below `/members/` to its lease. Skip leases without such a
+    // key. They are left over when the response to a lease grant was lost, and revoking one would have no effect.
     let is_member_lease = |lease: &str| {
         let output = etcd.try_ctl(&["lease", "timetolive", lease, "--keys"]);
         output.is_ok_and(|output| output.contains("/members/"))
@@ -74,6 +75,7 @@ pub(super) fn revoke_lease(cluster: &mut Cluster) -> Result<(), CrashTestError> 
         (!leases.is_empty()).then_some(leases)
     });
     let lease = leases.get(rng.index(leases.len())).ok_or_else(|| other_error("no coordinator has a lease"))?;
+    // Repeat the revocation until the lease is gone, because `etcdctl` can fail. The text is for a timeout's message.
     wait_for("the end of a lease", || {
         let _ = etcd.try_ctl(&["lease", "revoke", lease]);
         (!is_member_lease(lease)).then_some(())

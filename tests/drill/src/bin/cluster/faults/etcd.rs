@@ -10,7 +10,7 @@ use ratified_drill::CrashTestError;
 
 use crate::model::{CLUSTER_SIZE, Cluster, Prober};
 
-/// The number of compactions while partitions are loaded. Without a limit, a load might restart forever.
+/// The number of compactions while partitions are loaded. Each one can force a load to start over, so they must end.
 const COMPACTIONS: u32 = 8;
 
 /// Kills etcd's leader, waits for commits under the new leader, and restarts the old one.
@@ -54,6 +54,7 @@ pub(super) fn exhaust_quota(cluster: &mut Cluster, prober: &Prober) -> Result<()
 pub(super) fn compact_during_handover(cluster: &mut Cluster, prober: &Prober) -> Result<(), CrashTestError> {
     let Cluster { etcd, nodes, rng, .. } = cluster;
     let node = nodes.random_owner(rng)?;
+    // Compact repeatedly until the owner has exited, and a few more times while its successors load.
     node.shut_down_while(|| etcd.compact())?;
     prober.wake_callers();
     for _ in 0..COMPACTIONS {

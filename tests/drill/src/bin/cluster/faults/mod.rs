@@ -65,7 +65,7 @@ impl Fault {
         matches!(self, Self::TokenExpired | Self::TokenRevoked)
     }
 
-    /// Returns whether the fault's commit latency measures the failover from a killed coordinator.
+    /// Returns whether the fault ends with the kill of a coordinator. Its slowest commit then measures the failover.
     pub(crate) const fn is_failover(self) -> bool {
         matches!(self, Self::NodeKilled | Self::TokenExpired | Self::TokenRevoked)
     }
@@ -191,15 +191,18 @@ mod tests {
         let drawn: Vec<_> = FaultSchedule::new(7, &[]).take(80).collect();
         let round = counts(&drawn[..40]);
         assert_eq!(round, counts(&drawn[40..]));
+        // All 20 kinds occur, each as often as its weight.
         assert_eq!(round.len(), 20);
         assert_eq!((round[&Fault::NodeKilled], round[&Fault::DiskLost]), (3, 1));
         assert_ne!(drawn[..40], drawn[40..], "each round is shuffled again");
+        // The same random seed gives the same order, and another seed gives another order.
         assert_eq!(drawn, FaultSchedule::new(7, &[]).take(80).collect::<Vec<_>>());
         assert_ne!(drawn, FaultSchedule::new(8, &[]).take(80).collect::<Vec<_>>());
     }
 
     #[test]
     fn a_round_has_only_the_selected_kinds_once_each() {
+        // Six faults are three rounds of the two kinds. Their weights, 3 and 1, are ignored.
         let selected = [Fault::NodeKilled, Fault::EtcdFull];
         assert_eq!(
             counts(&FaultSchedule::new(1, &selected).take(6).collect::<Vec<_>>()),

@@ -1,10 +1,12 @@
 //! Network faults between coordinators, and between a coordinator and etcd.
 //!
-//! Each connection passes through a [`Cutter`], a TCP proxy. `Cutter::hold` holds back traffic, `deliver` releases it
-//! and ends the fault, and `stopped` counts the pieces of data that were held or dropped.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. A
+//! coordinator forwards a request for another's partition to that owner. The traffic comes from the test's *prober*,
+//! which has a client in each partition that commits in a loop.
 //!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. The
-//! traffic comes from the *prober*, which has a client in each partition that commits in a loop.
+//! Each connection passes through a [`Cutter`], a TCP proxy that injects the faults. A coordinator has one for its
+//! incoming requests (`proxy`), and one for each etcd member (`etcd_links`). `Cutter::hold` holds back traffic, and
+//! `deliver` releases it and ends the fault. `stopped` counts the pieces of data that were held or dropped.
 
 use ratified::protocol::HOPS_HEADER;
 use ratified_drill::CrashTestError;
@@ -12,7 +14,8 @@ use ratified_servers::{Cutter, cutter::Side};
 
 use crate::model::{Cluster, Node, Prober};
 
-/// The directions of a link in which traffic is held back.
+/// The directions in which traffic is held back. A `Side` is the sender: the end that connected, or the one that
+/// listens.
 pub(super) const REQUESTS: &[Side] = &[Side::Caller];
 pub(super) const RESPONSES: &[Side] = &[Side::Server];
 pub(super) const BOTH: &[Side] = &[Side::Caller, Side::Server];
@@ -29,7 +32,7 @@ pub(super) fn delay_etcd_traffic(
     prober: &Prober,
 ) -> Result<(), CrashTestError> {
     let node = cluster.random_owner()?;
-    // The empty text selects all connections.
+    // `hold` selects connections by a text in their traffic. The empty text matches all of them.
     node.etcd_links.iter().for_each(|link| link.hold(sides, ""));
     prober.wait_for_commits()?;
     node.etcd_links.iter().for_each(Cutter::deliver);
@@ -45,8 +48,9 @@ pub(super) fn delay_peer_traffic(
 ) -> Result<(), CrashTestError> {
     let proxy = &cluster.random_owner()?.proxy;
     let before = proxy.stopped();
-    // Only a forwarded request has this header.
+    // Only a forwarded request has this header, so it selects the connections from other coordinators.
     proxy.hold(sides, HOPS_HEADER);
+    // Generate traffic until the proxy has held something. Commits must then succeed while the fault lasts.
     prober.drive_until("call between coordinators", || proxy.stopped() > before)?;
     prober.wait_for_commits()?;
     proxy.deliver();
@@ -61,6 +65,7 @@ pub(super) fn drop_etcd_responses(cluster: &mut Cluster, prober: &Prober) -> Res
     let lost_responses = |node: &Node| node.etcd_links.iter().map(Cutter::stopped).sum::<u64>();
     let node = cluster.random_owner()?;
     let before = lost_responses(node);
+    // Drop the responses to writes, and generate commits until enough responses have been lost.
     node.etcd_links.iter().for_each(|link| link.lose_responses(WRITE_MARKER));
     prober.drive_until("write of a coordinator", || lost_responses(node) >= before + LOST_RESPONSES)?;
     node.etcd_links.iter().for_each(Cutter::deliver);

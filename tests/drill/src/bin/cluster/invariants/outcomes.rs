@@ -1,9 +1,9 @@
-//! Checks that no coordinator contradicts a successful commit.
+//! Checks that no coordinator of a cluster contradicts a successful commit. After each commit, the test reads the
+//! transaction's state back, and it must be COMMITTED.
 //!
-//! The SDK sends a request to the partition's owner. This check uses plain HTTP and takes the coordinators in turn, so
-//! most of its requests are forwarded to the owner by another coordinator.
-//!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
+//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner. The
+//! SDK would send the read straight to that owner. This check uses plain HTTP instead and takes the coordinators in
+//! turn, so that it also covers requests that one coordinator forwards to another.
 
 use std::{
     io,
@@ -94,8 +94,10 @@ mod tests {
             parse_is_committed(&format!("HTTP/1.1 {status}\r\ncontent-length: 9\r\n\r\n{body}"))
         };
         assert_eq!(parse("200 OK", r#"{"id":"1","state":"COMMITTED"}"#), Some(true));
+        // The commit has succeeded, so an open or unknown transaction means that it was lost.
         assert_eq!(parse("200 OK", r#"{"id":"1","state":"OPEN"}"#), Some(false));
         assert_eq!(parse("404 Not Found", r#"{"code":"TXN_NOT_FOUND"}"#), Some(false));
+        // A truncated response, a temporary error and an empty response prove nothing, and are retried.
         assert_eq!(parse("200 OK", r#"{"id":"1","st"#), None);
         assert_eq!(parse("503 Service Unavailable", r#"{"code":"COORDINATOR_LOADING"}"#), None);
         assert_eq!(parse("429 Too Many Requests", "{}"), None);

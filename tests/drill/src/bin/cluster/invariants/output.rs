@@ -1,6 +1,7 @@
-//! Compares a job's output with the numbers that it has read.
+//! Checks the output of a job that reads the numbers 0, 1, 2 and so on, and must publish each one once, on its own
+//! line.
 //!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing.
+//! The job rejects some numbers, and publishes those separately as *dead letters*.
 
 use ratified_drill::RowCounts;
 
@@ -54,7 +55,9 @@ mod tests {
             (records, lost, duplicated)
         };
         assert_eq!(found(3, "0\n1\n2\n"), (3, 0, 0));
+        // 2 is lost, and 1 is duplicated.
         assert_eq!(found(4, "0\n1\n1\n3\n"), (4, 1, 1));
+        // The job has read only 0 and 1, so the extra line counts as a duplicate.
         assert_eq!(found(2, "0\n1\n2\n"), (3, 0, 1), "the job never committed the last number");
     }
 }

@@ -40,7 +40,9 @@ impl FaultLatencies {
 pub(crate) struct ClusterReport {
     pub(crate) latencies: FaultLatencies,
     pub(crate) lease_ttl_seconds: u64,
+    /// Whether etcd ran with authentication and TLS.
     pub(crate) is_secure: bool,
+    /// The prober's numbers of commits and of contradicted commits.
     pub(crate) probes: ProbeCounts,
     /// The totals of all jobs.
     pub(crate) output: OutputCounts,
@@ -51,6 +53,7 @@ pub(crate) struct ClusterReport {
 }
 
 impl CheckResult for ClusterReport {
+    /// Returns whether the run passed: no record was lost or duplicated, and no commit was contradicted.
     fn is_exact(&self) -> bool {
         let violations = self.output.lost + self.output.duplicated + self.probes.contradicted;
         // A run without any output proves nothing.
@@ -125,6 +128,7 @@ mod tests {
             latencies.record(fault, Duration::from_secs(seconds));
         }
         assert_eq!(latencies.count(), 3);
+        // Only the two kills count as failovers. The graceful shutdown does not.
         assert_eq!(latencies.failovers(), [2, 4].map(Duration::from_secs));
         // The columns are the label, the count, and the p50, p99 and maximum in seconds.
         let rows: Vec<_> =

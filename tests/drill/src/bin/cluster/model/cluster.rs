@@ -154,8 +154,8 @@ fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
         let all_owned = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
         view.members.len() == urls.len() && urls.iter().all(is_member) && all_owned
     };
-    // A partition's load count (`loads`) is like an owner epoch: each takeover increments it. A coordinator with a
-    // stale view therefore reports other counts.
+    // `loads` counts how often a coordinator has taken over the partition, like a leader epoch. A coordinator with a
+    // stale view reports lower counts, so the views agree if they all have the same counts.
     let load_counts = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
     let distinct_counts: BTreeSet<_> = views.iter().map(load_counts).collect();
     views.iter().all(is_complete) && distinct_counts.len() <= 1
@@ -167,7 +167,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a view from the members' URLs, and each partition's owner URL and load count. An empty URL is no owner.
+    /// Builds a view from the members' URLs, and each partition's owner URL and takeover count. An empty URL is no
+    /// owner.
     fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterAnswer {
         let member = |url: &&str| Member::new(uuid::Uuid::nil(), (*url).to_owned(), String::new());
         let owner = |(url, loads): &(&str, u64)| {
@@ -181,20 +182,26 @@ mod tests {
 
     #[test]
     fn convergence_needs_all_members_and_an_owner_for_each_partition() {
+        // The expected coordinators are `a` and `b`, and there are two partitions.
         let converges = |members: &[&str], owners: &[(&str, u64)]| {
             is_converged(&[view(members, owners)], &["a".to_owned(), "b".to_owned()])
         };
         assert!(converges(&["a", "b"], &[("a", 1), ("b", 1)]));
         assert!(converges(&["b", "a"], &[("a", 1), ("a", 1)]), "the partitions need not be balanced");
+        // `b` is not a member.
         assert!(!converges(&["a"], &[("a", 1), ("a", 1)]));
+        // The number of members is right, but `a` is listed twice and `b` is still missing.
         assert!(!converges(&["a", "a"], &[("a", 1), ("a", 1)]));
+        // There is an extra member.
         assert!(!converges(&["a", "b", "c"], &[("a", 1), ("b", 1)]));
         assert!(!converges(&["a", "b"], &[("a", 1), ("", 1)]), "the second partition has no owner");
+        // The second partition's owner is not one of the coordinators.
         assert!(!converges(&["a", "b"], &[("a", 1), ("c", 1)]));
     }
 
     #[test]
     fn a_stale_view_prevents_convergence() {
+        // The stale view has missed the partition's second takeover.
         let stale = view(&["a"], &[("a", 1)]);
         let current = view(&["a"], &[("a", 2)]);
         let urls = ["a".to_owned()];

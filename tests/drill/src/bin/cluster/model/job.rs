@@ -75,7 +75,9 @@ impl CountingJob {
         interval: Duration,
     ) -> Result<Self, CrashTestError> {
         let root = dir.join(format!("job-{number}"));
+        // A file sink publishes its files under a target name, and `read_target` reads them back by that name.
         let target: TargetName = "numbers".parse().map_err(other_error)?;
+        // The SDK records the ids of its unfinished transactions in this store, for recovery.
         let pending = FileStore::new(dir.join("pending"));
         let job = Job::named(format!("drill-{number}"))
             .source(CustomSource::new(NumberSource(0)))
@@ -108,6 +110,7 @@ impl CountingJob {
             let bytes = read_target(&path, &self.target).map_err(|source| CrashTestError::Io { path, source })?;
             Ok::<_, CrashTestError>(String::from_utf8_lossy(&bytes).into_owned())
         };
+        // The accepted numbers must be in the output, and the rejected ones in the dead letters.
         let output = compare_output((0..end).filter(|number| !is_rejected(*number)), &read(OUTPUT)?);
         let letters = compare_output((0..end).filter(|number| is_rejected(*number)), &read(DEAD_LETTERS)?);
         Ok(OutputCounts { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })

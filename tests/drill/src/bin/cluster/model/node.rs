@@ -1,11 +1,8 @@
-//! One coordinator of the cluster, in a child process.
+//! One coordinator of the cluster test, in a child process.
 //!
-//! [`NodeArgs`] runs inside that process. [`Node`] is the parent's side: it sends signals to the process, sets its
-//! clock, and owns the TCP proxies ([`Cutter`]) through which all of its connections pass.
-//!
-//! The coordinators divide their clients into *partitions*, and each partition has one coordinator as its owner.
-//! `Launcher` starts and signals the process, and `FakeClock` shifts the time that it sees. `other_error` wraps any
-//! error or message in a `CrashTestError`, which ends the test.
+//! [`NodeArgs`] runs inside that process. [`Node`] is the test's side, and has the means to inject faults: a `Launcher`
+//! starts and signals the process, a `FakeClock` shifts the time that it sees, and all of its connections pass through
+//! TCP proxies ([`Cutter`]).
 
 use std::{
     error::Error,
@@ -34,7 +31,8 @@ use tokio::{
 
 use super::cluster::{CLUSTER_SIZE, RECOVERY_TIMEOUT};
 
-/// The number of partitions in the cluster. [`super::prober`] has a client in each.
+/// The coordinators divide their clients into this many *partitions*, each of which has one coordinator as its owner.
+/// The test's workload, [`super::prober`], has a client in each.
 const PARTITIONS: u16 = 8;
 /// The pause between two checks for the exit of the process.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -56,6 +54,7 @@ impl NodeArgs {
             |text: &String| text.split_once('=').map(|(key, value)| (key.to_owned(), OsString::from(value)));
         let flags = self.set.iter().filter_map(parse_setting).collect();
         let mut sigterm = signal(SignalKind::terminate())?;
+        // Build the configuration from the `--set` flags alone, without a file or environment variables.
         let config = Sources { flags, ..Sources::default() }.resolve()?;
         let coordinator = tokio::select! {
             started = Coordinator::start(config) => started?,
@@ -95,6 +94,7 @@ fn localhost(port: u16) -> SocketAddr {
 impl Node {
     /// Starts coordinator `number` and its proxies. Its files are in `dir`, which must be an absolute path.
     pub(crate) fn start(number: usize, etcd: &Etcd, lease_ttl: u64, dir: &Path) -> Result<Self, CrashTestError> {
+        // The coordinator listens at `listen`, but advertises its proxy's address, so all requests pass the proxy.
         let listen = localhost(reserved_port());
         let proxy = Cutter::start_at(localhost(reserved_port()), listen);
         let etcd_links: Vec<_> = (0..CLUSTER_SIZE).map(|member| Cutter::start(etcd.address(member))).collect();
@@ -110,10 +110,11 @@ impl Node {
             // A restarted coordinator must get its share of the partitions before the next fault.
             "rebalance_delay_seconds=0".to_owned(),
             "etcd_request_timeout_ms=1000".to_owned(),
-            // The coordinator that compacts etcd rarely survives for a minute here. With a longer interval, etcd would
-            // keep growing.
+            // One of the coordinators compacts etcd's history at this interval. Here it is usually killed within a
+            // minute, so with a long interval it would never compact, and etcd would keep growing.
             "etcd_compact_interval_seconds=5".to_owned(),
-            // Compact the partitions' logs often, so that some faults interrupt a compaction.
+            // Each partition is stored as a log in etcd. Compact ("fold") those logs often, so that some faults
+            // interrupt a compaction.
             "fold_log_bytes=65536".to_owned(),
         ];
         let args =
@@ -131,9 +132,11 @@ impl Node {
 
     /// Starts the process, which must not be running, and lets its proxy accept connections.
     pub(crate) fn restart(&mut self) -> Result<(), CrashTestError> {
+        // Run this same executable with the subcommand `node`, under libfaketime so that the test can shift its clock.
         let mut command = self.clock.around().command(&std::env::current_exe().map_err(process_error)?);
         command.arg("node").args(&self.args).current_dir(&self.dir);
         command.stdin(Stdio::null()).stdout(Stdio::null());
+        // Send the process's stderr to its log file.
         self.launcher.prepare(&mut command).map_err(process_error)?;
         // In its own process group, the coordinator does not get Ctrl-C. The test needs it to finish cleanly.
         self.launcher.spawn(command.process_group(0)).map_err(process_error)?;
@@ -143,6 +146,7 @@ impl Node {
 
     /// Restarts the coordinator if it has exited by itself, as a supervisor would. Returns whether it had exited.
     pub(crate) fn restart_if_exited(&mut self) -> Result<bool, CrashTestError> {
+        // The launcher has no process id if the test itself has ended the process.
         let has_exited = self.launcher.id().is_some() && self.has_exited()?;
         if has_exited {
             self.restart()?;

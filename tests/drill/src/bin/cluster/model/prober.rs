@@ -7,8 +7,10 @@
 //! 2. Read the transaction's state from any coordinator, and count a response other than "committed".
 //! 3. Pause, until the interval has passed or the test wakes the callers.
 //!
-//! After a fault, the test must wait for commits that began after it. Wake-ups are therefore numbered. A caller notes
-//! the current number before each transaction, and publishes it after the commit.
+//! After a fault, the test must wait for a commit that began after that fault. It therefore wakes the callers, and
+//! numbers each wake-up. A caller reads the current number before it begins a transaction, and stores it in its
+//! `last_wake_up` after the commit. For example, once each caller has stored 7, each has committed a transaction that
+//! began after wake-up 7.
 
 use std::{
     sync::{
@@ -47,7 +49,7 @@ pub(crate) struct ProbeCounts {
 #[derive(Default)]
 struct CallerProgress {
     commits: AtomicU64,
-    /// The number of the newest wake-up before the last committed transaction began.
+    /// The wake-up number that was current when the caller began its last committed transaction.
     last_wake_up: AtomicU64,
     /// The duration of the slowest transaction since the last [`Prober::take_max_latency`].
     max_latency_ms: AtomicU64,
@@ -198,6 +200,7 @@ async fn probe(name: &str, mut context: CallerContext, progress: Arc<CallerProgr
 async fn open(api: &CoordinatorApi, client: &ClientName) -> Result<Epoch, ApiError> {
     // The incarnation is a random id of this attempt to open, by which the coordinator recognises a retry.
     let incarnation = Incarnation::new(Uuid::new_v4());
+    // `create` registers the client if the coordinator does not know it yet.
     let request = OpenRequest { incarnation, owner: None, create: true, generation: None };
     Ok(api.open(client, &request).await?.epoch)
 }

@@ -10,6 +10,7 @@ const MAX_GAP: u64 = 20;
 pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
     let mut rng = SeededRng::new(seed);
     let mut output = Vec::with_capacity(catalogue.len() * 2);
+    // The number of original lines to copy before the next malformed one.
     let mut until_next = 1 + rng.below(MAX_GAP);
     for (index, line) in catalogue.split_inclusive(|byte| *byte == b'\n').enumerate() {
         output.extend_from_slice(line);
@@ -68,6 +69,7 @@ mod tests {
     #[test]
     fn damaged_lines_are_rejected_and_original_lines_are_unaffected() {
         let original = include_bytes!("../../../../../../examples/data/earthquakes.csv");
+        // Read two damaged copies with the job's own parser, and collect the reasons for which it rejects lines.
         let mut kinds = BTreeSet::new();
         for seed in 0..2 {
             let file = tempfile::NamedTempFile::new().unwrap();
@@ -84,6 +86,7 @@ mod tests {
             assert_eq!((tally.kept, tally.filtered), (996, 711));
             assert!((120..=240).contains(&tally.rejected), "{tally:?}");
         }
+        // Each of the seven defects must occur, with a reason of its own. The empty line gives `column-count`.
         let expected = [
             "column-count",
             "duplicate-id",

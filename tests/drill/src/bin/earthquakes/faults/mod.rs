@@ -1,8 +1,8 @@
 //! Chooses where the crash test kills the `earthquakes` job and its coordinator. The test holds the job at a *kill
 //! point*, a named step of a commit, and then injects a kill.
 //!
-//! The job publishes its events and its *dead letters* (rejected input lines) in one transaction, by renaming files.
-//! `malformed_input.rs` adds the lines that it must reject.
+//! The job publishes its events and its *dead letters* (rejected input lines) in one transaction. It applies the commit
+//! by renaming their staged files, one after the other. `malformed_input.rs` adds the lines that it must reject.
 
 pub(crate) mod malformed_input;
 

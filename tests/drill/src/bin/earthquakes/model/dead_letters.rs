@@ -1,7 +1,8 @@
-//! Turns the catalogue's malformed lines into dead letters, which the job commits to a second sink.
+//! Adapts the source of the example `earthquakes`, so that the job's malformed input lines become dead letters.
 //!
-//! A *dead letter* is a rejected record, which the job stores with its reason instead of failing. The *catalogue* is
-//! the input: a CSV file of earthquakes.
+//! The source reads a *catalogue*, a CSV file of earthquakes, and returns a malformed line as `Row::Rejected`. The
+//! example writes such a row as ordinary output. The crash test turns it into a *dead letter* instead: a rejected
+//! record that the SDK commits to a second sink, together with the reason.
 
 use std::path::Path;
 
@@ -17,6 +18,7 @@ impl JobSource for EventSource {
     type Source = CatalogueSource;
     type Value = Row;
 
+    /// Separates the malformed lines, which become dead letters, from the rows that the job processes.
     fn value(row: Row) -> Result<Row, DeadLetter> {
         match row {
             Row::Rejected(reject) => Err(to_dead_letter(&reject)),
@@ -24,10 +26,13 @@ impl JobSource for EventSource {
         }
     }
 
+    /// Borrows the row, or returns `None` for a malformed line.
     fn value_ref(row: &Row) -> Option<&Row> {
         (!matches!(row, Row::Rejected(_))).then_some(row)
     }
 
+    /// Builds the dead letter of a row that was valid here but is rejected later, for example by the sink. The job
+    /// replaces the empty position with the source's.
     fn dead_letter(row: &Row, reason: String) -> DeadLetter {
         DeadLetter::new("", format!("{row:?}"), reason)
     }
@@ -37,6 +42,7 @@ impl JobSource for EventSource {
     }
 }
 
+/// Builds the dead letter of a malformed line from its position, its text and the reason (`fault`).
 fn to_dead_letter(reject: &Reject) -> DeadLetter {
     DeadLetter::new(format!("line {}", reject.line), &reject.text, reject.fault.to_string())
 }

@@ -49,6 +49,7 @@ impl JobArgs {
         let instrumented = self.common.start().await?;
         // The dead letters are published after the events, so their rename is a kill point in the middle of a commit.
         let control = instrumented.control.clone();
+        // A file sink publishes a file by renaming it. `job::REJECTS` is the name under which this one publishes.
         let dead_letter_sink =
             FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
                 if matches!(step, FileStep::Rename { .. }) {
@@ -67,6 +68,7 @@ impl JobArgs {
             .checkpoint_records(self.checkpoint_records)
             .batch_records(batch_size);
         let summary = instrumented.run(job).await?;
+        // The source's final position includes the line counts (`tally`) of the whole input, across all restarts.
         let report = summary.last_attempt::<Position>().ok_or("the job was stopped before it opened")?;
         let Tally { lines, kept, filtered, rejected } = report.position.tally;
         Ok(instrumented.finish(&format!("{lines} {kept} {filtered} {rejected}")).await?)

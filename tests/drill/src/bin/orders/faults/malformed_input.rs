@@ -31,11 +31,12 @@ pub(crate) fn insert_malformed_rows(file: &[u8], seed: u64) -> MalformedInput {
     let mut output =
         MalformedInput { bytes: Vec::with_capacity(file.len() + file.len() / 8), malformed_lines: BTreeSet::new() };
     let mut line_number = 0;
+    // The number of original rows to copy before the next malformed one.
     let mut until_next = 1 + rng.below(MAX_GAP);
     let mut current_basket = None;
     let mut baskets = 0;
     for row in file.split_inclusive(|byte| *byte == b'\n') {
-        // At every 15th basket, first insert a basket that PostgreSQL rejects.
+        // A new basket id starts a new basket. Before every 15th one, insert a basket that PostgreSQL rejects.
         let basket_id = row.split(|byte| *byte == b',').nth(2);
         if current_basket != Some(basket_id) {
             current_basket = Some(basket_id);

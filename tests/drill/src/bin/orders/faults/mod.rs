@@ -12,7 +12,8 @@ use std::time::Duration;
 use ratified_drill::{Fault, InstrumentedJob, KillPoint, KillTargets};
 use ratified_postgres::PostgresStep;
 
-// The names of the two kill points at which PostgreSQL has finished a step, and the object store has not.
+// The job prepares, and later commits, first in PostgreSQL and then in the object store ("the store"). These two kill
+// points lie in between: `HALF_STAGED` during the prepare, and `HALF_VISIBLE` during the commit.
 const HALF_STAGED: &str = "half-staged";
 const HALF_VISIBLE: &str = "half-visible";
 

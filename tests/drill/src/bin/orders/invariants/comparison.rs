@@ -38,6 +38,9 @@ impl Comparison {
         lake: &Lake,
         expected: &Expected,
     ) -> Result<Self, VisibleError> {
+        // Read the baskets and the rejected rows from PostgreSQL, and then the items from the object store.
+        // `comparison` collects the totals, and `found` collects the individual rows. `cents` has an item's or a
+        // basket's four amounts: the sales and three kinds of discount.
         let mut comparison = Self::default();
         let mut found = StoredRows::default();
         tables
@@ -76,8 +79,9 @@ impl Comparison {
         self.compare(&baskets, &found.baskets);
         let items: Vec<_> = expected.basket_of_line.iter().map(|(line, basket)| (*line, *basket)).collect();
         self.compare(&items, &found.items);
-        // Lost and duplicated rows are counted above. To avoid counting them again, check a basket's sums only if
-        // PostgreSQL has one copy of it, or if the store has the right number of its items.
+        // Check each basket's sums. A lost or duplicated row would make them wrong too, but it is already counted
+        // above. The first check therefore applies only if PostgreSQL has exactly one copy of the basket. The second
+        // applies only if the object store has the right number of its items.
         for (basket, correct) in &expected.baskets {
             if let Some([sums]) = found.postgres_sums.get(basket).map(Vec::as_slice)
                 && sums != correct
@@ -180,7 +184,9 @@ mod tests {
         (comparison.lost, comparison.duplicated, comparison.wrong)
     }
 
+    /// The correct items for `expected()`, as `(line, basket id, cents)`.
     const ITEMS: [(u64, i64, i64); 3] = [(2, 1, 50), (3, 1, 25), (5, 2, 99)];
+    /// The correct baskets, as `(id, item count, cents)`.
     const BASKETS: [(i64, i64, i64); 2] = [(1, 2, 75), (2, 1, 99)];
 
     #[test]

@@ -91,6 +91,7 @@ mod tests {
             assert_eq!(expected.rows, ROWS + input.malformed_lines.len() as u64);
             // On average, one bad row is added per 10.5 rows and one per 15 baskets, which gives about 200.
             assert!((140..=280).contains(&input.malformed_lines.len()), "{}", input.malformed_lines.len());
+            // The added rows must not change the baskets, the number of valid rows or the sums.
             assert_eq!((expected.baskets.len(), expected.basket_of_line.len()), (BASKETS, 2000));
             assert_eq!(expected.totals, Totals { items: 2000, cents: CENTS });
         }

@@ -1,10 +1,10 @@
-//! Checks that both destinations have exactly the expected rows and amounts, and prints the totals.
+//! The result of the crash test of the example `orders`: checks the totals of its output, and prints them.
+//!
+//! The job groups purchased items into shopping baskets, and has two destinations. PostgreSQL gets each basket's sums
+//! and the rejected rows. An object store ("the store") gets the items. A *pass* is one run through the whole input.
 //!
 //! * `expected.rs`: computes the expected output of a pass, without the job's code.
 //! * `comparison.rs`: reads both destinations, and counts lost, duplicated and wrong rows.
-//!
-//! The destinations are PostgreSQL, which has the sums of each shopping basket and the rejected rows, and an object
-//! store ("the store"), which has the baskets' items.
 
 mod comparison;
 mod expected;
@@ -16,13 +16,14 @@ use ratified_drill::{Findings, KillStats};
 
 pub(crate) use self::{comparison::Comparison, expected::Expected};
 
-/// The results of all passes. A pass is one run of the job through its whole input.
+/// The results of all passes.
 #[derive(Debug, Clone)]
 pub(crate) struct OrdersFindings {
     /// The expected output of one pass.
     pub(crate) expected: Expected,
     /// The rows that the job reports as read.
     pub(crate) rows_read: u64,
+    /// The totals of both destinations and their differences from `expected`, summed over the passes.
     pub(crate) comparison: Comparison,
 }
 
@@ -35,6 +36,7 @@ impl Findings for OrdersFindings {
         // These scale a value of one pass to all passes. An overflow gives `None`, which matches nothing.
         let scale_count = |count: u64| count.checked_mul(passes);
         let scale_cents = |cents: i64| i64::try_from(passes).ok().and_then(|passes| cents.checked_mul(passes));
+        // `basket_of_line` has one entry for each item.
         let items = scale_count(expected.basket_of_line.len() as u64).and_then(|items| i64::try_from(items).ok());
         let sums = expected.totals.cents.map(scale_cents);
 
@@ -77,6 +79,7 @@ impl Findings for OrdersFindings {
                 String::new(),
             ),
         ];
+        // Add a line for each of the four amounts: the sales and three kinds of discount.
         let sums = expected.totals.cents.into_iter().zip(postgres.cents.into_iter().zip(store.cents));
         for (name, (one_pass, (postgres, store))) in AMOUNT_NAMES.into_iter().zip(sums) {
             let all_passes = one_pass.saturating_mul(i64::try_from(passes).unwrap_or(i64::MAX));

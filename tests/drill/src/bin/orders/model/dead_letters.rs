@@ -1,9 +1,12 @@
-//! Turns the shopping baskets that PostgreSQL rejects into *dead letters*: records that the job stores with a reason
-//! instead of failing.
+//! Adds dead letters to the example `orders` for its crash test. A *dead letter* is a record that a sink has rejected,
+//! and that the job stores with the reason instead of failing.
 //!
-//! The job reads a CSV file of purchased items. Each record of its source is a `Unit`: the rows of one basket, together
-//! with malformed rows. Malformed rows do not become dead letters, because the job writes them to its table of rejects
-//! as ordinary output. The dead letters go to that same table.
+//! The job reads a CSV file of purchased items, groups them into shopping baskets, and writes those to PostgreSQL. The
+//! test adds baskets with week 99 to the input, and a constraint that makes PostgreSQL reject them. Their dead letters
+//! go to the job's table of rejected rows.
+//!
+//! Malformed CSV rows end up in that same table, but they are not dead letters. The source returns them beside a
+//! basket, in one record called a `Unit`, and the job writes them as ordinary output.
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
@@ -17,6 +20,7 @@ impl JobSource for BasketSource {
     type Source = OrderSource;
     type Value = Unit;
 
+    /// Accepts every record. Only the sink rejects any.
     fn value(unit: Unit) -> Result<Unit, DeadLetter> {
         Ok(unit)
     }
@@ -25,6 +29,7 @@ impl JobSource for BasketSource {
         Some(unit)
     }
 
+    /// Builds the dead letter of a basket that PostgreSQL has rejected, from its position, its content and the reason.
     fn dead_letter(unit: &Unit, reason: String) -> DeadLetter {
         let line = unit.basket.as_ref().map_or(0, Basket::first_line);
         DeadLetter::new(format!("line {line}"), format!("{unit:?}"), reason).with_line(line)

@@ -1,8 +1,9 @@
-//! The `orders` job in a child process. The example is unmodified: the test only wraps its sinks.
+//! Runs the example job `orders` in a child process of its crash test. The job writes the sums of each shopping basket
+//! to PostgreSQL (`Tables`), and the basket's items to an object store (`Lake`).
 //!
-//! `InstrumentedJob`, which `common.start()` returns, connects this process to the parent test. The parent can then
-//! hold it at a *kill point*, a named step of a commit, and kill it there. The job writes the sums of each shopping
-//! basket to PostgreSQL (`Tables`), and its items to an object store (`Lake`).
+//! The parent process must be able to hold the job at a *kill point*, a named step of a commit, and kill it there.
+//! `common.start()` therefore returns an `InstrumentedJob`, which connects this process to the parent and adds the kill
+//! points. The example's own code is unmodified.
 
 mod dead_letters;
 
@@ -51,14 +52,17 @@ impl JobArgs {
         let database = Database::new(&self.postgres)?;
         let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
+        // Create the tables, and add a constraint that rejects the baskets which the test inserted with week 99.
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
         database
             .run(&dead_letters::week_constraint_sql(&self.schema))
             .await
             .map_err(|error| format!("PostgreSQL: {error}"))?;
+        // Combine both destinations in one sink. The hook adds kill points between PostgreSQL and the object store.
         let postgres_sink = tables.sink()?.on_step(postgres_step_hook(&instrumented));
         let sink = job::sink(postgres_sink.build()?, lake.sink()?.build()?)?;
-        // The source's observer does nothing. A second PostgreSQL sink stores the baskets that the first one rejects.
+        // The empty closure is the source's progress callback. A second PostgreSQL sink, with a name of its own, stores
+        // the rejected baskets as dead letters.
         let job = Job::named(CLIENT)
             .source(BasketSource(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
@@ -67,6 +71,7 @@ impl JobArgs {
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
         let summary = instrumented.run(job).await?;
+        // The source's final position includes the row count of the whole input, across all restarts.
         let report = summary.last_attempt::<OrderPosition>().ok_or("the job was stopped before it opened")?;
         Ok(instrumented.finish(&report.position.tally.rows.to_string()).await?)
     }
