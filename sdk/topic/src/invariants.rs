@@ -119,6 +119,7 @@ impl LaneChecker {
             return Err(format!("{txn_id} has messages behind its outcome"));
         }
         let txn = self.ongoing.entry(txn_id).or_default();
+        // `txn.chunks` counts the chunks so far, which is also the index that this one must have.
         if txn.is_prepared || data.index != txn.chunks {
             return Err(format!("{txn_id} has part {} where {} is due", data.index, txn.chunks));
         }

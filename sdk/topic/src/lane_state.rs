@@ -1,14 +1,23 @@
-//! The durable state of one writer in a topic's log.
+//! The durable state of one writer in a topic's log. A writer is either a *client*, which writes transactions like a
+//! Kafka `transactional.id`, or a named consumer, which records how far it has read.
 //!
-//! Each writer appends *frames* (atomic batches of items), which form its *lane*. Applying the lane's items in order
-//! gives this state, and a *snapshot* item stores it. The state has four parts:
+//! A writer appends *frames* (atomic batches of items), which form its *lane*. Applying the lane's items in order gives
+//! this state. A *snapshot* item stores the state, so that recovery need not replay the whole lane.
 //!
-//! - The ongoing transactions, as in Pulsar's transaction buffer (Pulsar PR 8719). A transaction is written as chunks
-//!   of messages (`Data`), a *prepare record* that lists their frames, and a commit or abort *marker*, which ends it.
-//! - The *fence*, which rejects writers with an older epoch, like a Kafka producer epoch. The process with the newest
-//!   epoch is the *owner*. The fence is *reset* when the writer moves to another coordinator, whose epochs start at 1.
-//! - The *trim point*, before which frames may have been removed from the log.
-//! - If the writer is a named consumer, how far it has read.
+//! The state has four parts:
+//!
+//! - The *ongoing* transactions, as in Pulsar's transaction buffer (Pulsar PR 8719). A transaction becomes ongoing with
+//!   its first chunk of messages. A *prepare record* then lists its frames, and a commit or abort *marker* ends it.
+//! - The *fence*, which works like a Kafka producer epoch. The client's newest process, its *owner*, stores its epoch
+//!   here, and processes with a lower epoch are rejected.
+//! - The *trim point*. A trim deletes the oldest frames, and may have deleted those before this position.
+//! - For a named consumer, how far it has read.
+//!
+//! If a client moves to another coordinator, its epochs start again at 1, so the fence must be *reset*. But the stored
+//! fence may only increase. It therefore packs two numbers into one `u64`: `resets << 52 | epoch`. For example, epoch 1
+//! after one reset is greater than epoch 7 before it.
+//!
+//! This *packed fence* also has the type `Epoch`. Each use below says whether it is a packed fence or a plain epoch.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +26,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::frame::{Frame, Item, Place, Position};
 
-/// The bits of a stored fence that hold the owner's epoch. The higher bits count the resets of the fence. The stored
-/// value therefore only increases, even when a reset lets epochs start again at 1.
+/// The low 52 bits of a packed fence, which hold the owner's epoch. The high 12 bits count the resets.
 const EPOCH_MASK: u64 = (1 << 52) - 1;
 
 /// A transaction that has messages in the lane, and no commit or abort marker yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ongoing {
-    /// The writer's epoch.
+    /// The plain epoch of the process that wrote the transaction.
     pub epoch: Epoch,
     /// The position of the transaction's first frame. A trim must keep the log from there on.
     pub first: Position,
@@ -44,13 +52,13 @@ pub enum Consumed {
     Gone,
 }
 
-/// The state of a lane. Snapshots store it, so that recovery need not replay the whole lane.
+/// The state of a lane (the frames of one client or named consumer), as a snapshot stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LaneState {
     ongoing: BTreeMap<TxnId, Ongoing>,
-    /// Two numbers in one: the count of resets in the high 12 bits, and the owner's epoch in the low 52 bits. Some
-    /// methods wrap this whole value in an `Epoch`, because that is how a fence item stores it.
+    /// The packed fence: `resets << 52 | epoch`.
     fence: u64,
+    /// The trim point.
     trimmed_below: Position,
     consumed: Consumed,
 }
@@ -58,18 +66,25 @@ pub struct LaneState {
 /// The effect of one item on a lane's state: the item without its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StateChange {
+    /// A chunk of a transaction's messages, with the plain epoch of its writer.
     Data(TxnId, Epoch),
+    /// A transaction's prepare record.
     Prepared(TxnId),
+    /// A transaction's commit or abort marker.
     Marker(TxnId, Outcome),
+    /// A new value for the packed fence.
     Fence(Epoch),
     /// A snapshot, with its trim point.
     Snapshot(Position),
+    /// A consumer's new progress.
     Consumed(Consumed),
     /// Messages without a transaction, which change nothing.
     Plain,
 }
 
 impl From<&Item> for StateChange {
+    /// Four items have another name here. `End` is a marker, and `Checkpoint` is a snapshot. `Seen` is a consumer's
+    /// progress, and `Gone` unregisters the consumer.
     fn from(item: &Item) -> Self {
         match item {
             Item::Data(data) => Self::Data(data.txn_id, data.epoch),
@@ -85,7 +100,8 @@ impl From<&Item> for StateChange {
 }
 
 impl LaneState {
-    /// Returns the state of a client's lane that was trimmed below `below` and has no ongoing transaction.
+    /// Returns the state of a client's lane that was trimmed below `below` and has no ongoing transaction. `fence` is a
+    /// packed fence, as `fence()` returns it.
     pub fn after_trim(below: Position, fence: Epoch) -> Self {
         Self { fence: fence.as_u64(), trimmed_below: below, ..Self::default() }
     }
@@ -95,31 +111,35 @@ impl LaneState {
         &self.ongoing
     }
 
-    /// Returns the fence in its stored form, which combines the [owner's epoch](Self::owner) and the number of resets.
+    /// Returns the packed fence: the number of resets in the high 12 bits, and the owner's epoch in the low 52. Use it
+    /// to store the fence, and use [`owner`](Self::owner) to compare epochs.
     pub const fn fence(&self) -> Epoch {
         Epoch::new(self.fence)
     }
 
-    /// Returns the epoch of the client's current owner. Writers with a smaller epoch are fenced.
+    /// Returns the plain epoch of the client's newest process, or 0 if none has fenced since the last reset. Writers
+    /// with a lower epoch are rejected.
     pub const fn owner(&self) -> Epoch {
         Epoch::new(self.fence & EPOCH_MASK)
     }
 
-    /// Returns the fence to store for a new owner. It keeps the number of resets.
+    /// Returns the packed fence for a new owner, whose plain epoch is `owner`. The number of resets stays the same.
     pub(crate) fn fence_for_owner(&self, owner: Epoch) -> Epoch {
         let reset_bits = self.fence & !EPOCH_MASK;
         Epoch::new(reset_bits | owner.as_u64().min(EPOCH_MASK))
     }
 
-    /// Returns the fence that lets every epoch write again: one more reset, and epoch 0. Returns `None` if the number
-    /// of resets would overflow.
+    /// Returns the packed fence that lets every epoch write again: one more reset, and epoch 0. Returns `None` if the
+    /// number of resets would overflow.
     pub(crate) fn fence_after_reset(&self) -> Option<Epoch> {
         // Setting all epoch bits and adding 1 clears them, and carries into the count of resets.
         (self.fence | EPOCH_MASK).checked_add(1).map(Epoch::new)
     }
 
-    /// Returns the trim point: frames before it may have been removed. If a transaction was prepared before this point
-    /// and is not ongoing, its marker was written, because a trim never removes the frames of an ongoing transaction.
+    /// Returns the trim point: frames before it may have been deleted.
+    ///
+    /// This lets the lane recognise a repeated commit whose marker was deleted. A trim never passes an ongoing
+    /// transaction, so one that was prepared before the trim point must already have had its marker.
     pub const fn trimmed_below(&self) -> Position {
         self.trimmed_below
     }
@@ -129,7 +149,9 @@ impl LaneState {
         self.consumed
     }
 
-    /// Returns the first position that an ongoing transaction or the consumer still needs, or `None` if none is needed.
+    /// Returns the first position that a trim must keep for this lane, or `None` if the lane needs no frame. For a
+    /// client, that is the first frame of its oldest ongoing transaction. For a consumer, it is the first unread
+    /// position.
     pub fn needed_from(&self) -> Option<Position> {
         let consumed = match self.consumed {
             Consumed::UpTo(position) => Some(position),
@@ -143,7 +165,7 @@ impl LaneState {
         Self { trimmed_below: self.trimmed_below.max(below), ..self.clone() }
     }
 
-    /// Applies the lane's next frame.
+    /// Applies the lane's next frame, which is at position `at`.
     pub fn apply_frame(&mut self, at: Position, frame: &Frame) {
         for (item, index) in frame.items.iter().zip(0..) {
             self.apply_change(Place { at, item: index }, item.into());
@@ -157,6 +179,7 @@ impl LaneState {
     pub(crate) fn apply_change(&mut self, place: Place, change: StateChange) -> Option<(TxnId, Outcome)> {
         match change {
             StateChange::Data(txn_id, epoch) => {
+                // Only the first chunk adds the transaction. Later chunks change nothing.
                 self.ongoing.entry(txn_id).or_insert(Ongoing { epoch, first: place.at, prepared: None });
             }
             StateChange::Prepared(txn_id) => {
@@ -168,7 +191,9 @@ impl LaneState {
                 let was_ongoing = self.ongoing.remove(&txn_id).is_some();
                 return was_ongoing.then_some((txn_id, outcome));
             }
+            // `epoch` is a packed fence here, so a reset compares as greater than every earlier value.
             StateChange::Fence(epoch) => self.fence = self.fence.max(epoch.as_u64()),
+            // A snapshot repeats the state that the earlier items gave. Only its trim point can be new.
             StateChange::Snapshot(trimmed_below) => self.trimmed_below = self.trimmed_below.max(trimmed_below),
             StateChange::Consumed(consumed) => self.consumed = consumed,
             StateChange::Plain => {}

@@ -6,9 +6,9 @@
 //! 1. Start with the position from which the caller wants to keep messages.
 //! 2. Propose the trim point to each lane. A lane that still needs earlier frames rejects it, and the trim proposes a
 //!    lower point. A lane that accepts it records it in a *snapshot*, an item that stores the lane's state.
-//! 3. Read the commit markers (`Item::End`) that some consumer has not read yet. A consumer in commit order fetches a
-//!    transaction's messages only when it reaches the marker, so lower the trim point to the first frame of each such
-//!    transaction.
+//! 3. Read the commit markers (`Item::End`) that some consumer has not read yet. By default, a consumer fetches a
+//!    transaction's messages only when it reaches the marker. For example, a consumer at position 7 still needs
+//!    messages at 5 if their marker is at 9. So lower the trim point to the first frame of each such transaction.
 //! 4. Return the trim point. The caller removes the frames.
 
 use std::collections::VecDeque;
@@ -82,6 +82,7 @@ impl Trim {
                     self.scan_from = self.scan_from.min(*needed);
                 }
             }
+            // The lane has accepted the trim point, and recorded it in the snapshot at `snapshot_at`.
             LaneResponse::Trimmable(snapshot_at) => {
                 self.scan_through = self.scan_through.max(*snapshot_at);
                 self.pending_lanes.pop_front();
@@ -90,7 +91,8 @@ impl Trim {
         }
     }
 
-    /// Scans the frames that [`TrimStep::Read`] requested, and keeps the transactions that they commit.
+    /// Takes the frames that [`TrimStep::Read`] requested, and lowers the trim point to keep each transaction that they
+    /// commit.
     ///
     /// # Errors
     /// A frame is damaged.

@@ -52,8 +52,10 @@ impl Log {
     fn execute(&mut self, command: Command) -> LogResponse {
         let next = Position::new(self.frames.len() as u64 + 1);
         match command {
+            // `Look` reads the log's bounds and the lane's last frame.
             Command::Look => LogResponse::Looked { first: Position::new(1), next, last: self.entries().last() },
             Command::Read(from) => LogResponse::Read(self.entries().filter(|(at, _)| *at >= from).collect()),
+            // An append succeeds only if the last frame is the one that the buffer expects.
             Command::Append { after, frame } if after == self.entries().last().map(|(at, _)| at) => {
                 self.frames.push(frame);
                 LogResponse::Appended(next)
@@ -123,6 +125,7 @@ fn queued_requests_are_batched_into_one_frame() {
         LaneResponse::Prepared(Some(staged)) => Some(staged),
         _ => None,
     });
+    // Commit all three. Their markers must share a second frame.
     for (staged, number) in staged.zip(1..) {
         buffer.submit(0, LaneRequest::Commit(id(number), staged));
     }
@@ -138,6 +141,7 @@ fn transaction_without_messages_writes_nothing() {
     let mut log = Log::default();
     let mut buffer = buffer(1);
     submit_txn(&mut buffer, id(1), &[]);
+    // The begin succeeds, and the prepare returns no location.
     assert_eq!(log.run_until_idle(&mut buffer), [LaneResponse::Done, LaneResponse::Prepared(None)]);
     assert!(log.frames.is_empty());
 }
@@ -151,11 +155,13 @@ fn frame_with_a_lost_response_is_appended_exactly_once() {
         log.request(&mut buffer, LaneRequest::Fence(EPOCH));
         let batch = Batch::cut([Message::new("x")], &limits()).unwrap().pop().unwrap();
         buffer.submit(0, LaneRequest::Plain(batch));
+        // The append of a message without a transaction (`Plain`) reaches the log or not, but gets no response.
         let sent = buffer.command().unwrap();
         if was_appended {
             log.execute(sent.clone());
         }
         buffer.handle_log_response(LogResponse::Unknown).unwrap();
+        // The buffer must read the lane's last frame to find out. It resends the same frame only if that is missing.
         assert_eq!(buffer.command(), Some(Command::Look));
         buffer.handle_log_response(log.execute(Command::Look)).unwrap();
         if !was_appended {
@@ -183,7 +189,9 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
     );
     assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedNow);
     assert_eq!(log.request(&mut writer, LaneRequest::Abort(id(2))), LaneResponse::Done);
-    // A new buffer must recover each outcome from the log.
+    // A new buffer must recover each outcome from the log. `number` is that buffer's writer id. The first new buffer
+    // replays the whole lane, and appends a snapshot of the lane's state. The second starts from that snapshot, so it
+    // has to search for the markers.
     for number in 2..=3 {
         let mut other = buffer(number);
         assert_eq!(log.request(&mut other, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedBefore);
@@ -191,6 +199,8 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
             log.request(&mut other, LaneRequest::Commit(id(2), aborted)),
             LaneResponse::Refused(Rejection::Aborted)
         );
+        // Transaction 3 is lost. A stale read could also hide it, so the buffer first proves by a conditional append
+        // that it has seen the whole lane.
         let frames = log.frames.len();
         assert_eq!(
             log.request(&mut other, LaneRequest::Commit(id(3), committed)),
@@ -205,6 +215,7 @@ fn abort_before_the_first_chunk_rejects_that_chunk() {
     let mut log = Log::default();
     let mut writer = buffer(1);
     let mut other = buffer(2);
+    // One process begins the transaction, and another aborts it before it has any messages.
     assert_eq!(log.request(&mut writer, LaneRequest::Begin(id(1), EPOCH)), LaneResponse::Done);
     assert_eq!(log.request(&mut other, LaneRequest::Abort(id(1))), LaneResponse::Done);
     let mut chunks = Chunks::new(id(1), EPOCH, limits());
@@ -213,6 +224,7 @@ fn abort_before_the_first_chunk_rejects_that_chunk() {
         log.request(&mut writer, LaneRequest::Data(chunks.take().unwrap())),
         LaneResponse::Refused(Rejection::Closed)
     );
+    // The late chunk has not made the transaction ongoing: the list of ongoing transactions is empty.
     assert_eq!(log.request(&mut writer, LaneRequest::List), LaneResponse::Staged(Vec::new()));
 }
 
@@ -223,11 +235,13 @@ fn fenced_owner_cannot_write_but_can_still_commit() {
     let mut new_owner = buffer(2);
     submit_txn(&mut writer, id(1), &["x"]);
     let staged = staged_at(&log.run_until_idle(&mut writer));
+    // A newer process fences the writer's epoch 1. The writer's next chunk and prepare must be rejected.
     log.request(&mut new_owner, LaneRequest::Fence(Epoch::new(2)));
     submit_txn(&mut writer, id(2), &["y"]);
     let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(2)));
     // The begin succeeds, because it writes nothing and the writer has not seen the fence yet.
     assert_eq!(log.run_until_idle(&mut writer), [LaneResponse::Done, fenced.clone(), fenced]);
+    // A commit only applies the coordinator's decision, so the fence does not stop it.
     assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), staged)), LaneResponse::CommittedNow);
 }
 
@@ -236,6 +250,7 @@ fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
     let mut log = Log::default();
     let mut writer = buffer(1);
     let max_ongoing = limits().max_ongoing as u64;
+    // A transaction is ongoing until it has a marker. Prepare as many as the limit allows. The next begin must fail.
     for number in 1..=max_ongoing {
         submit_txn(&mut writer, id(number), &["x"]);
     }
@@ -244,11 +259,13 @@ fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
         log.request(&mut writer, LaneRequest::Begin(id(max_ongoing + 1), EPOCH)),
         LaneResponse::Refused(Rejection::Full(10_000))
     );
-    // A snapshot is due with the next frame, and must hold all ongoing transactions.
+    // A snapshot, one item that stores the lane's state, is due every 10,000 items. The abort's frame therefore begins
+    // with one, which must hold all transactions that were ongoing before the abort.
     log.request(&mut writer, LaneRequest::Abort(id(1)));
     let frames: Vec<_> = log.frames.iter().map(|frame| Frame::decode(frame).unwrap()).collect();
     let snapshot = frames.iter().rev().find_map(Frame::leading_snapshot).unwrap();
     assert_eq!(snapshot.ongoing().len(), 10_000);
+    // The abort has made room for one transaction. A new buffer lists all but the aborted one as ongoing.
     assert_eq!(log.request(&mut writer, LaneRequest::Begin(id(max_ongoing + 1), EPOCH)), LaneResponse::Done);
     let mut other = buffer(2);
     let LaneResponse::Staged(ongoing) = log.request(&mut other, LaneRequest::List) else { panic!() };
@@ -264,6 +281,7 @@ fn buffer_detects_a_rolled_back_log() {
         log.request(&mut writer, LaneRequest::Fence(Epoch::new(epoch)));
     }
     log.frames.truncate(1);
+    // The next append conflicts, so the buffer reads the log, and must notice that its frame 3 is gone.
     writer.submit(0, LaneRequest::Fence(Epoch::new(4)));
     let mut step = || {
         let command = writer.command()?;
@@ -279,10 +297,12 @@ fn buffer_detects_a_rolled_back_log() {
 fn read(log: &Log, reader: &mut Reader, max_messages: usize) -> Vec<(String, Option<TxnId>)> {
     loop {
         match reader.next(max_messages).unwrap() {
+            // The reader delivers messages.
             Next::Tell(messages) => {
                 let text = |payload: &Bytes| String::from_utf8(payload.to_vec()).unwrap();
                 return messages.iter().map(|delivered| (text(&delivered.message.payload), delivered.txn_id)).collect();
             }
+            // The reader needs consecutive frames, and `reader.read` feeds them to it. Position 1 is the log's start.
             Next::Read(from) => {
                 let frames: Vec<_> = log.entries().filter(|(at, _)| *at >= from).collect();
                 if frames.is_empty() {
@@ -291,6 +311,7 @@ fn read(log: &Log, reader: &mut Reader, max_messages: usize) -> Vec<(String, Opt
                 let frames = frames.into_iter().map(|(at, frame)| (at, lane(), frame)).collect();
                 reader.read(Position::new(1), frames).unwrap();
             }
+            // The reader needs individual frames.
             Next::Get(positions) => {
                 for at in positions {
                     let frame = log.entries().find(|(found, _)| *found == at).map(|(_, frame)| frame);
@@ -330,6 +351,8 @@ fn commit_order_delivers_at_the_marker_and_resumes_within_a_transaction() {
 #[test]
 fn reader_fails_if_its_position_was_trimmed() {
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(4)));
+    // The first argument is the start of the log. A start at the reader's position is fine, but a later start means
+    // that unread frames were deleted.
     reader.read(Position::new(4), Vec::new()).unwrap();
     let at = Position::new(4);
     let first = Position::new(5);
@@ -343,6 +366,7 @@ fn commit_order_detects_a_missing_chunk() {
     submit_txn(&mut writer, id(1), &["a", "b"]);
     let staged = staged_at(&log.run_until_idle(&mut writer));
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
+    // Frame 1 holds two chunks and the prepare record. Remove the second chunk.
     let mut frame = Frame::decode(&log.frames[0]).unwrap();
     assert!(matches!(frame.items.remove(1), Item::Data(_)));
     // Insert an item that readers ignore, so that the prepare record keeps the index that the commit marker points to.
@@ -408,6 +432,7 @@ fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     log.request(&mut writer, LaneRequest::Commit(id(2), second));
     log.request(&mut writer, LaneRequest::Commit(id(4), last));
     assert_eq!(read_all(&log, &mut reader), [""; 0], "the ongoing first transaction must block the reader");
+    // The reader has not moved. It has delivered all that it can up to the log's end, but knows nothing beyond that.
     let end = Position::new(log.frames.len() as u64 + 1);
     assert_eq!(
         (reader.cursor(), reader.has_delivered_until(end), reader.has_delivered_until(end.next())),
@@ -422,11 +447,13 @@ fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     let mut reader = Reader::new(Order::Position, reader.cursor());
     assert_eq!(read_all(&log, &mut reader), ["a 3", "b 1", "a 4", "plain", "b 2"]);
 
+    // The abort lets the reader skip "never" and reach transaction 4.
     log.request(&mut writer, LaneRequest::Abort(id(3)));
     assert_eq!(read_all(&log, &mut reader), ["last"]);
     assert_eq!(reader.waits_for(), None);
     let all_committed = ["a 1", "a 2", "a 3", "b 1", "a 4", "plain", "b 2", "last"];
-    // The result is the same with generous read-ahead limits and with minimal ones.
+    // The reader reads ahead to find markers, and caches those markers and frames. The result must be the same with
+    // large caches and with minimal ones.
     for (max_markers, max_bytes) in [(100, 1 << 20), (1, 0)] {
         let mut reader = Reader::new(Order::Position, start).read_ahead_limits(max_markers, max_bytes);
         assert_eq!(read_all(&log, &mut reader), all_committed);
@@ -443,9 +470,12 @@ fn log_order_reads_frames_again_beyond_the_read_ahead_limit() {
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
     log.request(&mut writer, LaneRequest::Plain(batch));
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
-    // Each read returns one frame, and `expected` lists the positions that the reader requests. It reads 1 to 3 to find
-    // the marker, then reads again the frames that it could not queue, and then polls the end of the log at 4. A limit
-    // of exactly the first frame's size lets no further frame be queued. One more byte admits the second.
+    // The log is: 1 the transaction, 2 "plain", and 3 the commit marker. While the reader looks for the marker, it
+    // queues frames up to a byte limit, and must read the others again.
+    //
+    // Each read returns one frame, and `expected` lists the positions that the reader requests. If the limit is the
+    // size of frame 1, it reads 2 and 3 again. With one more byte, it queues 2 and reads only 3 again. It then polls
+    // the end of the log at 4.
     for (extra_bytes, expected) in [(0, [1, 2, 3, 2, 3, 4]), (1, [1, 2, 3, 3, 4, 4])] {
         let start = Cursor::before(Position::new(1));
         let mut reader = Reader::new(Order::Position, start).read_ahead_limits(9, log.frames[0].len() + extra_bytes);

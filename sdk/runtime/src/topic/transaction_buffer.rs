@@ -145,9 +145,11 @@ fn timeout_error(last_error: &LastError) -> SinkError {
     SinkError::indeterminate(format!("the topic operation timed out after {} s: {reason}", REQUEST_TIMEOUT.as_secs()))
 }
 
-/// Repeated reads of a lane that begin with the same frame, and keep finding a gap.
+/// A failure to load the lane that keeps repeating: each read begins with the same frame, and finds that an earlier
+/// frame of the lane is missing.
 #[derive(Clone, Copy)]
 struct Stall {
+    /// The position of the first frame that those reads return.
     first_frame: Position,
     since: Instant,
 }
@@ -179,6 +181,7 @@ impl BufferTask {
             if matches!(command, None | Some(Command::Append { .. })) {
                 stall = None;
             }
+            // The buffer is idle, so wait for a request.
             let Some(command) = command else {
                 match submissions.recv().await {
                     Some(submission) => self.enqueue(submission),
@@ -198,7 +201,8 @@ impl BufferTask {
                 }
                 Err(error) => return self.fail_all_requests(&error, submissions).await,
             }
-            // Otherwise the task would retry an unreachable log for ever, after its topic was dropped.
+            // Stop once no handle is left and no caller waits. Otherwise the task would retry an unreachable log for
+            // ever, after its topic was dropped.
             let is_drained = submissions.is_closed() && submissions.is_empty();
             if is_drained && self.responders.values().all(oneshot::Sender::is_closed) {
                 return;
@@ -213,7 +217,8 @@ impl BufferTask {
             _ => None,
         };
         let resume = self.buffer.handle_log_response(response)?;
-        // A read has stalled if it returned frames and the buffer still backs off.
+        // If a read returned frames and the buffer still backs off, a frame before them is missing. Time how long the
+        // same read keeps failing in this way.
         let (Some(first_frame), Resume::Later) = (first_frame, resume) else { return Ok(resume) };
         let since = match *stall {
             Some(stall) if stall.first_frame == first_frame => stall.since,

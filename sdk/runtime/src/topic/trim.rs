@@ -66,6 +66,8 @@ impl Topic {
             Consumed::Nothing | Consumed::Gone => LaneRequest::Gone,
         };
         match self.buffer(LaneName::Consumer(consumer.clone())).request(request).await {
+            // The append changed nothing, usually because the log is full. The log may be able to store the progress
+            // elsewhere.
             Err(full @ SinkError::Retry { certainty: Certainty::Determinate, .. }) => {
                 match self.log().defer_progress(consumer, consumed).await {
                     Ok(true) => Ok(()),
@@ -80,6 +82,7 @@ impl Topic {
     }
 
     async fn try_trim(&self, keep_from: Option<Position>) -> Result<Position, SinkError> {
+        // First append any progress that was stored elsewhere while the log was full.
         self.log().flush_progress().await?;
         let bounds = self.log().bounds().await?;
         let lanes = self.log().lanes().await?;
@@ -101,6 +104,7 @@ impl Topic {
                         }
                     }
                 }
+                // Step 2. `trim.read` takes the frames as input.
                 TrimStep::Read(from) => {
                     let frames = self.log().read(from, None, READ_BYTES, READ_WAIT).await?;
                     if frames.is_empty() {
@@ -108,6 +112,7 @@ impl Topic {
                     }
                     trim.read(&frames)?;
                 }
+                // Step 3.
                 TrimStep::Cut(below) => {
                     self.log().trim(below).await?;
                     return Ok(below);

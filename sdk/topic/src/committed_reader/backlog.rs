@@ -1,14 +1,14 @@
-//! Counts the committed messages after a reader's cursor without delivering them. This count is the consumer's lag.
+//! Counts the committed messages that a reader has not delivered yet, without delivering them. This count is the
+//! consumer's lag.
 //!
-//! The caller supplies frames (the log's batches of items) from the cursor on. It may stop early if the backlog is
-//! long, and the rest is then extrapolated.
+//! The log consists of *frames*, each a batch of items. The reader's *cursor* names the frame (`at`) and the item in it
+//! (`item`) that come next, and how many of that item's messages were already delivered (`skip`). The caller supplies
+//! frames from the cursor on. It may stop early if the backlog is long, and the rest is then extrapolated.
 //!
 //! A transaction is stored as chunks of messages (`Item::Data`), then a *prepare record* with its total message count,
 //! then a commit or abort *marker* (`Item::End`). A reader in commit order delivers the whole transaction at its
-//! marker. A reader in log order delivers each message at its own position.
-//!
-//! The cursor has three levels: `at` is a frame's position, `item` is the number of that frame's items that were
-//! delivered, and `skip` is the number of messages that were delivered from the next item.
+//! marker, even if some chunks lie before the cursor. The count then comes from the prepare record. A reader in log
+//! order delivers each message at its own position.
 
 use std::collections::BTreeMap;
 
@@ -52,6 +52,7 @@ impl Backlog {
         let mut prepare_records = Vec::new();
         for item in frame.items.iter().skip(delivered_items) {
             match item {
+                // Messages without a transaction are readable at once.
                 Item::Plain(messages) => {
                     self.written += messages.len() as u64;
                     self.readable += messages.len() as u64;
@@ -107,6 +108,7 @@ impl Backlog {
         if self.next >= end {
             return counted;
         }
+        // Extrapolate from the messages per position in the supplied frames.
         let span = |from: Position, to: Position| u128::from(to.as_u64().saturating_sub(from.as_u64()));
         let sampled_positions = span(self.cursor.at, self.next).max(1);
         let remaining_positions = span(self.next, end);

@@ -78,6 +78,7 @@ impl TxnDelivery {
         };
         let Some(at) = progress.remaining_frames.pop_front() else { return Ok(Vec::new()) };
 
+        // Take this transaction's chunks from the frame, which may also hold others. Their indexes must be consecutive.
         let mut messages = Vec::new();
         for item in frame.items {
             let Item::Data(data) = item else { continue };
@@ -95,6 +96,7 @@ impl TxnDelivery {
         }
         progress.extracted_messages = progress.extracted_messages.saturating_add(messages.len() as u64);
 
+        // After the last frame, the totals must equal those in the prepare record.
         let totals_match = progress.extracted_chunks == progress.expected_chunks
             && progress.extracted_messages == progress.expected_messages;
         if progress.remaining_frames.is_empty() && !totals_match {

@@ -1,10 +1,8 @@
-//! The lost ranges of a log that a reader is allowed to skip.
+//! The lost ranges of a topic's log that a reader is allowed to skip.
 //!
-//! A reader normally fails if a frame (a batch of items) that it needs is missing. If the frame is in one of these
-//! gaps, the reader skips the affected transaction instead.
-//!
-//! A *trim* removes the beginning of a log, whose positions start at 1. A transaction's commit or abort *marker* points
-//! to its first frame and to its *prepare record*, which follows its last message.
+//! The log consists of *frames* (batches of items), at positions from 1. Frames can be missing from its middle, or from
+//! its beginning after a *trim* has deleted the oldest. A reader normally fails if it needs a missing frame. If the
+//! frame is in one of these gaps, the reader skips the affected transaction instead.
 
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +49,8 @@ impl Gaps {
         self.0.iter().find(|(from, next)| (from..next).contains(&&at)).map(|(_, next)| *next)
     }
 
-    /// Returns whether the first frame or the prepare record of this marker's transaction is in a gap.
+    /// Returns whether the transaction that this commit or abort marker ends has lost its first frame, or the frame
+    /// with its prepare record (which follows its last message). The marker has both positions.
     pub fn has_lost_frames_of(&self, marker: &TxnMarker) -> bool {
         let is_lost = |at: Position| self.end_of(at).is_some();
         marker.first.is_some_and(is_lost) || marker.prepared.is_some_and(|record| is_lost(record.at))
@@ -70,8 +69,10 @@ mod tests {
     #[test]
     fn ranges_that_touch_are_merged() {
         let at = Position::new;
+        // A log that begins at position 1 has lost nothing.
         let mut gaps = Gaps::below(at(1));
         assert_eq!(gaps, Gaps::default());
+        // The last range, 5..6, joins 3..5 and 6..7 into 3..7.
         for (from, next) in [(9, 10), (3, 5), (6, 7), (5, 6)] {
             gaps.add(at(from), at(next));
         }

@@ -129,7 +129,8 @@ impl ReadAhead {
         Ok(())
     }
 
-    /// Returns whether the marker's transaction has messages, and began before the cutoff if there is one.
+    /// Returns whether the reader may need this marker: its transaction has messages, and began before the cutoff if
+    /// there is one.
     fn should_keep(&self, marker: &TxnMarker) -> bool {
         // `marker.first` is the position of the transaction's first frame.
         marker.first.is_some_and(|first| self.cutoff.is_none_or(|cutoff| first < cutoff))
@@ -137,6 +138,8 @@ impl ReadAhead {
 
     fn record_marker(&mut self, place: Place, marker: &TxnMarker) -> Result<(), Damaged> {
         let recorded = match marker.outcome {
+            // A committed transaction that has lost frames cannot be delivered whole, so it is skipped like an aborted
+            // one.
             Outcome::Committed if self.gaps.has_lost_frames_of(marker) => Marker::Aborted,
             Outcome::Committed => {
                 Marker::Committed(marker.prepare_record_position().map_err(|damaged| damaged.at(place.at))?)
@@ -168,6 +171,7 @@ impl ReadAhead {
         self.blocked = None;
         match self.first_marker_after(data.txn_id, place) {
             None => {
+                // The outcome is unknown, so request more frames to scan for the marker.
                 let from = self.resume_scan(place.at);
                 self.blocked = Some((data.txn_id, from));
                 Ok(Visibility::Needs(Next::Read(from)))
@@ -197,8 +201,8 @@ impl ReadAhead {
         self.scanned_to
     }
 
-    /// Handles the prepare record at `place`. If its transaction was being delivered, checks that the last chunk was
-    /// among those delivered.
+    /// Handles the prepare record at `place`, which the reader reaches after all of its transaction's chunks. If those
+    /// were delivered, checks that none is missing from the end.
     pub(crate) fn check_complete(&mut self, place: Place, prepared: &Prepared) -> Result<(), Damaged> {
         let record = self.records.remove(place);
         match record.and_then(|record| record.next_chunk) {
@@ -217,7 +221,8 @@ impl ReadAhead {
 struct PrepareRecords {
     by_place: BTreeMap<Place, CachedRecord>,
     total_weight: usize,
-    /// If a transaction begins at or after this position, all its chunks are counted, starting with chunk 0.
+    /// A transaction that begins at or after this position is checked from chunk 0 on. One that began earlier may have
+    /// had chunks delivered uncounted: before this reader started, or before the cached records were dropped.
     complete_from: Position,
 }
 
@@ -302,7 +307,8 @@ mod tests {
         format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap()
     }
 
-    /// Returns a frame at `at` with abort markers for the transactions `numbers`, which all began at `first`.
+    /// Returns a frame at position `at` with an abort marker for each transaction in `numbers`. Each marker says that
+    /// its transaction began at position `first`.
     fn abort_markers(at: u64, numbers: std::ops::Range<u64>, first: u64) -> (Position, LaneName, Bytes) {
         let marker = |number| {
             let first = Some(Position::new(first));
@@ -332,6 +338,7 @@ mod tests {
             .unwrap();
         // Frame 9's transactions began at the cutoff, so their markers were not kept. Frame 10's began before it.
         assert_eq!(ahead.markers.len(), 100_001);
+        // The marker that was kept shows that its chunk, in frame 6, is aborted.
         assert_eq!(visibility(&mut ahead, 6, 200_000), Visibility::Skip);
         // An unknown transaction before the cutoff makes the scan continue after frame 10.
         assert_eq!(visibility(&mut ahead, 6, 300_000), Visibility::Needs(Next::Read(Position::new(11))));
@@ -344,6 +351,7 @@ mod tests {
     fn markers_before_the_cursor_are_dropped_at_the_limit() {
         let mut ahead = ReadAhead::new(Place { at: Position::new(1), item: 0 });
         ahead.max_markers = 4;
+        // With the cursor at position 1, scan frame 2, which has three markers.
         ahead.scan_for_markers(Position::new(1), &[abort_markers(2, 0..3, 1)]).unwrap();
         // Two more markers exceed the limit. The cursor has passed frame 2, so its three markers are dropped.
         ahead.scan_for_markers(Position::new(3), &[abort_markers(3, 3..5, 1)]).unwrap();
@@ -372,6 +380,7 @@ mod tests {
         assert_eq!(ahead.check_visibility(place(1, 0), &data(0), &cache), Ok(get));
         cache.put(Position::new(5), frame(vec![Item::Data(data(1)), Item::Prepared(record.clone())]));
         assert_eq!(ahead.check_visibility(place(1, 0), &data(0), &cache), Ok(Visibility::Deliver));
+        // `place(3, 0)` is item 0 of frame 3, which the record does not list.
         assert_eq!(ahead.check_visibility(place(3, 0), &data(0), &cache), Ok(Visibility::Skip));
         assert_eq!(ahead.check_visibility(place(5, 0), &data(1), &cache), Ok(Visibility::Deliver));
         assert_eq!(ahead.check_complete(place(5, 1), &record), Ok(()));
@@ -388,6 +397,8 @@ mod tests {
         records.put(Position::new(1), place(900_000), frames(499_983));
         records.put(Position::new(1), place(900_001), frames(1));
         assert_eq!((records.by_place.len(), records.total_weight), (2, 500_000));
+        // A third record exceeds the limit, so the first two are dropped. Their chunk counts are lost, so
+        // `complete_from` moves past the cursor at position 1.
         records.put(Position::new(1), place(900_002), frames(1));
         assert_eq!((records.by_place.len(), records.total_weight, records.complete_from), (1, 9, Position::new(2)));
         assert!(records.remove(place(900_002)).is_some());

@@ -13,8 +13,10 @@
 //!   markers (`log_order.rs`). It stops before the first message of an ongoing transaction, which Pulsar calls the max
 //!   read position.
 //!
-//! The reader fails if unread frames were *trimmed*, that is, removed from the beginning of the log. `gaps.rs` has the
-//! lost ranges that it may skip, `frame_cache.rs` keeps recently read frames, and `backlog.rs` counts unread messages.
+//! The reader fails if unread frames were *trimmed*, that is, removed from the beginning of the log. It skips missing
+//! frames only in the *gaps* that its caller has allowed (`gaps.rs`).
+//!
+//! `frame_cache.rs` keeps recently read frames, and `backlog.rs` counts unread messages.
 
 mod backlog;
 mod commit_order;
@@ -159,8 +161,9 @@ impl Reader {
         }
     }
 
-    /// Skips the transactions that have lost frames to these gaps. In [`Order::Position`], the rest of a transaction
-    /// whose beginning was trimmed is still delivered.
+    /// Allows the reader to skip these missing ranges of the log. It then skips each transaction that has lost frames
+    /// to them. The exception is in [`Order::Position`]: if only a transaction's beginning was trimmed, the rest is
+    /// delivered.
     #[must_use]
     pub fn skipping(mut self, gaps: Gaps) -> Self {
         if let Some(ahead) = &mut self.read_ahead {
@@ -215,11 +218,13 @@ impl Reader {
                 let messages: Vec<_> = self.ready.drain(..count).collect();
                 self.cursor.skip = self.cursor.skip.saturating_add(messages.len() as u64);
                 self.advance_if_item_is_done();
+                // `Tell` hands the messages to the caller.
                 return Ok(Next::Tell(messages));
             }
             if let Some(at) = self.current_txn.as_ref().and_then(TxnDelivery::next_needed_frame) {
                 match self.cache.get(at) {
                     Some(bytes) => self.enqueue_txn_frame(at, &bytes)?,
+                    // `Get` requests individual frames, whereas `Read` below requests the next consecutive ones.
                     None => return Ok(Next::Get(self.uncached_txn_frames())),
                 }
             } else if let Some((at, _, bytes)) = self.frames.front() {
@@ -238,7 +243,9 @@ impl Reader {
         }
     }
 
-    /// Supplies the frames that [`Next::Read`] requested. `first` is the start of the log, fetched after the read.
+    /// Feeds the reader the frames that [`Next::Read`] requested. `first` is the start of the log, fetched after the
+    /// frames so that a concurrent trim is noticed. Returns `Resume::Later` if there are no frames, so that the caller
+    /// backs off.
     ///
     /// # Errors
     /// Unread messages were trimmed, or the log is damaged.
@@ -285,6 +292,7 @@ impl Reader {
                 Ok(Resume::Now)
             }
             None if at < first => Err(ReaderError::Trimmed { at, first }),
+            // The frame was not trimmed, so the replica lags and the caller must retry.
             None => Ok(Resume::Later),
         }
     }
@@ -329,6 +337,7 @@ impl Reader {
                 Visibility::Skip => {}
                 Visibility::Needs(read) => return Ok(Some(read)),
             },
+            // In log order, the prepare record shows whether the transaction's last chunks were missing.
             (Item::Prepared(prepared), Some(ahead)) => ahead.check_complete(place, prepared)?,
             _ => {}
         }

@@ -1,12 +1,12 @@
 //! The items that a frame holds, and the positions that address them. These types define stored bytes.
 //!
-//! A frame is a batch of items that is appended atomically to a lane: the frames of one client or named consumer. A
-//! transaction is stored as chunks of messages ([`Data`]), a prepare record ([`Prepared`]), and a commit or abort
-//! marker ([`TxnMarker`]).
+//! A topic's log is a sequence of *frames*: batches of items that are appended atomically. The frames of one writer
+//! form its *lane*. There are two kinds of writer:
 //!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. Each process that takes a client
-//! over gets a higher *epoch*, which fences the earlier ones. A *named consumer* records its progress in the log, so
-//! that its unread messages are kept.
+//! - A *client* writes transactions, like a `transactional.id` in Kafka. It stores each as chunks of messages
+//!   ([`Data`]), a prepare record ([`Prepared`]), and a commit or abort marker ([`TxnMarker`]). Each process that takes
+//!   the client over gets a higher *epoch*, which fences the earlier ones.
+//! - A *named consumer* records its progress, so that its unread messages are kept when old frames are deleted.
 
 use std::fmt;
 
@@ -123,6 +123,7 @@ impl Prepared {
         let mut frames = Vec::with_capacity(self.frames.len() + 1);
         for distance in &self.frames {
             at = at.checked_add(*distance)?;
+            // Each listed frame must lie after the previous one, and before this record.
             if *distance == 0 || at >= record_at.as_u64() {
                 return None;
             }
@@ -169,12 +170,13 @@ pub enum Item {
     End(TxnMarker),
     /// Messages without a transaction.
     Plain(Vec<Message>),
-    /// A fence: writers with an older epoch may write no more messages.
+    /// A fence: writers with an older epoch may write no more messages. The value's low 52 bits are the epoch. Its high
+    /// bits count the resets of the fence, which let epochs start again at 1 under another coordinator.
     Fence(Epoch),
     /// A snapshot of the lane's state before this frame. It is always the frame's first item.
     Checkpoint(LaneState),
-    /// A consumer has read everything before this position.
+    /// A named consumer's progress: it has read everything before this position.
     Seen(Position),
-    /// The consumer was unregistered.
+    /// Unregisters a named consumer, so that its unread messages are no longer kept.
     Gone,
 }

@@ -1,6 +1,8 @@
 //! The stored format of a frame: a batch of items that is appended to the log atomically.
 //!
-//! Each frame belongs to a lane, which is the frames of one client or named consumer.
+//! The frames of one writer form its *lane*. A writer is a client, which writes transactions like a Kafka
+//! `transactional.id`, or a named consumer, which records how far it has read. Occasionally a frame begins with a
+//! *snapshot* of the lane's state (`Item::Checkpoint`), so that recovery need not replay the whole lane.
 //!
 //! ```text
 //! frame   version u8 = 1  writer [u8; 16]  counter u64  after u64  checkpoint u64  items u32  item*  CRC-32 u32
@@ -12,9 +14,7 @@
 //! - `after` is the position of the lane's previous frame, or 0 if there is none.
 //! - `checkpoint` is the position of the lane's newest earlier snapshot, or 0 if there is none.
 //!
-//! A *client* is a named writer of transactions, like a `transactional.id` in Kafka. A *snapshot* is an item that
-//! stores the lane's state, so that recovery need not replay the whole lane. The public names call it a checkpoint. A
-//! consumer's lane records how far it has read (`Item::Seen`), or that it was unregistered (`Item::Gone`).
+//! The kinds of item are in `item.rs`.
 
 mod item;
 #[cfg(test)]
@@ -29,6 +29,7 @@ use uuid::Uuid;
 use crate::lane_state::{Consumed, LaneState};
 
 const VERSION: u8 = 1;
+/// The size of the fields before the first item. The last of them is the 4-byte item count.
 const HEADER_BYTES: usize = 45;
 const ITEM_COUNT_OFFSET: usize = 41;
 const CHECKSUM_BYTES: usize = 4;
@@ -145,8 +146,11 @@ impl Frame {
         }
     }
 
-    /// Returns the consumer's progress after this frame. Every frame of a consumer's lane records it.
+    /// For a frame of a named consumer's lane, returns the consumer's progress after this frame. Each such frame
+    /// records the progress, so no earlier frame is needed.
     pub fn consumed(&self) -> Consumed {
+        // The last item that states the progress wins: a snapshot, a read position (`Seen`), or the consumer's removal
+        // (`Gone`).
         let newest = self.items.iter().rev().find_map(|item| match item {
             Item::Checkpoint(state) => Some(state.consumed()),
             Item::Seen(position) => Some(Consumed::UpTo(*position)),

@@ -34,6 +34,7 @@ fn place(at: u64, item: u32) -> Place {
 fn golden_items() -> Vec<(Item, &'static str)> {
     // Build the state for the snapshot item (`Item::Checkpoint`): one prepared transaction, a fence at epoch 3, and a
     // log that is trimmed below position 7.
+    // `place(300, 1)` is item 1 of the frame at position 300.
     let mut state = LaneState::default();
     state.apply_change(place(300, 1), StateChange::Data(txn_id(), Epoch::new(2)));
     state.apply_change(place(301, 0), StateChange::Prepared(txn_id()));
@@ -60,6 +61,7 @@ fn golden_items() -> Vec<(Item, &'static str)> {
         (Item::End(marker(Outcome::Aborted, None, None)), "030190f2c47a617c3e9d0a0d0f6b1c2e3f010000"),
         // Kind, message count, a message with only the payload "b", and the message from above.
         (Item::Plain(vec![Message::new("b"), message]), concat!("04", "02", "00000162", "01016b01016801760162")),
+        // Kind, and the epoch 300.
         (Item::Fence(Epoch::new(300)), "05ac02"),
         (
             Item::Checkpoint(state),
@@ -78,6 +80,7 @@ fn each_item_encodes_to_its_golden_bytes_and_round_trips() {
     for (item, golden) in golden_items() {
         let encoded = item.encode();
         assert_eq!(hex(&encoded.0), golden, "{item:?}");
+        // Decoding must return the same item, and leave no bytes over.
         let mut rest = &encoded.0[..];
         assert_eq!((Item::decode(&mut rest), rest), (Ok(item), &[][..]));
     }
@@ -96,6 +99,7 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
     // The version, the writer's id, the counter (258), `after` (78), `checkpoint` (77) and the item count (9).
     let header = "010102030405060708090a0b0c0d0e0f100000000000000102000000000000004e000000000000004d00000009";
     let text = hex(&bytes);
+    // The frame is the header, the items, and 4 bytes (8 hex digits) with the CRC-32 of all that precedes them.
     assert_eq!(text[..text.len() - 8], format!("{header}{golden}"));
     assert_eq!(text[text.len() - 8..], hex(&crc32fast::hash(&bytes[..bytes.len() - 4]).to_be_bytes()));
     assert_eq!(Frame::decode(&bytes), Ok(frame));
@@ -103,6 +107,7 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
 
 #[test]
 fn truncated_corrupted_or_newer_frame_is_rejected() {
+    // Take the smallest frame, whose only item is one byte long. Every truncation and every changed byte must fail.
     let frame = Frame { id: frame_id(1), after: None, checkpoint: None, items: vec![Item::Gone] };
     let bytes = frame.encode();
     for length in 0..bytes.len() {
@@ -123,6 +128,7 @@ fn truncated_corrupted_or_newer_frame_is_rejected() {
     };
     assert_eq!(error_with_byte(0, 2), "version 2 is not supported; upgrade Ratified");
     assert_eq!(error_with_byte(45, 9), "items of kind 9 are not supported; upgrade Ratified");
+    // The frame has one item, so a count of 0 leaves that item's byte over, and a count of 2 runs out of bytes.
     assert_eq!(error_with_byte(44, 0), "1 bytes remain after 0 items");
     assert_eq!(error_with_byte(44, 2), "it is truncated");
 }
@@ -134,5 +140,6 @@ fn prepare_record_with_non_ascending_frames_is_invalid() {
     let decode = |frames| Prepared { txn_id: txn_id(), chunks: 1, messages: 1, frames }.frames(Position::new(10));
     let positions = |numbers: &[u64]| Some(numbers.iter().copied().map(Position::new).collect::<Vec<_>>());
     assert_eq!((decode(vec![]), decode(vec![4, 5])), (positions(&[10]), positions(&[4, 9, 10])));
+    // These are invalid: a frame at the record's own position (4 + 6), a repeated frame, and an overflow.
     assert_eq!((decode(vec![4, 6]), decode(vec![4, 0]), decode(vec![4, u64::MAX])), (None, None, None));
 }

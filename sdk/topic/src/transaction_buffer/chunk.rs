@@ -1,10 +1,8 @@
-//! Splits a writer's messages into encoded items, before they are submitted to the transaction buffer.
+//! Splits a writer's messages into encoded *items*, each small enough for one atomic append (a *frame*) to a topic's
+//! log. The transaction buffer (`mod.rs`) then appends them.
 //!
-//! Each item is small enough for a frame, the unit that the log appends atomically. A [`Chunk`] holds messages of a
-//! transaction, and a [`Batch`] holds messages without one.
-//!
-//! The *transaction buffer* appends these items to a topic's log. An *epoch* identifies the writing process, so that
-//! the buffer can reject a writer that was replaced.
+//! A [`Chunk`] holds messages of a transaction. It carries its writer's epoch, so that the buffer can reject a writer
+//! that a newer process has fenced. A [`Batch`] holds messages without a transaction.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -170,6 +168,7 @@ fn max_encoded_bytes(message: &Message) -> usize {
     let key = message.key.as_ref().map_or(0, |key| key.len() + LENGTH_BYTES);
     let headers: usize = message.headers.iter().map(|(name, value)| name.len() + value.len() + 2 * LENGTH_BYTES).sum();
     // The first byte records whether the message has a key.
+    // Then come the key, the number of headers, the headers, the payload's length and the payload.
     1 + key + LENGTH_BYTES + headers + LENGTH_BYTES + message.payload.len()
 }
 
@@ -195,14 +194,17 @@ mod tests {
     #[test]
     fn largest_message_is_accepted_and_a_larger_one_is_rejected_without_affecting_the_chunk() {
         let mut chunks = chunks();
+        // A small message starts chunk 0. A message that is one byte over the limit is then rejected.
         assert_eq!(chunks.push(Message::new(vec![1; 9])), Ok(None));
         let max_bytes = limits().max_item_bytes - ITEM_OVERHEAD_BYTES;
         let bytes = max_bytes + 1;
         assert_eq!(chunks.push(Message::new(vec![1; max_payload_bytes() + 1])), Err(TooLarge { max_bytes, bytes }));
+        // The largest allowed message needs a chunk of its own, so this returns chunk 0, still with its one message.
         let full = chunks.push(Message::new(vec![1; max_payload_bytes()])).unwrap().unwrap();
         let largest = chunks.take().unwrap();
         assert_eq!((full.index, full.message_count, largest.index, largest.message_count), (0, 1, 1, 1));
         assert!(largest.bytes() <= limits().max_item_bytes, "{}", largest.bytes());
+        // Nothing is pending, and the totals exclude the rejected message.
         assert_eq!((chunks.take(), chunks.chunks(), chunks.messages()), (None, 2, 2));
     }
 
@@ -220,7 +222,9 @@ mod tests {
     fn messages_without_a_transaction_are_split_into_batches_in_order() {
         let messages = (0..5000_u32).map(|n| Message::new(n.to_be_bytes().to_vec()));
         let batches = Batch::cut(messages.clone(), &limits()).unwrap();
+        // A batch holds at most 4096 messages.
         assert_eq!(batches.len(), 2);
+        // To decode a batch, wrap it in a frame.
         let mut read = Vec::new();
         for batch in batches {
             let mut writer = FrameWriter::new(frame_id(1), None, None);

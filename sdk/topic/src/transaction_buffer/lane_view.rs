@@ -1,15 +1,15 @@
-//! The transaction buffer's cached state of the lane that it appends to.
+//! The transaction buffer's cached state of its *lane*: the frames (atomic batches of items) that one client or named
+//! consumer has appended to a topic's log.
 //!
-//! A *lane* is the frames (atomic batches of items) of one client or named consumer. A transaction's items are its
-//! *chunks* of messages, a *prepare record* that lists their frames, and a commit or abort *marker*. The transaction is
-//! *ongoing* from its first chunk until its marker.
+//! This *view* covers the lane up to the newest frame that the buffer has read or appended. It may be stale, because
+//! other processes also append to the lane. It follows a transaction through these steps:
 //!
-//! The view has the lane's state, such as its ongoing transactions, up to the newest frame that the buffer has read or
-//! appended. It may be stale, because other processes also append to the lane. A *snapshot* item periodically stores
-//! that state in the log. The fields of `Frame` and `Limits` call a snapshot a checkpoint.
-//!
-//! Two things exist only in memory: the recent outcomes, and the *open* transactions, which were begun through this
-//! buffer and still accept messages.
+//! 1. A writer begins the transaction through this buffer. It is now *open*, which is recorded only in memory.
+//! 2. The buffer appends *chunks* of its messages. From the first chunk on it is also *ongoing*, which every process
+//!    can see in the log.
+//! 3. The buffer appends a *prepare record*, which lists the frames with the chunks. The transaction is no longer open.
+//! 4. Any process appends a commit or abort *marker*. The transaction is no longer ongoing, and the view remembers its
+//!    outcome for a while.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,6 +35,8 @@ pub(crate) struct LaneView {
     pub(crate) state: LaneState,
     /// The newest frame that the view includes, or `None` if it includes none.
     pub(crate) head: Option<(Position, FrameId)>,
+    /// The newest frame with a *snapshot*: an item that stores `state` in the log, for recovery. The fields of `Frame`
+    /// and `Limits` call a snapshot a checkpoint.
     pub(crate) last_snapshot: Option<Position>,
     items_since_snapshot: u64,
     bytes_since_snapshot: u64,
@@ -58,6 +60,7 @@ pub(crate) struct OpenTxn {
 }
 
 impl OpenTxn {
+    /// Counts a chunk that was appended in the frame at `at`, and lists that frame unless it is already listed.
     fn record_chunk(&mut self, at: Position, messages: u64) {
         self.chunks = self.chunks.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
@@ -106,6 +109,7 @@ impl LaneView {
                 }
                 StateChange::Marker(txn_id, outcome) => {
                     self.open_txns.remove(txn_id);
+                    // The transaction was not ongoing, so this marker ended nothing.
                     if ended.is_none() {
                         self.aborted_before_data.insert(*txn_id, *outcome);
                     }
@@ -203,6 +207,7 @@ mod tests {
     fn oldest_outcome_is_evicted_at_the_limit() {
         let mut lane = LaneView::default();
         let frame = crate::frame::tests::frame_id(1);
+        // Commit one transaction more than the limit. Only the oldest, number 0, must be forgotten.
         for number in 0..=MAX_RECENT_OUTCOMES {
             let at = Position::new(number as u64 + 1);
             lane.apply_changes(
@@ -237,6 +242,7 @@ mod tests {
         let limits = Limits::of_log(Limits::MIN_LOG_FRAME_BYTES);
         let mut open_txn = OpenTxn::default();
         let mut at = 0;
+        // Add one-chunk frames for as long as the transaction accepts them, and then encode its prepare record.
         while open_txn.has_capacity_for_frame(&limits) {
             at += 1;
             open_txn.record_chunk(Position::new(at), 1);

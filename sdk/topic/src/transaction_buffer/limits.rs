@@ -1,10 +1,11 @@
-//! The size limits of a lane, derived from the largest frame that its log accepts.
+//! The size limits for one writer of a topic, derived from the largest *frame* that the log accepts. A frame is a batch
+//! of items that is appended atomically, and one writer's frames form its *lane*.
 //!
-//! A frame is a batch of items that is appended atomically. A lane is the frames of one client or named consumer.
+//! Every item must fit in a frame, which gives two limits:
 //!
-//! A *snapshot* is an item that stores the lane's state for recovery, including every *ongoing* transaction: one that
-//! has messages but no commit or abort marker yet. The field names call a snapshot a checkpoint. A *prepare record* is
-//! an item that lists the frames of one transaction.
+//! - The size of a chunk of messages, and of a *prepare record*, the item that lists a transaction's frames.
+//! - The number of *ongoing* transactions, which have messages but no commit or abort marker yet. A single item, the
+//!   periodic *snapshot* of the lane's state, lists them all. The field names call a snapshot a checkpoint.
 
 /// The size limits of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +56,7 @@ mod tests {
 
     #[test]
     fn limits_scale_with_the_maximum_frame_size_of_the_log() {
+        // A log that accepts 8 MiB reaches the fixed caps: 512 KiB for a frame, and 10,000 transactions.
         let large = Limits::of_log(8 << 20);
         assert_eq!((large.max_frame_bytes, large.max_item_bytes, large.max_ongoing), (524_288, 262_144, 10_000));
         // 64 KiB less the log's overhead is 49,152 bytes. An item may take half, and (49,152 - 1,024) / 52 is 925.

@@ -1,10 +1,10 @@
-//! The commands that a transaction buffer sends to the log, and the log's responses.
+//! The commands that a transaction buffer sends to a topic's log, and the log's responses.
 //!
-//! The buffer does no I/O, so its caller executes each command. A command concerns the buffer's own lane: the frames
-//! (atomically appended batches) of one client or named consumer.
+//! A *transaction buffer* batches one writer's messages and its commit and abort markers into *frames*, which the log
+//! appends atomically. These frames form the writer's *lane*. The buffer does no I/O, so its caller executes each
+//! command on that lane.
 //!
-//! The *transaction buffer* batches a writer's messages and its commit and abort markers into frames. Reads may come
-//! from a lagging replica, so each append is conditional on the last frame that the buffer has seen.
+//! Reads may come from a lagging replica, so each append is conditional on the last frame that the buffer has seen.
 
 use bytes::Bytes;
 
@@ -31,9 +31,9 @@ pub enum Command {
 pub enum LogResponse {
     /// The response to [`Command::Look`].
     Looked {
-        /// The start of the log: earlier frames were trimmed. This value must be at least as recent as the command.
+        /// The start of the log: earlier frames were deleted. It must not come from a lagging replica.
         first: Position,
-        /// The end of the log: no frame is at or after it. This value must be at least as recent as the command.
+        /// The end of the log: no frame is at or after it. It must not come from a lagging replica.
         next: Position,
         /// The position and bytes of the lane's last frame, or `None` for an empty lane. This value may be stale.
         last: Option<(Position, Bytes)>,
@@ -46,7 +46,7 @@ pub enum LogResponse {
     Conflict,
     /// The append got no response. The frame may have been appended, or may still be appended later.
     Unknown,
-    /// The log rejected this attempt, and will never append the frame because of it.
+    /// The log rejected this attempt, for example because it is full. This attempt will never append the frame.
     NotAppended,
     /// A [`Command::Look`] or [`Command::Read`] failed temporarily.
     Unread,

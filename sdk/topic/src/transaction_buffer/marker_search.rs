@@ -23,6 +23,7 @@ impl Buffer {
     /// Searches the frames of one read. Responds to the commit if they hold its marker, and otherwise records how far
     /// the search has come.
     pub(super) fn search_for_marker(&mut self, frames: &[(Position, Bytes)]) -> Result<Resume, Damaged> {
+        // The commit that started the search is at the front of the queue. `Phase::Ready` ends the search.
         let Some(QueuedRequest { request: LaneRequest::Commit(txn_id, _), .. }) = self.queue.front() else {
             self.phase = Phase::Ready;
             return Ok(Resume::Now);
@@ -46,6 +47,7 @@ impl Buffer {
                 }
             }
             None => {
+                // These frames have no marker. Continue after them, unless they include the lane's last frame.
                 let reached_head = Some(last_read) >= self.lane.head_position();
                 self.phase = if reached_head { Phase::Ready } else { Phase::SearchingMarker(last_read.next()) };
                 if let Some(commit) = self.queue.front_mut() {

@@ -79,9 +79,11 @@ pub struct Buffer {
     last_completed_refresh: u64,
     /// The end of the log at the last refresh.
     log_end: Position,
-    /// A refresh found the lane empty. The first replay must then read every frame, and not skip to a snapshot.
+    /// A refresh found the lane empty, and the buffer may have begun transactions since. The first replay must then
+    /// read every frame: skipping to a snapshot could miss a marker that aborts one of them.
     was_seen_empty: bool,
     queue: VecDeque<QueuedRequest>,
+    /// The frame that was built and whose append is not confirmed yet.
     in_flight: Option<InFlightFrame>,
     /// The caller is executing a command.
     is_awaiting_log: bool,
@@ -159,6 +161,7 @@ impl Buffer {
         Some(command)
     }
 
+    /// Returns the first command of a refresh. `Look` reads the log's bounds and the lane's last frame.
     fn start_refresh(&mut self) -> Command {
         self.refreshes_started += 1;
         Command::Look
@@ -186,6 +189,7 @@ impl Buffer {
                     continue;
                 }
                 Action::Append(item, change) => {
+                    // A snapshot must be the first item of its frame.
                     if next_frame.is_empty() && self.lane.is_snapshot_due(&self.limits) {
                         next_frame.push_snapshot(&self.lane.state);
                     }
@@ -200,6 +204,7 @@ impl Buffer {
                     next_frame.add_request(queued);
                     continue;
                 }
+                // A read can start only if there is no frame to append first.
                 Action::Refresh if next_frame.is_empty() => self.phase = Phase::Stale,
                 Action::SearchMarker(from) if next_frame.is_empty() => self.phase = Phase::SearchingMarker(from),
                 _ => {}
@@ -244,10 +249,12 @@ impl Buffer {
                 self.complete_append(at);
                 Ok(Resume::Now)
             }
+            // The lane has a frame that the view lacks, so refresh.
             LogResponse::Conflict => {
                 self.phase = Phase::Stale;
                 Ok(Resume::Now)
             }
+            // The log rejected the frame, and no earlier attempt can still succeed.
             LogResponse::NotAppended if self.in_flight.as_ref().is_some_and(|in_flight| !in_flight.may_be_appended) => {
                 self.fail_append();
                 Ok(Resume::Now)
@@ -285,6 +292,7 @@ impl Buffer {
                     LaneResponse::Done
                 }
                 LaneRequest::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
+                // The frame has the snapshot that allows the log's oldest frames to be deleted.
                 LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,

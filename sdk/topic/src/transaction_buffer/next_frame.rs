@@ -1,12 +1,12 @@
-//! Batches validated requests into the next frame, the unit that the log appends atomically.
+//! Collects the requests of one writer into its next *frame*: a batch of items that the log appends atomically.
 //!
-//! A request starts as a [`QueuedRequest`]. Once it is validated, its item joins the [`NextFrame`]. The finished frame
-//! is an [`InFlightFrame`] until the buffer knows whether the log has appended it to the lane (the frames of one client
-//! or named consumer).
+//! A writer's frames form its *lane*. Its *transaction buffer* appends one frame at a time, and a request passes
+//! through the three main types of this file:
 //!
-//! The items are a transaction's *chunks* of messages, its *prepare record*, its commit or abort *marker*, a *fence*
-//! that rejects writers with an older epoch, and a *snapshot* of the lane's state (`Item::Checkpoint`). The buffer
-//! validates requests against its cached *view* of the lane, and a *refresh* updates that view from the log.
+//! 1. It waits as a [`QueuedRequest`], until the buffer validates it against its cached state of the lane.
+//! 2. It adds one item to the [`NextFrame`]. For a transaction, that is a chunk of messages, a *prepare record* that
+//!    lists the frames with its chunks, or a commit or abort *marker*.
+//! 3. It waits in the [`InFlightFrame`], until the buffer knows whether the log has appended that frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +27,13 @@ use crate::{
 pub(crate) struct QueuedRequest {
     pub(crate) id: RequestId,
     pub(crate) request: LaneRequest,
-    /// The number of refreshes of the lane that had started when the request was submitted. Only a later refresh gives
-    /// a view that is newer than the request.
+    /// How many times the buffer had started to refresh its cached state from the log when this request arrived. Some
+    /// requests, such as a listing of transactions, must not use state that is older than they are. They wait until a
+    /// refresh with a higher number has completed.
     pub(crate) refreshes_at_submit: u64,
-    /// For a repeated commit: the search for its marker has found none up to and including this position.
+    /// Used only by a commit of a transaction that the cached state lacks. It may have been committed long ago, so the
+    /// buffer searches the log for its marker (`marker_search.rs`). That search has found none up to and including this
+    /// position. `None` until the search has read a frame.
     pub(crate) searched_to: Option<Position>,
 }
 
@@ -44,25 +47,30 @@ pub(crate) struct InFlightFrame {
     /// The effect of each item, so that the buffer can apply the frame without decoding it.
     pub(crate) changes: Vec<StateChange>,
     pub(crate) requests: Vec<QueuedRequest>,
-    /// An attempt got no response. That attempt may succeed even if the log rejects a retry.
+    /// An attempt to append this frame got no response, and may still succeed. So if the log rejects a retry, the
+    /// buffer must not report the requests as unwritten.
     pub(crate) may_be_appended: bool,
 }
 
 /// The frame that is being filled.
 ///
-/// Requests are validated against the lane's state *before* this frame. So once the frame prepares or ends a
-/// transaction, any further chunk, prepare or marker of that transaction waits for the following frame. After a fence,
-/// those of every transaction wait.
+/// Requests are validated against the lane's state *before* this frame, so some must wait for the following frame. For
+/// example, a second commit of a transaction would not see the first one's marker here, and would add another.
+/// `closed_txns` and `has_fence` detect such cases.
 pub(crate) struct NextFrame {
     id: FrameId,
+    /// The position of the lane's last frame, which this frame must directly follow.
     after: Option<Position>,
     writer: FrameWriter,
     max_bytes: usize,
     changes: Vec<StateChange>,
     requests: Vec<QueuedRequest>,
+    /// The chunks in this frame, by transaction. Validation adds them to the chunks that are already in the log.
     data_counts: BTreeMap<TxnId, DataCounts>,
-    /// The transactions that this frame prepares or ends.
+    /// The transactions that this frame prepares or ends. Their further chunks, prepares and markers must wait.
     closed_txns: BTreeSet<TxnId>,
+    /// The frame holds a *fence*, an item that rejects writers with an older epoch. That may affect any transaction, so
+    /// the chunks, prepares and markers of all of them must wait.
     has_fence: bool,
 }
 
@@ -113,11 +121,13 @@ impl NextFrame {
         self.writer.len() + item.len() <= self.max_bytes
     }
 
-    /// Adds a snapshot of the lane's state. The frame must be empty, because a snapshot is always the first item.
+    /// Adds a snapshot (`Item::Checkpoint`): an item that stores the lane's state, for recovery. The frame must be
+    /// empty, because a snapshot is always the first item.
     pub(crate) fn push_snapshot(&mut self, state: &LaneState) {
         self.push_item(&Item::Checkpoint(state.clone()).encode(), StateChange::Snapshot(state.trimmed_below()));
     }
 
+    /// Adds an encoded item. `change` is its effect on the lane's state.
     pub(crate) fn push_item(&mut self, item: &EncodedItem, change: StateChange) {
         match change {
             StateChange::Prepared(txn_id) | StateChange::Marker(txn_id, _) => {

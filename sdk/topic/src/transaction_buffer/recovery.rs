@@ -45,10 +45,13 @@ impl Buffer {
         head: Option<(Position, Bytes)>,
     ) -> Result<Resume, Damaged> {
         self.log_end = log_end;
+        // `known_at` and `known_id` identify the newest frame in the view.
         let Some((known_at, known_id)) = self.lane.head else { return self.start_first_replay(log_start, head) };
+        // The log ends before that frame, so it has lost the frame.
         if log_end <= known_at {
             return Err(Damaged::rollback(known_at));
         }
+        // A trim has removed that frame, and possibly later ones that the buffer has not read.
         if log_start > known_at {
             self.reset_after_trim();
             return Ok(Resume::Now);
@@ -59,6 +62,8 @@ impl Buffer {
                 self.phase = Phase::Replaying { from: known_at, until: at };
                 Ok(Resume::Now)
             }
+            // The lane has not grown. Another frame id at this position means that the log was rolled back and
+            // rewritten.
             Some((at, bytes)) if at == known_at => {
                 let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
                 if frame.id == known_id { Ok(self.finish_refresh()) } else { Err(Damaged::rollback(known_at)) }
@@ -70,8 +75,9 @@ impl Buffer {
 
     /// Starts to load a lane of which the view has no frame.
     ///
-    /// The replay normally starts at the newest snapshot. If the buffer has seen the lane empty, it may have accepted
-    /// requests on that basis. It must then see every frame since, so the replay starts at the beginning of the log.
+    /// The replay normally starts at the newest snapshot. But if the buffer has seen the lane empty, it may have begun
+    /// transactions since. It must not miss a marker that aborts one of them, so the replay then starts at the
+    /// beginning of the log.
     fn start_first_replay(&mut self, log_start: Position, head: Option<(Position, Bytes)>) -> Result<Resume, Damaged> {
         let Some((at, bytes)) = head else {
             self.was_seen_empty = true;
@@ -112,7 +118,8 @@ impl Buffer {
                 }
                 Resume::Now
             }
-            // The next request will need another refresh. Back off, so that a lagging replica can catch up.
+            // The next request is a commit whose prepare record the view still lacks, so it needs another refresh. Back
+            // off, so that a lagging replica can catch up.
             None if self.queue.front().is_some_and(|queued| self.is_prepared_after_lane_head(queued)) => Resume::Later,
             None => Resume::Now,
         }
@@ -169,6 +176,8 @@ impl Buffer {
         if at <= known {
             return if frame.id == known_id { Ok(FrameContinuity::Known) } else { Err(Damaged::rollback(known)) };
         }
+        // The frame is new. Its predecessor must be the view's newest frame, or a later one that was trimmed. An
+        // earlier predecessor means that the log ignored the condition of an append.
         match frame.after {
             Some(after) if after == known => Ok(FrameContinuity::Next),
             Some(after) if after > known => Ok(FrameContinuity::Gap),
@@ -178,7 +187,8 @@ impl Buffer {
 
     /// Discards the view after a trim has removed frames that the buffer had not read, so that the lane is reloaded.
     ///
-    /// Those frames may have held markers. All open transactions are therefore closed, and their writers must stop.
+    /// Those frames may have held commit or abort markers. The buffer therefore forgets the transactions that were
+    /// begun through it, and rejects their further messages.
     fn reset_after_trim(&mut self) {
         self.lane = LaneView::default();
         self.was_seen_empty = false;

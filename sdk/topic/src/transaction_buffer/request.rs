@@ -34,7 +34,7 @@ pub enum LaneRequest {
     Fence(Epoch),
     /// Check that this epoch is not fenced. Writes nothing.
     CheckFence(Epoch),
-    /// Clear the owner's epoch, because the next owner gets its epochs from another coordinator.
+    /// Let every epoch write again. A client needs this when it moves to another coordinator, whose epochs start at 1.
     ResetFence,
     /// Open a transaction for writing through this buffer. Writes nothing.
     Begin(TxnId, Epoch),
@@ -59,9 +59,9 @@ pub enum LaneRequest {
     List,
     /// Append messages without a transaction.
     Plain(Batch),
-    /// Record that the consumer has read everything before this position.
+    /// Record a named consumer's progress: it has read everything before this position.
     Seen(Position),
-    /// Unregister the consumer.
+    /// Unregister a named consumer, so that its unread messages are no longer kept.
     Gone,
     /// Prepare a *trim*, the removal of the frames before this position. Check that the lane needs none of them, and
     /// append a snapshot of the lane's state that records the trim.

@@ -54,7 +54,8 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     pub(crate) fn validate(&self, queued: &QueuedRequest) -> Action {
         match &queued.request {
-            // The lane's fence stores the epoch of the client's newest process, its owner. Older writers are rejected.
+            // A fence rejects writers with an older epoch. `owner()` returns the epoch that is fenced in now, that of
+            // the client's newest process. If it is already high enough, nothing needs to be written.
             LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
             LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
             LaneRequest::CheckFence(epoch) => match self.check_fence(*epoch) {
@@ -70,6 +71,7 @@ impl Validator<'_> {
             LaneRequest::Commit(txn_id, staged) => self.commit(queued, txn_id, staged),
             LaneRequest::Abort(txn_id) => self.abort(*txn_id),
             LaneRequest::List => self.list(queued),
+            // Messages without a transaction need no check.
             LaneRequest::Plain(batch) => Action::Append(batch.encoded.clone(), StateChange::Plain),
             // A consumer records its progress with `Seen`, and unregisters with `Gone`.
             LaneRequest::Seen(position) => append(&Item::Seen(*position)),
@@ -83,7 +85,7 @@ impl Validator<'_> {
         self.last_completed_refresh <= queued.refreshes_at_submit
     }
 
-    /// Rejects a writer whose epoch is older than that of the client's current owner.
+    /// Rejects a writer whose epoch is older than that of the client's newest process, its *owner*.
     fn check_fence(&self, epoch: Epoch) -> Result<(), Rejection> {
         let owner = self.lane.state.owner();
         if owner > epoch { Err(Rejection::Fenced(owner)) } else { Ok(()) }
@@ -104,14 +106,17 @@ impl Validator<'_> {
         }
         match state.fence_after_reset() {
             Some(fence) => append(&Item::Fence(fence)),
+            // The stored count of resets is exhausted, so the old fence stays.
             None => reject(Rejection::Fenced(state.owner())),
         }
     }
 
+    /// Validates a begin. It appends nothing: the buffer only opens the transaction in memory.
     fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> Action {
         if let Err(rejection) = self.check_fence(epoch) {
             return reject(rejection);
         }
+        // A transaction that already has messages or a marker cannot begin again.
         if self.lane.is_known(txn_id) || self.next_frame.data_counts(txn_id).is_some() {
             return reject(Rejection::Closed);
         }
@@ -131,6 +136,7 @@ impl Validator<'_> {
         if let Err(rejection) = self.check_fence(chunk.epoch) {
             return reject(rejection);
         }
+        // The chunk must directly follow the transaction's chunks in the log and those in the next frame (`batched`).
         let batched = self.next_frame.data_counts(txn_id);
         let Some(open_txn) = self.lane.open_txn(txn_id) else { return reject(Rejection::Closed) };
         let expected_index = open_txn.chunks.saturating_add(batched.unwrap_or_default().chunks);
@@ -171,8 +177,8 @@ impl Validator<'_> {
         append(&Item::Prepared(Prepared { txn_id, chunks, messages, frames: open_txn.frame_distances.clone() }))
     }
 
-    /// Validates a commit. Appends the marker if the transaction is ongoing, and its prepare record is where `staged`
-    /// says.
+    /// Validates a commit. `staged` is the location of the prepare record, as the prepare returned it. Appends the
+    /// marker if the transaction is ongoing and its prepare record is there.
     fn commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         if self.next_frame.is_closed_for(txn_id) {
             return Action::WaitForNextFrame;
@@ -198,6 +204,7 @@ impl Validator<'_> {
     /// Handles a commit of a transaction that the view does not show as prepared. Either the view is stale, or the
     /// transaction has already ended, or it is lost.
     fn resolve_commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
+        // A repeated commit is usually resolved by the outcomes in memory.
         match self.lane.recent_outcome(txn_id) {
             Some(Outcome::Committed) => return Action::Respond(LaneResponse::CommittedBefore),
             Some(Outcome::Aborted) => return reject(Rejection::Aborted),
@@ -210,6 +217,7 @@ impl Validator<'_> {
         if prepared_at < self.lane.state.trimmed_below() {
             return Action::Respond(LaneResponse::CommittedBefore);
         }
+        // The remaining cases need a view that is newer than the request. `head` is its newest frame.
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
         }
@@ -238,6 +246,7 @@ impl Validator<'_> {
         if self.next_frame.is_closed_for(&txn_id) || self.next_frame.data_counts(&txn_id).is_some() {
             return Action::WaitForNextFrame;
         }
+        // The transaction has already ended, and only its first marker counts.
         if self.lane.recent_outcome(&txn_id).is_some() {
             return Action::Respond(LaneResponse::Done);
         }
@@ -250,6 +259,7 @@ impl Validator<'_> {
         }))
     }
 
+    /// Responds with the ongoing transactions, from a view that is newer than the request.
     fn list(&self, queued: &QueuedRequest) -> Action {
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;
@@ -260,7 +270,7 @@ impl Validator<'_> {
         Action::Respond(LaneResponse::Staged(self.lane.state.ongoing().keys().copied().collect()))
     }
 
-    /// Validates a trim of the frames before `below`, and records it in a snapshot.
+    /// Validates a *trim*, the deletion of the log's frames before `below`, and records it in a snapshot.
     ///
     /// Every lane appends such a snapshot before the trim, so a trim never empties a lane. An empty lane would accept a
     /// dead writer's delayed append whose condition is that the lane is empty.
@@ -275,6 +285,7 @@ impl Validator<'_> {
             }
             return reject(Rejection::NeededFrom(self.log_end));
         }
+        // An ongoing transaction, or the lane's consumer, may still need an earlier frame.
         if let Some(needed) = self.lane.state.needed_from()
             && needed < below
         {

@@ -1,14 +1,13 @@
-//! The invariants of every run. The simulated coordinator's records are the reference model.
+//! The invariants of every run of the topic simulation. The simulated coordinator's records are the reference model.
 //!
-//! - A consumer receives each committed transaction once, complete and in order, and receives nothing else.
-//! - A consumer in log order never passes a message of an ongoing transaction.
+//! The log consists of *frames*, which are batches of items. A transaction's messages are in `Item::Data` items, and
+//! each payload is a unique number. The transaction is *ongoing* until its commit or abort *marker* is written.
+//!
+//! - A consumer in commit order receives each committed transaction once, whole and in order, and nothing else.
+//! - A consumer in log order (`Order::Position`) receives exactly the committed messages, in the order of the log. Like
+//!   a `read_committed` Kafka consumer, it never passes a message of an ongoing transaction.
 //! - A transaction is committed at most once, and a committed one is never reported as lost.
 //! - At the end the log is well-formed, and no transaction is ongoing.
-//!
-//! The log consists of *frames*, which are batches of items. A transaction's messages are in `Item::Data` items, and it
-//! is *ongoing* until its commit or abort *marker* is written. A consumer in commit order receives whole transactions.
-//! A consumer in log order (`Order::Position`) receives each message at its own position. Each payload is a unique
-//! number.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Delivered, Frame, LaneResponse, Order, Rejection, frame::Item, invariants::Invariants};
@@ -24,6 +23,7 @@ use crate::model::{
 impl Simulation {
     /// Checks the log and the delivered messages at the end of a run.
     pub(crate) fn check_final_state(&self) -> Result<(), String> {
+        // `Invariants` is the library's check that a log is well-formed. It also computes each client's final state.
         let mut invariants = Invariants::default();
         for frame in &self.log.frames {
             invariants.check_frame(frame.at, &frame.lane, &Frame::decode(&frame.bytes).unwrap())?;
@@ -89,12 +89,14 @@ impl Coordinator {
                 _ => by_txn.push((*txn_id, vec![*payload])),
             }
         }
+        // The order between transactions is not checked, so compare them in the order of their ids.
         by_txn.sort();
         let committed = self.txns.iter().filter(|(_, txn)| matches!(txn.state, TxnState::Committed(_)));
         let committed: Vec<_> = committed.map(|(txn_id, txn)| (*txn_id, txn.messages.clone())).collect();
         if by_txn == committed {
             return Ok(());
         }
+        // The check has failed. Find examples for the error message.
         let lost = committed.iter().find(|txn| !by_txn.contains(txn));
         let group_count = |txn_id: &TxnId| by_txn.iter().filter(|(other, _)| other == txn_id).count();
         let duplicated = by_txn.iter().find(|(txn_id, _)| group_count(txn_id) > 1);
@@ -131,8 +133,9 @@ pub(crate) fn check_and_record_applied(
 ) -> Result<(), String> {
     let txn = coordinator.txns.get_mut(&txn_id).unwrap();
     match (txn.state, response) {
-        // The decision stays unapplied, so a later event retries it.
+        // The log rejected the marker. `is_applied` stays false, so a later event retries.
         (_, LaneResponse::NotWritten) => {}
+        // This request appended the commit marker. Only one request may report that.
         (TxnState::Committed(_), LaneResponse::CommittedNow) => {
             txn.commit_count += 1;
             txn.is_applied = true;
@@ -140,6 +143,7 @@ pub(crate) fn check_and_record_applied(
                 return Err(format!("{txn_id} was committed twice"));
             }
         }
+        // A repeated commit found the existing marker, or an abort succeeded.
         (TxnState::Committed(_), LaneResponse::CommittedBefore) | (TxnState::Aborted, LaneResponse::Done) => {
             txn.is_applied = true
         }

@@ -4,8 +4,9 @@
 //! frame that it has read, called an *anchor*. Before it trusts new frames, it checks that the log still has that
 //! frame.
 //!
-//! The reader also stores an anchor with its *cursor*, the position up to which it has delivered messages. It reads
-//! ahead of the cursor, so `Anchors` keeps candidates until the cursor reaches them.
+//! The reader also stores an anchor with its *cursor*, the position up to which it has delivered messages. That anchor
+//! must not lie after the cursor. The reader fetches frames ahead of the cursor, so `Anchors` keeps their checksums
+//! until the cursor reaches them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -54,6 +55,7 @@ impl Anchor {
         match log.get(self.at).await? {
             Some(frame) if checksum(&frame) == self.checksum => Ok(()),
             Some(_) => Err(SinkError::lost(rollback_message(self.at))),
+            // A replica may lag, so this error is temporary.
             None => Err(SinkError::determinate(format!("the frame at {} is not readable yet", self.at))),
         }
     }

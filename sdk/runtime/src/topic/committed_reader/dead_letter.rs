@@ -19,7 +19,8 @@ const ENVELOPE_START: &str = "; message {\"client\"";
 /// Separates the reason from the JSON.
 const SEPARATOR: &str = "; message ";
 
-/// Everything of a message but its payload. The key and the header values use the encoding of a letter's content.
+/// Everything of a message but its payload. The key and the header values are encoded like a letter's content: as text,
+/// or as `base64:...` if they are not valid text.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Envelope {
@@ -32,6 +33,7 @@ struct Envelope {
     headers: Vec<(String, String)>,
 }
 
+/// Builds the letter. Its position is left empty, for the job to fill in.
 pub(super) fn to_dead_letter(record: &Delivered, reason: &str) -> DeadLetter {
     let Delivered { message: Message { key, headers, payload }, client, txn_id } = record;
     // A throwaway letter is built only to reuse its encoding of bytes as text.
@@ -43,6 +45,7 @@ pub(super) fn to_dead_letter(record: &Delivered, reason: &str) -> DeadLetter {
 }
 
 pub(super) fn from_dead_letter(letter: &DeadLetter) -> Result<Delivered, Cause> {
+    // Find the JSON at the end of the reason. The search runs backwards, in case the reason itself has such text.
     let cause = letter.cause();
     let text = cause.rfind(ENVELOPE_START).and_then(|at| cause.get(at + SEPARATOR.len()..));
     let Some(Envelope { client, txn_id, key, headers }) = text.and_then(|text| serde_json::from_str(text).ok()) else {

@@ -25,6 +25,7 @@ pub(super) struct TopicLag {
 }
 
 impl TopicLag {
+    /// Counts the committed messages after `committed`, the position that the job stored with its last commit.
     async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
         let log = self.topic.log().as_ref();
         let bounds = log.bounds().await?;
@@ -41,9 +42,11 @@ impl TopicLag {
             }
             for (at, _, bytes) in frames {
                 sampled_bytes += bytes.len();
-                // `count_frame` returns the committed transactions that began before the cursor. Instead of reading
-                // their messages, fetch each one's prepare record, which stores their number.
+                // A transaction may have its commit marker here, but messages before the job's position. `count_frame`
+                // returns each such transaction. Instead of reading its messages, fetch its prepare record, which
+                // stores their number.
                 for (txn_id, prepare_record) in backlog.count_frame(at, &decode(at, &bytes)?) {
+                    // If that record is in a gap, the reader will skip the transaction, so it does not count.
                     if gaps.end_of(prepare_record.at).is_none()
                         && let Some(bytes) = log.get(prepare_record.at).await?
                     {

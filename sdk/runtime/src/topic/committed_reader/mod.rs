@@ -99,12 +99,13 @@ pub struct TopicReader {
     consumer: Option<ClientName>,
     order: Order,
     is_bounded: bool,
-    /// The last `seek` had no position, so it chose the oldest message.
+    /// The last `seek` had no stored position, so it chose the oldest message. The job must commit that choice.
     chose_start: bool,
     reader: Reader,
     /// For a bounded reader, the end of the log at the last `seek`.
     end: Option<Position>,
     progress: Progress,
+    /// The checksums of frames that were read, by which the reader detects a replaced log.
     anchors: Anchors,
     /// When the last read of the log completed, if it was large. The reader is then working through a backlog.
     last_large_read: Option<Instant>,
@@ -184,8 +185,8 @@ impl TopicReader {
 
     /// Records the acknowledged position, unless that was last attempted within `interval`.
     ///
-    /// Only progress past messages counts. Recording progress appends a frame itself, so if progress past any frame
-    /// counted, an idle topic would grow for ever.
+    /// Nothing is recorded unless messages were delivered since the last record. Recording progress itself appends a
+    /// frame, which the reader then passes. If that counted as progress, an idle topic would grow for ever.
     async fn record_progress_if_due(&mut self, interval: Duration) -> Result<(), Cause> {
         let Progress { delivered, acknowledged, recorded, .. } = self.progress;
         if let Some((position, last_attempt)) = recorded {
@@ -201,6 +202,7 @@ impl TopicReader {
         match self.record_position(acknowledged).await {
             Err(error @ SinkError::Retry { .. }) => {
                 tracing::warn!(%error, "cannot record the consumer's progress; trimming is delayed");
+                // Keep the old position, but wait a full interval before the next attempt.
                 self.progress.recorded = recorded.map(|(position, _)| (position, Instant::now()));
                 Ok(())
             }
@@ -231,6 +233,7 @@ impl TopicReader {
         if self.reader.gaps().end_of(from).is_none() {
             self.anchors.add(self.reader.cursor().at, &frames);
         }
+        // The state machine's `read` takes the frames as input.
         self.reader.read(bounds.first, frames).map_err(from_reader_error)
     }
 
@@ -291,7 +294,8 @@ impl TopicReader {
     }
 }
 
-/// Reads consecutive frames. If `from` is in an accepted gap, returns one placeholder at the gap's last position.
+/// Reads consecutive frames. If `from` is in a gap that the reader may skip, returns one empty placeholder frame at the
+/// gap's last position instead, which moves the reader past the gap.
 async fn read_past_gaps(
     log: &dyn Log,
     gaps: &Gaps,
@@ -349,9 +353,11 @@ impl Source for TopicReader {
         {
             return Err(cause);
         }
-        // Recording a position allows trims up to it. A job that rereads its input seeks to positions that it has not
-        // committed, so most seeks record nothing. The exceptions are the first seek, a seek to before the recorded
-        // position, and a caught-up reader's seek to its current position.
+        // Decide whether a named consumer records this position in the log, which allows trims up to it. A job that
+        // rereads its input seeks to positions that it has not committed, so most seeks record nothing. Three do:
+        // - the first seek, which registers the consumer;
+        // - a seek to before the recorded position, because trims must keep those frames again;
+        // - a caught-up reader's seek to its current position.
         let is_first_or_earlier = self.progress.recorded.is_none_or(|(recorded, _)| cursor.at < recorded);
         let stays_caught_up = self.progress.is_caught_up && cursor == self.reader.cursor();
         self.progress.is_caught_up = false;
@@ -377,15 +383,19 @@ impl Source for TopicReader {
                 return Ok(Read::End);
             }
             match self.reader.next(max_records.max(1)).map_err(Cause::new)? {
+                // The state machine delivers messages.
                 Next::Tell(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
                     let is_between_frames = (item, skip) == (0, 0);
-                    // A partly delivered frame counts as delivered here, so the position after it is taken.
+                    // `delivered` is the position after the last frame that yielded messages, even if that frame has
+                    // more.
                     self.progress.delivered = if is_between_frames { at } else { at.next() };
                     self.progress.is_caught_up = false;
                     return Ok(Read::Records(messages));
                 }
                 next => {
+                    // The state machine needs frames. If none is available, or they yield no messages for too long,
+                    // return to the job.
                     let resume = self.fetch(&next).await?;
                     if resume == Resume::Later || started.elapsed() >= MAX_SCAN_TIME {
                         self.warn_if_blocked();

@@ -16,7 +16,8 @@ pub struct TopicPosition {
     #[serde(default)]
     pub(super) version: Version<1>,
     pub(super) log_id: String,
-    /// A position in one order does not determine which messages were delivered in the other.
+    /// Whether the reader delivers in commit order or in log order. The cursor is valid only in the order that produced
+    /// it.
     #[serde(default)]
     pub(super) order: Order,
     /// Everything before this frame was delivered.

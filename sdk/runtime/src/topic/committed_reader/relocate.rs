@@ -44,6 +44,7 @@ pub(super) async fn relocate(
             let Some(committed) = committed.filter(|committed| committed.order == order) else { return Ok(None) };
             return past_loss(log, bounds, committed).await;
         }
+        // This request skips an unreadable file or message. A topic has nothing to skip in that way.
         Relocate::PastFailure => return Ok(None),
         Relocate::Time(_) | Relocate::Next => {
             return Err(SinkError::rejected("topic messages have no timestamp; seek to start, end or a frame number"));
@@ -105,6 +106,7 @@ fn parse_position(text: &str, Bounds { first, next }: Bounds) -> Result<Position
 /// Computes the position for `accept`. It handles a recreated log, then a restored log, and then missing frames.
 async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> RelocateResult {
     let start = TopicPosition::at_log_start(log.id(), committed.order, bounds.first);
+    // A recreated log has a new id. Read it from its start.
     if committed.log_id != log.id() {
         let old_id = &committed.log_id;
         let new_id = log.id();
@@ -113,7 +115,9 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
     }
     let mut position = committed.clone();
     let mut is_restored = committed.at() > bounds.next;
-    // The anchor is a frame that the reader has read. If the log has another frame there, or none yet, it was restored.
+    // The log was restored if it ends before the stored position. The position's *anchor*, the checksum of a frame that
+    // was read, detects the other cases: the log has another frame there, or none yet. If the anchor's frame was only
+    // purged, that is a gap and no restore.
     if let Some(anchor) = committed.anchor {
         let mut result = anchor.check_within_bounds(log, bounds).await;
         if result.is_ok() {
@@ -129,6 +133,7 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
             }
         }
     }
+    // Continue at the same frame, or at the nearest one that the restored log has.
     if is_restored {
         let at = committed.at().min(bounds.next).max(bounds.first);
         let effect = format!(
@@ -149,6 +154,7 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
         let at = position.at();
         position = position.moved_to(at);
     }
+    // Describe the gaps that this `accept` adds. Without any, nothing was lost and the reader stays where it is.
     let is_new = |gap: &&(Position, Position)| !committed.gaps.ranges().contains(gap);
     let new_gaps: Vec<_> = position.gaps.ranges().iter().filter(is_new).collect();
     let (Some((from, _)), Some((_, next))) = (new_gaps.first(), new_gaps.last()) else { return Ok(None) };
@@ -171,6 +177,7 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
                  That also skips the intact messages before that frame"
             )));
         }
+        // Read to the end of the log. A read fails at each purged range: add that range, and retry to pass it.
         let frames = match read_past_gaps(log, gaps, from, READ_WAIT).await {
             Err(error) if add_gap_if_purged(gaps, &error) => continue,
             frames => frames?,
@@ -196,6 +203,7 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
                 if !needs_earlier_frames || gaps.has_lost_frames_of(marker) {
                     continue;
                 }
+                // The transaction's first frame was either trimmed, or a fetch shows whether it was purged.
                 if first_frame < bounds.first {
                     gaps.add(Position::new(1), bounds.first);
                 } else if let Err(error) = log.get(first_frame).await

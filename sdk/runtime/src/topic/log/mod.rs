@@ -84,8 +84,11 @@ pub trait Log: Send + Sync + 'static {
     /// Returns a unique id that is stable for the life of the log.
     fn id(&self) -> &str;
 
-    /// Returns where the log is, as operators name it. Another id at the same location is a recreated log, and another
-    /// location is a move. With the default, `None`, every change of the id stops a job.
+    /// Returns where the log is, as operators name it, such as a directory.
+    ///
+    /// A job uses this when it finds another log id than it stored. At the same location, the log was recreated and
+    /// data is lost, so the job stops. At another location, the job was moved on purpose, and continues. With the
+    /// default, `None`, every change of the id stops the job.
     fn location(&self) -> Option<String> {
         None
     }
@@ -168,7 +171,7 @@ pub trait Log: Send + Sync + 'static {
     /// Appends [deferred](Self::defer_progress) progress to the consumers' lanes. Each trim calls this first.
     ///
     /// # Errors
-    /// A determinate [`SinkError::Retry`] if the log is still full.
+    /// A determinate [`SinkError::Retry`], which means that nothing changed, if the log is still full.
     async fn flush_progress(&self) -> Result<(), SinkError> {
         Ok(())
     }

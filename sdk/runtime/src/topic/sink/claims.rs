@@ -27,6 +27,7 @@ pub(super) fn with_fence(records: Claims, topic: &Topic, client: &ClientName) ->
 }
 
 struct TopicClaims {
+    /// The log's own claim store.
     records: Arc<dyn ClaimStore>,
     topic: Topic,
     lane: LaneName,
@@ -50,6 +51,7 @@ impl ClaimStore for TopicClaims {
         self.records.delete(key).await
     }
 
+    /// Resets the fence, through the task (`buffer`) that appends to the client's lane.
     async fn forget_epoch(&self) -> Result<(), SinkError> {
         self.topic.buffer(self.lane.clone()).request(LaneRequest::ResetFence).await.map(drop)
     }

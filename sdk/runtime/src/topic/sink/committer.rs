@@ -54,6 +54,8 @@ impl SinkCommitter for TopicCommitter {
         }
         // A transaction without messages has written nothing, and needs no marker.
         let Some(Staged { first, prepared, item }) = handle.staged else { return Ok(Committed::Now) };
+        // `first` is the transaction's first frame. Its prepare record is item number `item` of the frame at
+        // `prepared`.
         let staged = StagedAt { first, prepared: Place { at: prepared, item } };
         match self.send(&txn.client, LaneRequest::Commit(txn.txn_id, staged)).await? {
             LaneResponse::CommittedNow => Ok(Committed::Now),
@@ -62,7 +64,10 @@ impl SinkCommitter for TopicCommitter {
         }
     }
 
+    /// Checks that a transaction that was committed earlier is still in the log, and so detects a restored or recreated
+    /// log.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&TopicHandle>) -> Result<(), SinkError> {
+        // There is nothing to check without a handle, for an empty transaction, or after a move to another topic.
         let Some(handle @ TopicHandle { staged: Some(Staged { prepared, .. }), .. }) = handle else { return Ok(()) };
         if self.has_moved(handle) {
             return Ok(());
@@ -101,6 +106,7 @@ impl SinkCommitter for TopicCommitter {
         self.send(&txn.client, LaneRequest::Abort(txn.txn_id)).await.map(drop)
     }
 
+    /// Lists the client's transactions that have messages in the log, but no commit or abort marker.
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError> {
         match self.send(client, LaneRequest::List).await? {
             LaneResponse::Staged(staged) => Ok(staged),

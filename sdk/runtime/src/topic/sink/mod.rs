@@ -33,11 +33,13 @@ pub struct TopicHandle {
     version: Version<1>,
     /// The id of the log that the transaction was written to.
     log: String,
-    /// The log's directory or stream, which distinguishes a recreated log from a move. Older handles lack it.
+    /// The log's directory or stream. Another id at the same location means that the log was recreated, and at another
+    /// location that the job was moved. Older handles lack this field.
     #[serde(default)]
     location: Option<String>,
     /// `None` if the transaction has no messages, or is not prepared yet.
     staged: Option<Staged>,
+    /// The number of messages in the transaction, once it is prepared.
     messages: u64,
 }
 
@@ -67,9 +69,11 @@ impl TwoPhaseSink for TopicSink {
 
     fn capabilities(&self) -> Capabilities {
         let log = self.topic.log();
+        // The place lets a job reject two sinks on the same topic. The destination names the output to operators.
         let name = format!("topic {}", log.id());
         let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
         let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
+        // If the sink rejects a message, this lets the job store its payload as a dead letter.
         let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
         match log.local_directory() {
             Some(dir) => capabilities.local_dir(dir),
@@ -77,6 +81,7 @@ impl TwoPhaseSink for TopicSink {
         }
     }
 
+    // Implements the trait's deprecated methods from `capabilities`.
     crate::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<TopicWriter, SinkError> {

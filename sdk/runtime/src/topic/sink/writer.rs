@@ -100,6 +100,7 @@ impl SinkWriter for TopicWriter {
     async fn pre_commit(&mut self, txn: &TxnContext, handle: &mut TopicHandle) -> Result<(), SinkError> {
         let prepared = match self.current.take(txn)? {
             Stage::Open(open_txn) => self.prepare(txn, open_txn).await.map_err(fail_transaction),
+            // The call is repeated, so reuse the first result.
             Stage::Prepared(prepared) => Ok(prepared),
         };
         if let Ok(prepared) = &prepared {
@@ -122,6 +123,7 @@ fn fail_transaction(error: SinkError) -> SinkError {
         SinkError::Retry { after, certainty: Certainty::Determinate, cause } => {
             SinkError::Retry { after, certainty: Certainty::Indeterminate, cause }
         }
+        // A permanent error that blames no particular cause is attributed to the sink, and not to a record.
         error => error.or_scope(ErrorScope::Sink),
     }
 }
@@ -131,6 +133,7 @@ impl TopicWriter {
         Self { topic, current: Current::default(), staged_bytes: 0 }
     }
 
+    /// Adds the messages to the transaction's current chunk, and submits each chunk that becomes full.
     async fn stage(&mut self, txn: &TxnContext, open_txn: &mut OpenTxn, records: &[Message]) -> Result<(), SinkError> {
         for (index, message) in records.iter().enumerate() {
             let pushed = open_txn.chunks.push(message.clone());

@@ -2,12 +2,15 @@
 //!
 //! - *Claims*: a small key-value store, by which a job detects a second copy of itself.
 //! - The reader's lag.
-//! - The operator commands. `seek` moves a reader, and `accept` continues after data loss; both call `relocate`.
-//!   `redrive` replays dead letters with `parse_letter`, and `reset` unregisters a reader with `release`.
+//! - The methods that the job's operator commands call. Each test introduces its command.
 //!
-//! The helpers are in `mod.rs` and `recovery.rs`. `stage` writes and prepares a transaction, `publish(topic, text,
-//! count)` writes messages without one, and `reader_after(topic, count)` returns a reader that has read `count`
-//! messages.
+//! The helpers are in `mod.rs` and `recovery.rs`:
+//!
+//! - `open` opens the topic in a directory, as a separate process would.
+//! - `stage` writes and prepares a transaction, and returns the handle with which `commit` commits it.
+//! - `publish(topic, text, count)` writes `count` messages without a transaction.
+//! - `reader_after(topic, count)` returns a reader that has read `count` messages, and `read` returns the remaining
+//!   payloads.
 
 use std::fs;
 
@@ -17,6 +20,7 @@ use crate::{
     job::{DeadLetter, JobSource, Relocate},
 };
 
+/// Returns the test client's claims in this topic. Their `store()` is the key-value store.
 pub(super) async fn claims(topic: &Topic) -> Claims {
     topic.sink().committer().await.unwrap().claims(&client()).pop().unwrap()
 }
@@ -33,14 +37,19 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     let ours = our_claims.store();
     let theirs = their_claims.store();
     let large = vec![7; 100 << 10];
+    // Deleting a missing key succeeds. Neither that nor a read appends anything, so the log is still empty.
     ours.delete("a").await.unwrap();
     assert_eq!((ours.list().await.unwrap(), ours.get("a").await.unwrap()), (vec![], None));
     assert_eq!(log_end(topic).await, Position::new(1), "only a put writes");
+    // Concurrent puts from both instances must all succeed.
     let puts = tokio::join!(ours.put("a", b"old"), theirs.put("b", b""), ours.put("c", b"gone"));
     assert!(matches!(puts, (Ok(()), Ok(()), Ok(()))), "{puts:?}");
+    // Publish one real message. Then the other instance replaces "a" with 100 KiB, and deletes "c".
     publish(topic, "x", 1).await;
     theirs.put("a", &large).await.unwrap();
     theirs.delete("c").await.unwrap();
+    // A log may store claims between its messages. Readers must see only "x", in commit order and in log order
+    // (`Order::Position`).
     for order in [Order::Commit, Order::Position] {
         let mut reader = topic.reader().order(order).until_end();
         reader.seek(None).await.unwrap();
@@ -57,14 +66,17 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     }
 }
 
-/// Reads until the reader reports a loss, passes it as the `accept` command does, and returns the messages after it.
+/// Runs the operator command `accept`, which lets a job continue after its input was lost. `committed` is the job's
+/// stored position. Returns the messages that the job then reads.
 pub(super) async fn accept_and_read(topic: &Topic, order: Order, committed: &TopicPosition) -> Vec<String> {
     let mut reader = topic.reader().order(order).until_end();
+    // Resuming from the stored position must fail with a loss, before the reader reaches the end of the log.
     let mut result = reader.seek(Some(committed)).await;
     while result.is_ok() {
         result = reader.read(100).await.map(|read| assert_ne!(read, Read::End));
     }
     assert!(result.as_ref().unwrap_err().is_lost(), "{result:?}");
+    // `accept` requests a position past the loss. From there, a second `accept` must find nothing more to skip.
     let accepted = reader.relocate(&Relocate::PastLoss, Some(committed)).await.unwrap().unwrap().position.unwrap();
     assert_eq!(reader.relocate(&Relocate::PastLoss, Some(&accepted)).await.unwrap(), None);
     reader.seek(Some(&accepted)).await.unwrap();
@@ -85,6 +97,7 @@ async fn the_epoch_of_another_coordinator_fences_until_the_fence_is_reset() {
     fence(7).await.unwrap();
     assert!(fence(1).await.unwrap_err().to_string().contains("epoch 7"));
     let topic = open(&dir).await;
+    // `forget_epoch` resets the fence, as a job does after a move to another coordinator. Epoch 1 is then accepted.
     claims(&topic).await.store().forget_epoch().await.unwrap();
     fence(1).await.unwrap();
     // After the reset, writing and fencing work as usual, and the new fence survives a trim.
@@ -102,13 +115,16 @@ async fn a_recreated_topic_is_a_loss_and_another_topic_is_a_move() {
     let handle = stage(&old, &txn(1), &["old"]).await;
     assert_eq!(commit(&old, &txn(1), &handle).await, Committed::Now);
     let position = reader_after(&old, 1).await.position();
+    // At its start, a job verifies that its last commit is still in the topic.
     let verify = async |topic: &Topic| topic.sink().committer().await?.verify_committed(&txn(1), Some(&handle)).await;
     // A topic in another directory means that the job was moved, so the commit is not expected there.
     verify(&open(&other_dir).await).await.unwrap();
-    // A new topic in the same directory means that the commit was lost.
+    // A new topic in the same directory means that the commit was lost. Both the instance that was already open and the
+    // new one must report that.
     fs::remove_dir_all(dir.path().join("topic")).unwrap();
     let new = open(&dir).await;
     assert!(verify(&old).await.unwrap_err().is_lost() && verify(&new).await.unwrap_err().is_lost());
+    // After an `accept`, a reader of the old topic reads the new one from its start.
     publish(&new, "new", 1).await;
     assert_eq!(accept_and_read(&new, Order::Commit, &position).await, ["new"]);
 }
@@ -118,8 +134,10 @@ async fn a_reader_of_a_restored_log_continues_after_an_accept() {
     let dir = TempDir::new().unwrap();
     let old = open(&dir).await;
     publish(&old, "kept", 1).await;
+    // Back up the log's two files: its bounds and its only segment.
     let files = ["topic/END", "topic/00000000000000000000.log"].map(|name| dir.path().join(name));
     let backup = files.map(|file| (fs::read(&file).unwrap(), file));
+    // Publish and read a second message, and then restore the backup, which lacks it.
     publish(&old, "lost", 1).await;
     let position = reader_after(&old, 2).await.position();
     for (bytes, file) in &backup {
@@ -139,6 +157,8 @@ async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
     for text in ["a", "b", "c"] {
         publish(&topic, text, 1).await;
     }
+    // The operator command `seek` calls `relocate` to compute a new position. `first` is after "a", and `second` is
+    // after "b".
     let first = reader_after(&topic, 1).await.position();
     let second = reader_after(&topic, 2).await.position();
     let mut reader = topic.reader().until_end();
@@ -151,9 +171,12 @@ async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
         reader.seek(moved.position.as_ref()).await.unwrap();
         assert_eq!((moved.repeats, read(&mut reader).await.concat().as_str()), (repeats, rest));
     }
+    // A position beyond the end is rejected. So is a time, because messages have no timestamps.
     for invalid in [Relocate::At("999999".into()), Relocate::Time(std::time::SystemTime::now())] {
         assert!(reader.relocate(&invalid, Some(&second)).await.is_err());
     }
+    // `commits_start` makes a job commit its starting position before it reads. A reader that was given a position does
+    // not need that. One that chose the oldest message does: after a trim, a restart would choose a later message.
     assert!(!reader.capabilities().commits_start);
     reader.seek(None).await.unwrap();
     assert!(reader.capabilities().commits_start, "a chosen start is committed before a trim can move it");
@@ -163,6 +186,8 @@ async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
 async fn lag_counts_the_committed_messages_after_a_position() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
+    // Write a transaction of three messages, two plain messages, the transaction's commit, and an undecided
+    // transaction.
     let early = stage(&topic, &txn(1), &["1", "2", "3"]).await;
     publish(&topic, "plain", 2).await;
     assert_eq!(commit(&topic, &txn(1), &early).await, Committed::Now);
@@ -178,7 +203,7 @@ async fn lag_counts_the_committed_messages_after_a_position() {
         }
     }
     topic.publish(&client(), vec![Message::new(vec![0; 10_000]); 1000]).await.unwrap();
-    // This backlog of 10 MB is larger than the probe's sample, so its count is an estimate.
+    // These 1000 messages take 10 MB. The probe reads only about 4 MiB and extrapolates, so its count is an estimate.
     let estimate = topic.reader().lag_probe().unwrap().lag(None).await.unwrap().lag_records.unwrap();
     assert!((950..1050).contains(&estimate), "{estimate}");
 }
@@ -187,11 +212,16 @@ async fn lag_counts_the_committed_messages_after_a_position() {
 async fn a_dead_letter_keeps_the_whole_message() {
     let dir = TempDir::new().unwrap();
     let mut reader = open(&dir).await.reader();
-    // The payload is invalid UTF-8, and the header imitates the separator in a dead letter's reason.
+    // A dead letter is a rejected record that a job has stored as text. The command `redrive` turns it back into a
+    // message with `parse_letter`. The key and headers are appended to the letter's reason, after `; message `.
+    //
+    // This message is hard to store that way: its payload is invalid UTF-8, and its header imitates that separator.
     let message = Message::new(vec![0xff]).with_key(vec![0]).with_header("note", r#"; message {"client""#);
     let record = Delivered { message, client: client(), txn_id: Some(txn(1).txn_id) };
     let letter = TopicReader::dead_letter(&record, "too long".to_owned());
     assert_eq!(reader.parse_letter(&letter).await.unwrap(), record);
+    // This letter has the payload "x", but its reason lacks the sender, key and headers, so parsing fails. The error
+    // must stop `redrive` and tell the operator. An "invalid record" error would only reject the letter again.
     assert!(!reader.parse_letter(&DeadLetter::new("", "x", "too long")).await.unwrap_err().is_invalid_record());
 }
 
@@ -199,7 +229,8 @@ async fn a_dead_letter_keeps_the_whole_message() {
 async fn a_released_reader_no_longer_holds_back_trims() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
-    // Releasing a reader that was never registered appends nothing.
+    // A named reader records its progress in the log, and trims keep its unread messages. The operator command `reset`
+    // calls `release` to unregister it. If it was never registered, that appends nothing.
     let mut reader = topic.reader().named("billing".parse().unwrap());
     reader.release(None).await.unwrap();
     assert_eq!(log_end(&topic).await, Position::new(1));
@@ -207,6 +238,7 @@ async fn a_released_reader_no_longer_holds_back_trims() {
     // The seek has registered the reader at position 1. `trim` returns the first position that it keeps.
     let end = log_end(&topic).await;
     assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
+    // After the release, the same trim reaches the requested position.
     reader.release(None).await.unwrap();
     assert_eq!(topic.trim(Some(end)).await.unwrap(), end);
 }

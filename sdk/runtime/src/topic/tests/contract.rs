@@ -1,4 +1,5 @@
-//! Runs the testkit's checks of the two-phase sink contract on a topic. `nats/mod.rs` reuses the harness for NATS.
+//! Runs the testkit's standard checks of a two-phase sink on a topic in a directory. `nats/mod.rs` reuses the harness
+//! for NATS.
 
 use async_trait::async_trait;
 
@@ -17,6 +18,7 @@ pub(super) trait LogFactory: Send + Sync {
     async fn topic(&self, location: &Self::Location) -> Result<Topic, HarnessError>;
 }
 
+/// Lets the testkit create topics, write numbered records to them, and read back the committed ones.
 struct Harness<L>(L);
 
 #[async_trait]
@@ -36,6 +38,7 @@ impl<L: LogFactory> SinkHarness for Harness<L> {
         Message::new(number.to_string())
     }
 
+    /// Returns the numbers of the committed records, as a new reader sees them.
     async fn visible(&self, location: &L::Location) -> Result<Vec<u64>, HarnessError> {
         let mut reader = self.0.topic(location).await?.reader().until_end();
         reader.seek(None).await.map_err(|cause| cause.to_string())?;
@@ -43,8 +46,8 @@ impl<L: LogFactory> SinkHarness for Harness<L> {
     }
 }
 
-/// Runs all checks but two: a topic cannot list its visible transactions, and the harness cannot make only the staging
-/// writes fail.
+/// Asserts that every check passes, and that exactly two are skipped. One needs a list of the committed transactions,
+/// which a topic does not offer. The other needs writes to fail before the prepare, which this harness cannot arrange.
 pub(super) async fn assert_sink_contract(logs: impl LogFactory) {
     let report = run_all(&Harness(logs)).await;
     report.assert();

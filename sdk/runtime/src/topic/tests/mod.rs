@@ -1,6 +1,8 @@
 //! Tests a topic over a local log, and has the helpers of the other topic tests.
 //!
 //! Each `open` returns an instance that shares only the directory with the others, as a separate process would.
+//! `Topic::publish` writes messages without a transaction. A reader made with `until_end` is *bounded*: it stops where
+//! the log ended at its last `seek`.
 
 mod claims_and_commands;
 #[cfg(feature = "testkit")]
@@ -67,6 +69,8 @@ async fn in_commit_order_an_ongoing_transaction_blocks_no_later_commit() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let other = open(&dir).await;
+    // Transaction 1 is written first, but stays undecided. By default a reader delivers in commit order, so it passes
+    // transaction 1 and delivers the rest.
     let ongoing = stage(&topic, &txn(1), &["late 1", "late 2"]).await;
     let early = stage(&topic, &txn(2), &["early"]).await;
     topic.publish(&client(), [Message::new("plain")]).await.unwrap();
@@ -75,6 +79,7 @@ async fn in_commit_order_an_ongoing_transaction_blocks_no_later_commit() {
     reader.seek(None).await.unwrap();
     assert_eq!(read(&mut reader).await, ["plain", "early"]);
 
+    // Both instances commit transaction 1. The second commit is recognised as a repeat.
     assert_eq!(commit(&other, &txn(1), &ongoing).await, Committed::Now);
     assert_eq!(commit(&topic, &txn(1), &ongoing).await, Committed::Already);
     let position = reader.position();
@@ -93,15 +98,19 @@ async fn in_log_order_a_reader_stops_at_the_max_read_position() {
     let early = stage(&topic, &txn(2), &["second"]).await;
     topic.publish(&client(), [Message::new("plain 2")]).await.unwrap();
     assert_eq!(commit(&other, &txn(2), &early).await, Committed::Now);
+    // A reader in log order (`Order::Position`) stops before the first message of the undecided transaction 1. Pulsar
+    // calls that the max read position, and Kafka the last stable offset.
     let mut reader = other.reader().order(Order::Position).until_end();
     reader.seek(None).await.unwrap();
     assert_eq!(read(&mut reader).await, ["plain 1"]);
 
+    // After the commit, the remaining messages arrive in the order in which they were written.
     assert_eq!(commit(&topic, &txn(1), &ongoing).await, Committed::Now);
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["first 1", "first 2", "second", "plain 2"]);
 
+    // A reader in the default order must reject a position that was stored in log order.
     let error = topic.reader().seek(Some(&position)).await.unwrap_err().to_string();
     assert_eq!(error, "cannot resume with Order::Commit; use Order::Position, which stored the position");
 }
@@ -130,8 +139,10 @@ async fn an_oversized_message_fails_only_its_own_transaction() {
     let error_text = error.to_string();
     // The encoding adds 11 bytes to the payload. The limit is 256 KiB, less 64 bytes of overhead.
     assert!(error_text.contains("300011 bytes") && error_text.contains("limit of 262080"), "{error_text}");
+    // The error blames the batch's first record, and `check_record` detects the same problem without writing.
     assert_eq!((error.scope(), error.record_index()), (crate::ErrorScope::Record, Some(0)));
     assert!(writer.check_record(&Message::new(vec![0; 300_000])).is_err());
+    // The transaction can no longer be prepared, but the next one works.
     assert_eq!(writer.pre_commit(&txn(1), &mut handle).await.unwrap_err().to_string(), error_text);
     let handle = stage(&topic, &txn(2), &["x"]).await;
     assert_eq!(commit(&topic, &txn(2), &handle).await, Committed::Now);
@@ -146,6 +157,7 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     // argument, and by named consumers: readers that record their progress in the log. With neither, it fails.
     let error = topic.trim(None).await.unwrap_err().to_string();
     assert!(error.contains("pass keep_from"), "{error}");
+    // Register a named consumer by its first seek, and write two messages that it does not read yet.
     let old = stage(&topic, &txn(1), &["old"]).await;
     let billing: ClientName = "billing".parse().unwrap();
     let mut reader = topic.reader().named(billing.clone()).until_end();
@@ -156,6 +168,7 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     let kept = other.trim(None).await.unwrap();
     assert_eq!(kept, Position::new(1), "the consumer has read nothing yet");
     reader.seek(None).await.unwrap();
+    // The new seek has moved the reader's end, and both messages have survived the trim.
     assert_eq!(read(&mut reader).await, ["plain", "old"]);
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
@@ -166,10 +179,12 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     // An unregistered consumer no longer limits the trim, but an ongoing transaction does.
     let ongoing = stage(&topic, &txn(2), &["open"]).await;
     topic.forget(&billing).await.unwrap();
+    // With no consumer left, the trim needs an explicit limit again. It then stops at the start of transaction 2.
     assert!(other.trim(None).await.is_err());
     let end = topic.log().bounds().await.unwrap().next;
     let kept = other.trim(Some(end)).await.unwrap();
     assert!(kept > position.at() && kept < end, "{kept}");
+    // After the trim, the ongoing transaction can still commit, and a repeat of the old commit is still recognised.
     assert_eq!(commit(&other, &txn(2), &ongoing).await, Committed::Now);
     assert_eq!(commit(&topic, &txn(1), &old).await, Committed::Already);
 }
@@ -179,6 +194,7 @@ async fn a_damaged_topic_rejects_every_commit_with_the_reason() {
     let dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let handle = stage(&topic, &txn(1), &["x"]).await;
+    // Empty the log's only segment file. The first commit finds the damage, and the second must report it too.
     std::fs::write(dir.path().join("topic/00000000000000000000.log"), "").unwrap();
     let committer = topic.sink().committer().await.unwrap();
     for _ in 0..2 {

@@ -64,10 +64,12 @@ pub(in crate::topic) async fn fill_consume_and_trim(topic: &Topic) {
         assert!(error.is_temporary() && retries < 5, "{error}");
         retries += 1;
     }
+    // The consumer reads and acknowledges everything, so the trim may remove it all.
     assert_eq!(read(&mut reader).await.len(), count);
     let position = reader.position();
     reader.acknowledge(&position).await.unwrap();
     assert_eq!(topic.trim(None).await.unwrap(), position.at());
+    // The trim has freed space: a large message now fits, and can be read.
     let large = "y".repeat(200_000);
     topic.publish(&client(), [Message::new(large.clone())]).await.unwrap();
     reader.seek(Some(&position)).await.unwrap();
@@ -83,6 +85,7 @@ async fn a_recreated_directory_stops_readers_and_writers() {
     fs::remove_dir_all(dir.path().join("topic")).unwrap();
     let new = open(&dir).await;
     publish(&new, "new", 5).await;
+    // The new log is longer than the old one. The old reader and writer must fail, and leave it untouched.
     assert_stops(&mut reader, "deleted or recreated").await;
     assert!(matches!(old.publish(&client(), [Message::new("old")]).await, Err(SinkError::Rejected(_))));
     assert_eq!(read_all(&new).await, ["new"; 5]);
@@ -92,6 +95,7 @@ async fn a_recreated_directory_stops_readers_and_writers() {
 async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     let dir = TempDir::new().unwrap();
     let old = open(&dir).await;
+    // Back up the empty log's two files: its bounds and its only segment.
     let files = ["topic/END", "topic/00000000000000000000.log"].map(|name| dir.path().join(name));
     let backup = files.map(|file| (fs::read(&file).unwrap(), file));
     // After the backup of the empty log, prepare (`stage`) and commit a transaction. `verify` checks that this commit
@@ -101,12 +105,14 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     let verify = async || open(&dir).await.sink().committer().await?.verify_committed(&txn(1), Some(&lost)).await;
     verify().await.unwrap();
     let mut reader = reader_after(&old, 1).await;
-    // Restore the empty log. Each round below then grows it by one transaction of the same size as the lost one.
+    // Restore the empty log. Each round below then grows it by one transaction of the same size as the lost one. So at
+    // the start of rounds 2, 3 and 4, it is shorter than, as long as, and longer than the lost log.
     for (bytes, file) in &backup {
         fs::write(file, bytes).unwrap();
     }
     let new = open(&dir).await;
     for number in 2..5 {
+        // The verification must name the lost commit, and the reader's old position must be rejected.
         assert!(verify().await.unwrap_err().to_string().contains(&txn(1).txn_id.to_string()));
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
         // In round 3 the log has exactly its old length. The open reader finds no new frame, so it does not notice the
@@ -126,6 +132,7 @@ async fn a_thousand_repeated_commits_are_recognized_after_a_restart_and_a_trim()
     let id = |number| format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap();
     let txns: Vec<_> = (0..1000).map(|number| TxnContext::new(client(), id(number), Epoch::FIRST)).collect();
     let handles = join_all(txns.iter().map(|txn| stage(&topic, txn, &["x"]))).await;
+    // Each call commits every transaction from a new instance, which knows only what the log holds.
     let commit_all = async || {
         let restarted = open(&dir).await;
         join_all(txns.iter().zip(&handles).map(|(txn, handle)| commit(&restarted, txn, handle))).await
@@ -133,6 +140,7 @@ async fn a_thousand_repeated_commits_are_recognized_after_a_restart_and_a_trim()
     assert_eq!(commit_all().await, [Committed::Now; 1000]);
     assert_eq!(commit_all().await, [Committed::Already; 1000]);
     assert_eq!(read_all(&topic).await.len(), 1000);
+    // Trim as far as possible. Repeated commits must still be recognised.
     open(&dir).await.trim(Some(Position::new(u64::MAX))).await.unwrap();
     assert_eq!(commit_all().await, [Committed::Already; 1000]);
 }
@@ -149,10 +157,12 @@ async fn only_acknowledged_messages_move_a_named_consumer() {
         reader.seek(position).await.unwrap();
         assert_eq!(topic.trim(None).await.unwrap(), Position::new(1));
     }
+    // Once the reader has acknowledged every message, the trim may pass them.
     while reader.read(1).await.unwrap() != Read::End {
         reader.acknowledge(&reader.position()).await.unwrap();
     }
     assert!(open(&dir).await.trim(None).await.unwrap() >= end.at());
+    // Acknowledging again without new messages must append no progress record.
     let bounds = topic.log().bounds().await.unwrap();
     reader.acknowledge(&reader.position()).await.unwrap();
     assert_eq!(topic.log().bounds().await.unwrap(), bounds, "an idle consumer writes nothing");
@@ -160,6 +170,7 @@ async fn only_acknowledged_messages_move_a_named_consumer() {
 
 #[test]
 fn positions_tolerate_unknown_fields_and_reject_a_newer_version() {
+    // Parses a stored reader position, with `extra` inserted as its first JSON fields.
     let parse =
         |extra| serde_json::from_str::<TopicPosition>(&format!(r#"{{{extra}"logId":"a","at":7,"item":0,"skip":0}}"#));
     assert_eq!(parse("").unwrap(), parse(r#""version":1,"added":true,"#).unwrap());

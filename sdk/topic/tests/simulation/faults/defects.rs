@@ -1,11 +1,8 @@
-//! Planted defects: deliberate bugs in a writer, a reader or a trim, which the simulation must detect.
+//! Planted defects: deliberate bugs that the simulation of a topic must detect. Each breaks one rule of the protocol,
+//! and so shows why that rule exists.
 //!
-//! Each defect breaks one rule of the protocol, and so shows why that rule exists. The model injects them around the
-//! code under test, mostly by changing or misplacing frames (the log's batches of items).
-//!
-//! A transaction ends with a commit or abort *marker* (`Item::End`), and is *ongoing* until then. A *snapshot*
-//! (`Item::Checkpoint`) stores a writer's state before its frame, so it must be that frame's first item. A *trim*
-//! removes the beginning of the log. Each append is conditional on the last frame that its writer has seen.
+//! The code under test is not changed. The simulation injects each defect around it, mostly by changing or misplacing
+//! *frames*, the batches of items that the log appends atomically.
 
 use bytes::Bytes;
 use ratified_protocol::Outcome;
@@ -16,33 +13,42 @@ use ratified_topic::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
-    /// The log ignores the condition of an append.
+    /// An append should succeed only if its writer has seen the previous frame. Here the log ignores that condition, so
+    /// it stores frames that were validated against outdated state.
     AppendsUnconditionally,
-    /// A writer that gets no response appends its frame again, without a condition.
+    /// A writer that gets no response appends its frame again, without a condition. If the first attempt succeeded, the
+    /// frame is stored twice.
     RetriesBlindly,
-    /// After a conflict, a writer appends its messages without checking whether a marker has ended the transaction.
+    /// After a conflict, a writer appends its messages without checking whether a commit or abort marker has ended the
+    /// transaction. Messages can then follow their own marker.
     IgnoresMarkers,
-    /// A committer reports a transaction as lost because its stale view lacks that transaction.
+    /// A committer trusts its cached state without reading the log. If that state is older than a transaction, it
+    /// reports the transaction as lost.
     TrustsStaleRead,
-    /// A snapshot is the last item of its frame, so it follows items that it does not include.
+    /// A snapshot (`Item::Checkpoint`) stores a writer's state before its frame, so it must be the first item. Here it
+    /// is the last, so it follows items that it does not include.
     WritesSnapshotLast,
-    /// A committer appends a commit marker without checking for an existing one.
+    /// A committer appends a commit marker without checking for an existing one, so the transaction can be delivered
+    /// twice.
     CommitsTwice,
-    /// A trim removes frames of ongoing transactions.
+    /// A trim, which deletes the log's oldest frames, ignores transactions that have no marker yet. If one commits
+    /// later, its messages are gone.
     TrimsOngoing,
-    /// A trim removes committed messages that a consumer has not received.
+    /// A trim ignores the commit markers that a consumer has not reached, and so deletes their earlier messages.
     TrimsUnread,
-    /// A trim does not record itself in a snapshot for each client and consumer.
+    /// A trim does not first append a snapshot for each client and consumer. Their state is then lost with the deleted
+    /// frames.
     TrimsWithoutSnapshots,
-    /// A reader skips a frame that its lagging replica does not return.
+    /// A reader skips a frame that its lagging replica does not return, and so misses messages or markers.
     SkipsMissingFrame,
-    /// A reader in log order treats ongoing transactions as aborted.
+    /// A reader that should wait for a transaction's marker treats the transaction as aborted, and so drops messages
+    /// that are committed later.
     SkipsOngoing,
 }
 
 impl Defect {
-    /// Every defect, with the number of random seeds within which it must be detected. That number is at least three
-    /// times the number of seeds that the detection takes.
+    /// Every defect, with the number of random seeds within which it must be detected. As a margin, that is at least
+    /// three times as many seeds as its detection needs.
     pub(crate) const ALL: [(Self, u64); 11] = [
         (Self::AppendsUnconditionally, 20),
         (Self::RetriesBlindly, 20),
@@ -67,7 +73,7 @@ pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
     frame.encode()
 }
 
-/// Returns the frame at `at` with an abort marker added for each chunk of messages in it.
+/// Returns the frame at `at` with an abort marker (`Item::End`) added for each chunk of messages (`Item::Data`) in it.
 pub(crate) fn add_abort_markers(at: Position, bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
     let txn_ids = frame.items.iter().filter_map(|item| match item {

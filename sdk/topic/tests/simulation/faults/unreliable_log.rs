@@ -18,6 +18,7 @@ use crate::{
     rng::Rng,
 };
 
+/// Executes one command. Unless `is_fault_free` is set, one command in five gets a fault.
 pub(crate) fn execute_with_faults(
     defect: Option<Defect>,
     lane: &LaneName,
@@ -34,6 +35,8 @@ pub(crate) fn execute_with_faults(
         Command::Read(from) => LogResponse::Read(log.read_lane(lane, from, replica_end)),
         Command::Append { after, mut frame } => {
             if defect == Some(Defect::WritesSnapshotLast) {
+                // Planted defect: the snapshot of the lane's state, which must be a frame's first item, becomes its
+                // last.
                 frame = defects::move_snapshot_last(&frame);
             }
             if has_fault {
@@ -45,6 +48,7 @@ pub(crate) fn execute_with_faults(
     }
 }
 
+/// Executes an append with one of four equally likely faults.
 fn append_with_fault(
     defect: Option<Defect>,
     lane: &LaneName,
@@ -60,16 +64,19 @@ fn append_with_fault(
         }
         // The append reaches the log later.
         1 => log.delayed_appends.push(DelayedAppend { lane: lane.clone(), after, frame: frame.clone() }),
+        // The log rejects the append, and says so.
         2 => return LogResponse::NotAppended,
         // The append never reaches the log.
         _ => {}
     }
+    // Planted defect: the writer resends without a condition, which duplicates the frame if the first attempt succeeds.
     if defect == Some(Defect::RetriesBlindly) {
         return LogResponse::Appended(log.append_unconditionally(lane, frame));
     }
     LogResponse::Unknown
 }
 
+/// Executes an append without a fault.
 fn append(
     defect: Option<Defect>,
     lane: &LaneName,
@@ -80,6 +87,8 @@ fn append(
     if let Some(at) = log.append(lane, after, frame) {
         return LogResponse::Appended(at);
     }
+    // The condition has failed. Two planted defects store the frame anyway: one always, and one if the frame has a
+    // transaction's messages (`Item::Data`). These may then follow a marker that has already aborted the transaction.
     let ignores_conflict = match defect {
         Some(Defect::AppendsUnconditionally) => true,
         Some(Defect::IgnoresMarkers) => {

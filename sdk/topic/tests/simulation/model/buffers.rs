@@ -1,9 +1,10 @@
-//! The transaction buffers of a simulated process: one for each lane (a client's or consumer's frames) it writes.
-//!
-//! Executing a command on the log and handling its response are separate steps, so other processes can run in between.
+//! The transaction buffers of one simulated process.
 //!
 //! A *transaction buffer* is the code under test. It takes requests, such as a write or a commit, and returns commands
-//! for the log, which read or append *frames* (batches of items).
+//! that read or append *frames* (batches of items) in the log. Each buffer serves one *lane*: the frames of one client
+//! or consumer.
+//!
+//! Executing a command on the log and handling its response are separate steps, so other processes can run in between.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +24,14 @@ struct Lane {
 }
 
 pub(crate) struct Buffers {
+    /// The planted defect of this run: a deliberate bug that the simulation must detect.
     defect: Option<Defect>,
     lanes: BTreeMap<LaneName, Lane>,
     last_request_id: RequestId,
 }
 
-/// Returns small limits, so that a short run takes snapshots and reaches the limit on ongoing transactions.
+/// Returns small limits, so that even a short run reaches the limit on ongoing transactions, and appends snapshots of a
+/// lane's state (one after every 15 items).
 pub(crate) fn limits() -> Limits {
     Limits { checkpoint_items: 15, max_ongoing: 6, ..Limits::of_log(1 << 20) }
 }

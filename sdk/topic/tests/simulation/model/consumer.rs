@@ -1,11 +1,15 @@
-//! A simulated named consumer, which reads committed messages and may crash.
+//! A simulated consumer of a topic. It drives a `Reader`, the code under test, and may crash.
 //!
-//! It saves its cursor atomically with the messages that it has received, and a crash rolls back to that save. It also
-//! records the saved position in the log (`LaneRequest::Seen`), so that *trims*, which remove the log's beginning, keep
-//! the messages that it still needs.
+//! The topic's log consists of *frames* (batches of items). The `Reader` does no I/O: it requests frames, this file
+//! supplies them from a replica that may lag, and the `Reader` returns the committed messages. Its *cursor* says how
+//! far it has delivered.
 //!
-//! The code under test is the `Reader`. It requests *frames* (the log's batches of items), and this file supplies them
-//! from a replica that may lag. A `Defect` is a deliberate bug that the simulation must detect.
+//! From time to time the consumer saves its progress in two places:
+//!
+//! - Locally, it saves the cursor atomically with the messages that it has received. A crash rolls both back to that
+//!   save.
+//! - In the log, it records the cursor's position, like a Kafka consumer's committed offset. A *trim*, which deletes
+//!   the oldest frames, must then keep the messages that the consumer still needs.
 
 use ratified_protocol::TxnId;
 use ratified_topic::{Cursor, LaneName, LaneRequest, LaneResponse, Next, Order, Position, Reader, RequestId};
@@ -17,11 +21,15 @@ use crate::{
 };
 
 pub(crate) struct Consumer {
+    /// The planted defect of this run: a deliberate bug that the simulation must detect.
     defect: Option<Defect>,
+    /// `Order::Commit` delivers each transaction whole, at its commit marker. `Order::Position` delivers each message
+    /// at its own position in the log, so the reader must read ahead to learn the message's outcome.
     pub(crate) order: Order,
-    /// The reader has tiny read-ahead limits, so it often has to read markers and frames again.
+    /// The reader may cache very little of what it reads ahead, so it often has to read frames again.
     has_small_read_ahead: bool,
     pub(crate) reader: Reader,
+    /// Appends the consumer's progress to the log.
     buffers: Buffers,
     /// The transaction and payload of each message received, in order.
     pub(crate) delivered: Vec<(TxnId, u64)>,
@@ -31,10 +39,11 @@ pub(crate) struct Consumer {
     saved_count: usize,
     /// The request to record progress that awaits its response.
     pending_request: Option<RequestId>,
-    /// A reader in log order (`Order::Position`) must stop at the first message of an undecided transaction, the *max
-    /// read position*. This has been checked for the frames before `checked_to`.
+    /// Used only with `Order::Position`. Such a reader must stop before the first message of an undecided transaction,
+    /// as at Kafka's last stable offset. `check_max_read_position` has verified that for the frames before this
+    /// position.
     pub(crate) checked_to: Position,
-    /// The log has recorded this consumer's progress at least once.
+    /// The log has recorded this consumer's progress at least once, so trims know of the consumer.
     pub(crate) is_registered: bool,
 }
 
@@ -62,6 +71,7 @@ impl Consumer {
         LaneName::Consumer(name.parse().unwrap())
     }
 
+    /// Discards everything since the last save, and starts a new reader at the saved cursor.
     pub(crate) fn crash_and_restart(&mut self) {
         self.reader = new_reader(self.order, self.has_small_read_ahead, self.saved_cursor);
         self.delivered.truncate(self.saved_count);
@@ -69,10 +79,12 @@ impl Consumer {
         self.pending_request = None;
     }
 
+    /// Saves the progress locally. Also requests to record it in the log, unless an earlier request is still pending.
     pub(crate) fn save_position(&mut self, rng: &mut Rng) {
         self.saved_cursor = self.reader.cursor();
         self.saved_count = self.delivered.len();
         if self.pending_request.is_none() {
+            // `Seen` means that the consumer has read everything before this position.
             let request = LaneRequest::Seen(self.saved_cursor.at);
             self.pending_request = Some(self.buffers.submit(&self.lane(), request, rng));
         }
@@ -97,6 +109,7 @@ impl Consumer {
         let replica_end = log.draw_replica_end(rng, is_fault_free);
         let max_messages = 1 + rng.below(4);
         match self.reader.next(max_messages).map_err(|error| error.to_string())? {
+            // The reader delivers messages. Each must belong to a transaction that the coordinator has committed.
             Next::Tell(messages) => {
                 for delivered in messages {
                     coordinator.check_committed(&delivered)?;
@@ -104,19 +117,27 @@ impl Consumer {
                     self.delivered.push((delivered.txn_id.unwrap(), payload));
                 }
             }
+            // The reader needs the consecutive frames from this position on.
             Next::Read(from) => {
                 // Read at most 5 frames, from a replica that has only those before `replica_end`.
                 let mut frames = log.read(from, replica_end, 5);
+                // Planted defect: a lagging replica leaves out a frame, and the reader continues after it. The reader
+                // thus misses that frame's messages or commit markers, which the checks must notice.
                 if self.defect == Some(Defect::SkipsMissingFrame) && replica_end < log.end() && frames.len() > 1 {
                     frames.remove(0);
                 }
+                // Planted defect: the reader does not wait for a transaction's outcome. A forged abort marker after
+                // each chunk of messages makes it skip that chunk, even if the transaction commits later.
                 if self.defect == Some(Defect::SkipsOngoing) && self.order == Order::Position {
                     for (at, _, bytes) in &mut frames {
                         *bytes = defects::add_abort_markers(*at, bytes);
                     }
                 }
+                // `read` feeds the frames to the reader. The log's start lets it detect a trim of unread frames.
                 self.reader.read(log.first, frames).map_err(|error| error.to_string())?;
             }
+            // The reader needs individual frames, such as the earlier messages of a transaction whose commit marker it
+            // has reached. If the replica lacks one, the reader requests it again in a later step.
             Next::Get(positions) => {
                 for at in positions {
                     let frame = log.get(at, replica_end);

@@ -3,15 +3,15 @@
 //! It records the state and the messages of every transaction. The checks in `invariants.rs` compare the messages that
 //! consumers receive with these records.
 //!
-//! A *client* is a named writer, identified here by an index. Each process that takes it over becomes its *owner*, with
-//! a higher *epoch* that fences the earlier ones. A `StagedAt` is the location of a prepared transaction in the log. A
-//! decision is *applied* once the log has its commit or abort *marker*.
+//! Each transaction belongs to a *client*, which is like a Kafka `transactional.id` and is identified here by an index.
+//! Each process that takes a client over becomes its *owner*, with a higher *epoch* that fences the earlier ones.
 
 use std::collections::BTreeMap;
 
 use ratified_protocol::{Epoch, TxnId};
 use ratified_topic::StagedAt;
 
+/// A `StagedAt` is the location of the prepared transaction in the log. A process needs it to commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TxnState {
     Open,
@@ -26,7 +26,8 @@ pub(crate) struct Txn {
     pub(crate) state: TxnState,
     /// The payloads, in order. Each is a unique number.
     pub(crate) messages: Vec<u64>,
-    /// A process has received confirmation that the log has the transaction's marker, or the log needs none.
+    /// The decision has reached the log: a process has received confirmation of the commit or abort marker, or the
+    /// transaction is empty and needs none.
     pub(crate) is_applied: bool,
     /// The number of requests that report having appended the commit marker. It must not exceed 1.
     pub(crate) commit_count: u32,

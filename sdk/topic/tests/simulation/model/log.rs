@@ -1,6 +1,6 @@
-//! The simulated log: it has conditional appends, and its reads may come from a lagging replica.
+//! The simulated log of a topic: it has conditional appends, and its reads may come from a lagging replica.
 //!
-//! The log stores frames (batches of items), each in the lane of one client or named consumer. Every read takes a
+//! The log stores *frames* (batches of items). The frames of one client or consumer form its *lane*. Every read takes a
 //! `replica_end`, and sees only the frames before that position.
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ pub(crate) struct DelayedAppend {
 
 #[derive(Default)]
 pub(crate) struct Log {
-    /// Every frame that was ever appended. Trimmed frames stay here for the checks.
+    /// Every frame that was ever appended. Deleting old frames only raises `first`, so that the checks still see them.
     pub(crate) frames: Vec<StoredFrame>,
     /// The start of the log. Reads do not return earlier frames.
     pub(crate) first: Position,
@@ -55,7 +55,8 @@ impl Log {
     }
 
     pub(crate) fn append_unconditionally(&mut self, lane: &LaneName, bytes: &Bytes) -> Position {
-        // A real log may skip positions. This one does so for about one frame in five.
+        // A real log may skip positions. This one does so for about one frame in five, with the frame's length as an
+        // arbitrary but deterministic choice.
         let skips_position = bytes.len().is_multiple_of(5);
         let at = if skips_position { self.end().next() } else { self.end() };
         self.frames.push(StoredFrame { at, lane: lane.clone(), bytes: bytes.clone() });

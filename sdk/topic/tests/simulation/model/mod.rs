@@ -72,13 +72,15 @@ impl Simulation {
     }
 
     fn new(seed: u64, defect: Option<Defect>) -> Self {
-        // A consumer in log order holds back trims, which could hide a bug that affects the other consumer. Each order
-        // therefore also runs alone.
+        // The seed also selects the consumers. One in log order (`Order::Position`) stops at each undecided
+        // transaction, and so keeps old frames from being deleted. That could hide a bug that affects the consumer in
+        // commit order, so each also runs alone.
         let orders: &[Order] = match seed % 3 {
             0 => &[Order::Commit],
             1 => &[Order::Position],
             _ => &[Order::Commit, Order::Position],
         };
+        // In half of the runs the readers get tiny caches, so that they must read frames again.
         let has_small_read_ahead = seed.is_multiple_of(2);
         Self {
             defect,
@@ -137,6 +139,7 @@ impl Simulation {
             994..=997 if !self.is_fault_free => self.restart(client),
             _ => {}
         }
+        // An owner stops after a failed write. Replace it, as a supervisor would.
         if self.owners[client].last().is_some_and(|owner| owner.has_stopped) {
             self.restart(client);
         }
@@ -171,7 +174,8 @@ impl Simulation {
         let index = self.rng.below(unapplied.len());
         let Some(txn_id) = unapplied.get(index) else { return Ok(()) };
         let owner = &mut self.owners[client][process];
-        // With this planted defect, the process reports a loss as soon as its cached state lacks the transaction.
+        // Planted defect: the process trusts its cached state of the log without refreshing it. If that state is older
+        // than the transaction, the process wrongly reports the transaction as lost.
         if self.defect == Some(Defect::TrustsStaleRead)
             && owner.is_commit_missing_from_view(txn_id, &self.coordinator, &mut self.rng)
         {
@@ -190,7 +194,8 @@ impl Simulation {
 
     /// Advances the trim by up to ten steps. Starts a trim if none is in progress.
     fn step_trimmer(&mut self) -> Result<(), String> {
-        // A trim keeps messages only for consumers that have recorded their progress.
+        // A trim keeps messages only for consumers that have recorded their progress in the log, so wait until all
+        // have.
         if !self.consumers.iter().all(|consumer| consumer.is_registered) {
             return Ok(());
         }
@@ -205,7 +210,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns whether every transaction is decided and applied, and every consumer has read the whole log.
+    /// Returns whether all work is done: no append is delayed, every owner has finished starting (`is_open`), every
+    /// transaction is decided and applied, and every consumer has read the whole log.
     fn is_finished(&self) -> bool {
         let is_undecided = |state| matches!(state, TxnState::Open | TxnState::Prepared(_));
         self.log.delayed_appends.is_empty()

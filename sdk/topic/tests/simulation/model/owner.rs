@@ -101,9 +101,11 @@ impl Owner {
             },
             Phase::Writing(txn_id, chunks) => {
                 let txn_id = *txn_id;
+                // Write another chunk with a probability of 70%, up to four in all. Otherwise prepare.
                 if chunks.chunks() < 4 && rng.chance_per_mille(700) {
                     for _ in 0..=rng.below(3) {
                         let payload = coordinator.add_message(&txn_id).to_be_bytes().to_vec();
+                        // `None` means that the chunk is not full yet. `take` then cuts it early.
                         assert_eq!(chunks.push(Message::new(payload)), Ok(None));
                     }
                     let chunk = chunks.take().unwrap();
@@ -135,6 +137,8 @@ impl Owner {
             TxnState::Aborted => LaneRequest::Abort(txn_id),
             TxnState::Open | TxnState::Prepared(_) => return,
         };
+        // Planted defect: bypass the buffer, which would detect a repeated commit. The coordinator gets no confirmation
+        // either, so the commit is repeated and appends a second marker.
         if defect == Some(Defect::CommitsTwice)
             && let TxnState::Committed(staged) = txn.state
         {
@@ -144,8 +148,8 @@ impl Owner {
         self.submit(txn.client, request, Purpose::ApplyDecision(txn_id), rng);
     }
 
-    /// Returns whether the transaction still needs its commit marker, but is missing from this process's view of the
-    /// lane. A process that trusted that stale view would report the transaction as lost.
+    /// Returns whether the transaction still needs its commit marker, but is missing from this process's cached state
+    /// of the lane. A process that trusted that stale state would report the transaction as lost.
     pub(crate) fn is_commit_missing_from_view(
         &mut self,
         txn_id: &TxnId,
@@ -169,12 +173,14 @@ impl Owner {
         let client = self.client;
         match (purpose, response) {
             (Purpose::Fence, LaneResponse::Done) => self.submit(client, LaneRequest::List, Purpose::List, rng),
+            // The log rejected the fence, so retry it.
             (Purpose::Fence, LaneResponse::NotWritten) => {
                 self.submit(client, LaneRequest::Fence(self.epoch), Purpose::Fence, rng)
             }
             (Purpose::List, LaneResponse::Staged(ongoing)) => {
                 self.phase = Phase::Idle;
-                // An aborted transaction that is still ongoing is aborted again, as the runtime does at its start.
+                // An aborted transaction that is still ongoing needs an abort marker. Clearing `is_applied` makes a
+                // later event append it, as the SDK does when it starts.
                 for txn_id in ongoing {
                     let txn = coordinator.txns.get_mut(&txn_id).unwrap();
                     if txn.state == TxnState::Aborted {
@@ -220,6 +226,7 @@ fn append_commit_marker_unchecked(log: &mut Log, lane: &LaneName, txn_id: TxnId,
     let marker =
         TxnMarker { txn_id, outcome: Outcome::Committed, prepared: Some(staged.prepared), first: Some(staged.first) };
     let id = FrameId { writer: Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
+    // Each frame points to the lane's previous frame, and to its newest snapshot (`checkpoint`). Copy the latter.
     let checkpoint = Frame::decode(&last_frame).unwrap().checkpoint;
     let frame = Frame { id, after: Some(after), checkpoint, items: vec![Item::End(marker)] };
     log.append_unconditionally(lane, &frame.encode());

@@ -24,12 +24,14 @@ pub(crate) struct Trimmer {
 }
 
 impl Trimmer {
+    /// Starts a trim that tries to remove the whole log.
     pub(crate) fn new(log: &Log, defect: Option<Defect>) -> Self {
         Self { defect, trim: Trim::new(log.lanes(), log.end()), buffers: Buffers::new(defect), pending_request: None }
     }
 
     /// Executes one step, and returns whether the trim is done.
     pub(crate) fn step(&mut self, log: &mut Log, rng: &mut Rng, is_fault_free: bool) -> Result<bool, String> {
+        // A proposal is pending, so run the transaction buffer that handles it until it responds.
         if self.pending_request.is_some() {
             for (_, response) in self.buffers.step(log, rng, is_fault_free)? {
                 self.pending_request = None;
@@ -46,12 +48,14 @@ impl Trimmer {
                 let replica_end = log.draw_replica_end(rng, is_fault_free);
                 let mut frames = log.read(from, replica_end, 5);
                 if self.defect == Some(Defect::TrimsUnread) {
-                    // Hide the commit markers from the trim, by replacing each frame's items with one that it ignores.
+                    // Planted defect: hide the commit markers from the trim, so that it removes their unread messages.
+                    // `Item::Gone` is just a filler that the trim ignores.
                     for (_, _, bytes) in &mut frames {
                         let frame = Frame::decode(bytes).unwrap();
                         *bytes = Frame { items: vec![Item::Gone], ..frame }.encode();
                     }
                 }
+                // `read` feeds the frames to the trim.
                 self.trim.read(&frames).map_err(|damaged| damaged.to_string())?;
             }
             TrimStep::Cut(below) => {
@@ -67,13 +71,16 @@ impl Trimmer {
     fn defective_response(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
         let last_frame = log.frames.last()?.at;
         match (self.defect, lane) {
+            // Every client is assumed to accept, so the trim can remove messages of an ongoing transaction.
             (Some(Defect::TrimsOngoing), LaneName::Client(_)) => Some(LaneResponse::Trimmable(last_frame)),
-            // The trim respects the lane's current state, but appends no snapshot to the lane.
+            // The trim computes the lane's true response by replaying its frames, but appends no snapshot. The lane's
+            // state is then lost with the removed frames.
             (Some(Defect::TrimsWithoutSnapshots), _) => {
                 let mut state = LaneState::default();
                 for frame in log.frames.iter().filter(|frame| frame.lane == *lane) {
                     state.apply_frame(frame.at, &Frame::decode(&frame.bytes).unwrap());
                 }
+                // `step` changes nothing, so calling it again returns the current proposal.
                 let TrimStep::Ask(_, LaneRequest::Trim(below)) = self.trim.step() else { return None };
                 Some(match state.needed_from() {
                     Some(needed) if needed < below => LaneResponse::Refused(Rejection::NeededFrom(needed)),

@@ -22,8 +22,9 @@ use crate::{
     error::SinkError,
 };
 
-/// Rejects a log in a newer format. The first line of `FORMAT` is the version of the records, `END` and the `.heads`
-/// files. Without that file the version is 1. Further lines and unknown files are compatible additions.
+/// Rejects a log in a newer format. The first line of the optional file `FORMAT` is the version of all the log's files.
+/// Without that file the version is 1. Further lines and unknown files are ignored, so that a later release can add
+/// them.
 pub(super) fn check_format(dir: &Path) -> Result<(), SinkError> {
     let path = dir.join("FORMAT");
     let text = match fs::read_to_string(&path) {
@@ -54,6 +55,7 @@ pub(super) fn create_empty_log(dir: &Path, id_path: &Path) -> Result<String, Sin
     open_or_create(&first_segment)?;
     LogOffsets::default().write(&end_file).map_err(at("write", &end_path))?;
     end_file.sync_all().map_err(at("sync", &end_path))?;
+    // Write `ID` atomically, through a temporary file.
     let id = Uuid::new_v4().to_string();
     let temporary = dir.join("ID.new");
     fs::write(&temporary, format!("{id}\n")).map_err(at("write", &temporary))?;

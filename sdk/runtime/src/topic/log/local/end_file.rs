@@ -13,7 +13,7 @@ use std::{fs::File, io, os::unix::fs::FileExt as _};
 const FILE_BYTES: usize = 28;
 /// The bytes that the checksum covers.
 const CHECKED_BYTES: usize = 24;
-/// A read that overlaps a write sees a wrong checksum, so only this many failures in a row count as damage.
+/// How often a read is attempted before a wrong checksum counts as damage. A read that overlaps a write also sees one.
 const MAX_READS: usize = 100;
 
 /// Byte offsets in the log, counted across all of its segment files.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use ratified_topic::{LaneName, Position};
 
 const LENGTH_BYTES: usize = 4;
+/// The lane name follows the two length fields.
 const LANE_OFFSET: usize = 6;
 /// The size of `after`, the checksum and the second length.
 pub(super) const TRAILER_BYTES: usize = 16;

@@ -10,7 +10,7 @@ use std::{fs::OpenOptions, io::Write as _, path::Path};
 use ratified_topic::{Frame, frame::Item};
 
 const FILE_NAME: &str = "RESERVE";
-/// Allows for block rounding and a new segment's files.
+/// The space that is freed in addition to a frame's size. It allows for block rounding and a new segment's files.
 const SLACK_BYTES: u64 = 16 * 1024;
 
 const fn reserve_bytes(segment_bytes: u64) -> u64 {
@@ -21,6 +21,7 @@ const fn reserve_bytes(segment_bytes: u64) -> u64 {
 pub(super) fn fill(dir: &Path, segment_bytes: u64) {
     let filled = OpenOptions::new().append(true).create(true).open(dir.join(FILE_NAME)).and_then(|mut file| {
         let missing = reserve_bytes(segment_bytes).saturating_sub(file.metadata()?.len());
+        // The filler's value is arbitrary.
         file.write_all(&vec![0xa5; usize::try_from(missing).unwrap_or(0)])
     });
     if let Err(error) = filled {

@@ -61,6 +61,7 @@ impl Segment {
         let mut bases = list_base_offsets(dir)?;
         // Ignore a segment after the active one: a process may have created it, and died before it updated `END`.
         bases.retain(|base| *base <= log.active_base);
+        // The segment is the last one whose base is at or before the offset.
         let next_index = bases.partition_point(|base| *base <= offset);
         let Some(base) = next_index.checked_sub(1).and_then(|index| bases.get(index)).copied() else { return Ok(None) };
         let path = segment_path(dir, base);

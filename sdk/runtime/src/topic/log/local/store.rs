@@ -234,7 +234,10 @@ impl Store {
         Ok(())
     }
 
-    /// Appends a frame if the lane's head is `after`. A frame that a trim needs may use the disk space reserve.
+    /// Appends a frame if the lane's head is `after`.
+    ///
+    /// A temporary failure may mean a full disk. A trim could free space, but must append some frames first. For those
+    /// frames only, this shrinks a filler file (`reserve.rs`) and retries once.
     pub(super) fn append(
         &self,
         lane: &LaneName,
@@ -306,8 +309,8 @@ impl Store {
         loop {
             let records = segment.read_records(valid_end, READ_BYTES)?;
             let Some((last_end, _)) = records.last() else { break };
-            // Write each record again. After a failed sync the kernel treats its pages as clean, so another sync alone
-            // would not make them durable.
+            // Write each record again, in case its writer's sync failed. The kernel then treats the pages as clean, so
+            // another sync alone would not make them durable.
             for (record_end, record) in &records {
                 let after = heads.insert(record.lane.clone(), Position::new(*record_end));
                 let bytes = record::encode(&record.lane, &record.frame, after);
@@ -367,6 +370,7 @@ impl Store {
         if record_end <= offsets.first_base || record_end > offsets.synced_end {
             return Ok(None);
         }
+        // The record's last bytes, its trailer, hold its length, which leads back to its start.
         let Some(segment) = self.open_segment(record_end - 1, offsets)? else { return Ok(None) };
         let length = segment.read_trailer(record_end)?.map(|(length, _)| length as u64);
         let start = length.and_then(|length| record_end.checked_sub(length)).filter(|start| *start >= segment.base);
@@ -523,6 +527,7 @@ mod tests {
         let read_only = File::open(dir.path().join("END")).unwrap();
         let writable = std::mem::replace(&mut store.end_file, read_only);
         assert!(store.try_append(&lane, Some(head), b"second").is_err());
+        // The retry must recover the record again, and leave its bytes unchanged.
         store.end_file = writable;
         assert!(store.try_append(&lane, Some(head), b"second").is_ok());
         assert_eq!(fs::read(segment_path(dir.path(), 0)).unwrap()[..unpublished.len()], unpublished[..]);

@@ -54,8 +54,10 @@ async fn instances_see_each_others_appends_and_stale_appends_conflict() {
     let second = two.append(&lane("a"), Some(first), Bytes::from_static(b"a2")).await.unwrap();
     let late = one.append(&lane("a"), Some(first), Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
+    // `None` expects an empty lane, but `two` has appended to lane b.
     let late = one.append(&lane("b"), None, Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
+    // Both instances see all successful appends, and neither of the late ones.
     assert_eq!(one.last(&lane("a")).await.unwrap(), Some((second, Bytes::from_static(b"a2"))));
     assert_eq!(read_texts(&one, START, None).await, ["a1", "b1", "a2"]);
     assert_eq!(read_texts(&two, START, Some(&lane("a"))).await, ["a1", "a2"]);
@@ -70,6 +72,7 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
     let log = open(&dir).await;
     let other = open(&dir).await;
     let mut positions = Vec::new();
+    // Append the frames "00" to "39", alternating between two lanes. They fill several segments.
     for number in 0..40 {
         positions.push(append(&log, &lane(if number % 2 == 0 { "a" } else { "b" }), &format!("{number:02}")).await);
     }
@@ -77,6 +80,7 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
     assert_eq!(read_texts(&open(&dir).await, START, None).await, all);
     let in_lane_b: Vec<_> = all.iter().skip(1).step_by(2).cloned().collect();
     assert_eq!(read_texts(&open(&dir).await, START, Some(&lane("b"))).await, in_lane_b);
+    // Each frame can be fetched by its position, and a read can start there.
     for (at, text) in positions.iter().zip(&all) {
         assert_eq!(other.get(*at).await.unwrap().unwrap(), text.as_bytes());
         assert_eq!(read_texts(&other, *at, None).await[0], *text);
@@ -105,6 +109,8 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
 async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
+    // The lane `once` has one frame, in the first segment. Lane a then fills more segments. A new instance learns of
+    // `once` from the newest `.heads` file.
     let only = append(&log, &lane("once"), "x").await;
     for number in 0..20 {
         append(&log, &lane("a"), &number.to_string()).await;
@@ -117,6 +123,7 @@ async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     for path in &heads {
         fs::write(path, "00000000\n1 l.once\n").unwrap();
     }
+    // A new instance must ignore the damaged file, and find the true position.
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
 }
 
@@ -127,10 +134,12 @@ async fn recovery_keeps_a_complete_unpublished_record_and_truncates_a_torn_one()
     let log = open(&dir).await;
     let first = append(&log, &lane("a"), "a1").await;
     let file = fs::OpenOptions::new().write(true).open(segment_path(&dir.path().join("log"), 0)).unwrap();
+    // Write a whole record, and the first 10 bytes of another, directly after the published end.
     let complete = record::encode(&lane("a"), b"a2", Some(first));
     file.write_all_at(&complete, first.as_u64()).unwrap();
     file.write_all_at(&complete[..10], first.as_u64() + complete.len() as u64).unwrap();
     assert_eq!(read_texts(&log, START, None).await, ["a1"], "an unpublished record must not be readable");
+    // The next append first recovers "a2", so an append that expects "a1" to be last must conflict.
     let late = log.append(&lane("a"), Some(first), Bytes::from_static(b"late")).await;
     assert!(matches!(late, Err(AppendError::Conflict)), "{late:?}");
     append(&log, &lane("a"), "a3").await;
@@ -145,6 +154,7 @@ async fn damage_is_reported_with_its_file_and_offset() {
     append(&log, &lane("a"), "a2").await;
     let log_dir = dir.path().join("log");
     let file = fs::OpenOptions::new().write(true).open(segment_path(&log_dir, 0)).unwrap();
+    // Returns the error's text without the directory and the remedy.
     let error_text = |result: Result<LocalLog, SinkError>| match result {
         Err(SinkError::Rejected(cause)) => cause
             .to_string()
@@ -162,6 +172,7 @@ async fn damage_is_reported_with_its_file_and_offset() {
     let late = log.append(&lane("b"), None, Bytes::from_static(b"b")).await;
     let Err(AppendError::Failed(error)) = late else { panic!("{late:?}") };
     assert!(error.to_string().contains("it has 5 bytes, not 54"), "{error}");
+    // Damage `END`, and then remove the file with the log's id.
     fs::write(log_dir.join("END"), "x").unwrap();
     assert_eq!(error_text(LocalLog::open(&log_dir).await), "/END is damaged: its checksum is wrong");
     fs::remove_file(log_dir.join("ID")).unwrap();
@@ -193,8 +204,10 @@ async fn an_open_log_fails_if_its_end_moves_back() {
 async fn unknown_files_are_tolerated_and_a_newer_format_is_rejected() {
     let dir = TempDir::new().unwrap();
     let log_dir = dir.path().join("log");
+    // A log can be created next to `lost+found`, as on a new file system.
     fs::create_dir_all(log_dir.join("lost+found")).unwrap();
     append(&open(&dir).await, &lane("a"), "a1").await;
+    // The first line of `FORMAT` is the version. An unknown second line and a stray file must be ignored.
     fs::write(log_dir.join("FORMAT"), "1\nindexed\n").unwrap();
     fs::write(log_dir.join("stray.log"), "x").unwrap();
     assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1"]);
@@ -225,5 +238,6 @@ async fn a_trim_frees_a_full_disk() {
     // A disk of 1.5 MiB, with segments of 1 MiB.
     let disk = ratified_servers::SmallDisk::mount(3 << 19);
     let topic = crate::topic::Topic::new(LocalLog::with_segments(disk.path(), 1 << 20).await.unwrap()).unwrap();
+    // The helper fills the disk, and asserts that a consumer can still record its progress and a trim then frees space.
     crate::topic::tests::recovery::fill_consume_and_trim(&topic).await;
 }

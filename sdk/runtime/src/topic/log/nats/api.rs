@@ -87,7 +87,8 @@ pub(super) struct StoredMessage {
     pub(super) at: Position,
     pub(super) subject: String,
     pub(super) payload: Bytes,
-    /// Whether it has the [`EXPECTED_SEQUENCE`] header, which every release of the SDK sets.
+    /// Whether it has the [`EXPECTED_SEQUENCE`] header. Every release of the SDK sets that header, so it distinguishes
+    /// the SDK's messages from those of other publishers.
     pub(super) was_conditional: bool,
 }
 
@@ -113,6 +114,7 @@ impl JetStreamApi {
         // Earlier events do not concern this request.
         disconnects.mark_unchanged();
         server_error.mark_unchanged();
+        // Completes when the server reports a missing permission for this request.
         let denied = async {
             loop {
                 server_error.changed().await.ok()?;
@@ -194,6 +196,7 @@ impl JetStreamApi {
         subject: &str,
         max_bytes: usize,
     ) -> Result<Vec<StoredMessage>, SinkError> {
+        // One request gets many responses: one for each message, and then a status that ends the batch.
         let inbox = self.client.new_inbox();
         let mut responses = self.client.subscribe(inbox.clone()).await.map_err(SinkError::indeterminate)?;
         let call = format!("$JS.API.DIRECT.GET.{}", self.stream);

@@ -4,8 +4,8 @@
 //!
 //! Each client's claims have their own *lane* (NATS subject). Every change appends one *frame* (NATS message) to it.
 //! The frame holds the new value and the whole *index*, which maps every key to the frame with its value. For example,
-//! after `put(a)` at position 5 and `put(b)` at 9, the frame at 9 has the value of `b` and the index `{a: 5, b:
-//! THIS_FRAME}`. The append is conditional, and is retried after a conflict.
+//! after `put(a)` at position 5 and `put(b)` at 9, the frame at 9 has the value of `b` and the index
+//! `{a: 5, b: THIS_FRAME}`. The append is conditional on the lane's last frame, and is retried after a conflict.
 //!
 //! Topic readers of all releases must skip these frames. Each frame is therefore encoded as an aborted transaction with
 //! one topic message, whose headers are the index and whose payload is the value.
@@ -84,8 +84,10 @@ impl ClaimLane {
         }
     }
 
-    /// Purges the superseded frames before `cut`, without appending. The last frame before `cut` stays, because it may
-    /// be a reader's anchor: the frame by which the reader checks that the log was not replaced.
+    /// Frees space in a full stream: purges the lane's frames that precede both `cut` and every current value.
+    ///
+    /// The last frame before `cut` stays. A topic reader may have stored its checksum, and fetches it to check that the
+    /// log was not replaced.
     pub(super) async fn purge_unused(&self, cut: Position) -> Result<(), SinkError> {
         let index = self.read_index().await?;
         let Some(last) = self.log.last_frame(&self.lane, Some(cut)).await? else { return Ok(()) };
@@ -175,7 +177,8 @@ fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, 
     let txn_id = TxnId::try_from(txn_id).map_err(SinkError::rejected)?;
     let headers = values.into_iter().map(|(key, at)| (key, at.as_u64().to_be_bytes().to_vec().into())).collect();
     let messages = vec![Message { key: None, headers, payload }];
-    // Readers in log order ignore a marker without `first`. For an abort marker, any lower bound will do.
+    // `first` is normally the position of the transaction's first frame, which is unknown before the append. It must be
+    // set, or a reader that waits for this marker would ignore it. For an abort marker, any lower bound will do.
     let first = Some(head.unwrap_or_default().next());
     let items = vec![
         // A snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
@@ -186,6 +189,7 @@ fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, 
     Ok(Frame { id: FrameId { writer, counter: 0 }, after: head, checkpoint: head, items }.encode())
 }
 
+/// Returns the frame's one topic message, whose headers are the index and whose payload is the value.
 fn message_in(frame: Frame) -> Option<Message> {
     frame.items.into_iter().find_map(|item| if let Item::Data(mut data) = item { data.messages.pop() } else { None })
 }

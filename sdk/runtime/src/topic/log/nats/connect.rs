@@ -26,6 +26,7 @@ pub struct NatsLogBuilder {
     /// The files of the certificate and of its key.
     client_certificate: Option<(PathBuf, PathBuf)>,
     max_bytes: Option<u64>,
+    /// The purged stream sequences that reads may skip.
     accepted_gaps: Vec<RangeInclusive<u64>>,
 }
 
@@ -183,7 +184,7 @@ impl NatsLogBuilder {
             let _already_installed = crate::api::connection::tls::crypto_provider().install_default();
             return Ok(options);
         }
-        // A server may still demand TLS.
+        // TLS is not configured, but a server may still demand it. In that case, trust the system's root certificates.
         let system_tls = crate::api::Tls::default().read_files()?.client_config().map_err(SinkError::Rejected)?;
         Ok(options.tls_client_config(system_tls).tls_optional())
     }
@@ -198,6 +199,7 @@ fn connect_error(error: ConnectError) -> SinkError {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => "the credentials",
         ConnectErrorKind::ServerParse | ConnectErrorKind::Configuration => "the URL",
         kind if is_tls || kind == ConnectErrorKind::Tls => "root_certificates and client_certificate",
+        // A determinate error is temporary, and means that nothing has changed.
         _ => return SinkError::determinate(text),
     };
     SinkError::rejected(format!("{text}; check {setting}"))

@@ -178,7 +178,8 @@ impl Log for NatsLog {
             SinkError::Retry { .. } => AppendError::Unknown(error),
         };
         let id_checked_at = *self.id_checked_at.lock().unwrap_or_else(PoisonError::into_inner);
-        // Always check the stream's id before a lane's first frame, because a recreated stream would accept that frame.
+        // Check periodically that the stream was not recreated: `stream_info` fails if its id has changed. Always check
+        // before a lane's first frame, because a recreated, empty stream would meet that append's condition.
         if after.is_none() || id_checked_at.is_none_or(|at| at.elapsed() >= ID_CHECK_INTERVAL) {
             self.stream_info(&Value::Null).await.map_err(to_append_error)?;
         }
@@ -271,13 +272,16 @@ impl Log for NatsLog {
         if below.as_u64() > 1 {
             self.api.call_stream("PURGE", &json!({"seq": below})).await?;
         }
-        // A `Base` note describes the first remaining frame of a lane. Once that frame is purged, the note is obsolete.
+        // An earlier trim of the full stream may have left `Base` notes, each of which describes the first remaining
+        // frame of a lane. Once that frame is purged, the note is obsolete.
         for note in notes.iter().filter(|note| matches!(note, Note::Base { at, .. } if *at < below)) {
             self.delete_note(note).await?;
         }
         Ok(())
     }
 
+    /// The stream is too full for a consumer's progress, so this stores it in a note. `flush_progress` appends it
+    /// later.
     async fn defer_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<bool, SinkError> {
         let head = self.last(&LaneName::Consumer(consumer.clone())).await?.map(|(at, _)| at);
         self.write_note(&Note::Progress { consumer: consumer.clone(), head, consumed }).await?;
@@ -288,6 +292,7 @@ impl Log for NatsLog {
         self.append_deferred_progress().await
     }
 
+    /// Frees space in a stream that is too full for an ordinary trim.
     async fn reclaim(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
         self.purge_lanes(keep_from).await
     }

@@ -22,11 +22,11 @@ const CONSUMER_NOT_FOUND: u64 = 10_014;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Note {
-    /// The progress of the named topic reader `consumer`. It is valid only while the last frame of its lane is at
-    /// `head`.
+    /// The progress of the named topic reader `consumer`. `head` was the position of its lane's last frame when the
+    /// note was written. If the lane has grown since, it has newer progress, and the note is obsolete.
     Progress { consumer: ClientName, head: Option<Position>, consumed: Consumed },
-    /// A client's lane was purged up to its frame at `at`. The note replaces the lane's snapshot. It keeps the lane's
-    /// `fence`: the epoch below which the client's writers are rejected.
+    /// A client's lane was purged, and now starts with its frame at `at`. The note replaces the snapshot that could not
+    /// be appended. It keeps the lane's `fence`, by which writers with an older epoch are rejected.
     Base { at: Position, fence: Epoch },
 }
 

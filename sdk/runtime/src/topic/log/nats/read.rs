@@ -31,7 +31,8 @@ pub(super) const MESSAGE_NOT_FOUND: u64 = 10_037;
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
 
 impl NatsLog {
-    /// Returns the stream's settings and state. Fails if it is no longer the stream that was opened.
+    /// Returns the stream's settings and state. `body` has the options of the `INFO` request, or is null. Fails if the
+    /// stream is no longer the one that was opened.
     pub(super) async fn stream_info(&self, body: &Value) -> Result<Value, SinkError> {
         let mut info = self.api.call_stream("INFO", body).await;
         let is_missing = |info: &Result<Value, RequestFailure>| {
@@ -159,6 +160,7 @@ impl NatsLog {
         loop {
             let request = match before.map(Position::as_u64) {
                 None => json!({"last_by_subj": subject}),
+                // Sequences start at 1, so nothing lies before these.
                 Some(0 | 1) => return Ok(None),
                 Some(before) => json!({"multi_last": [subject], "up_to_seq": before - 1}),
             };

@@ -75,12 +75,13 @@ impl NatsLog {
         if keep_from.is_none() && !has_named_consumer {
             return Err(crate::topic::trim::no_retention_limit_error());
         }
-        // Step 2. The slowest reader checks the frame before the cut to detect a replaced log. That frame survives,
-        // because each lane keeps its last frame before the cut.
+        // Step 2. To detect a replaced log, a reader fetches a frame that it has already read, which may be the one
+        // just before the cut. That frame survives, because each lane keeps its last frame before the cut.
         let cut = self.find_cut(&lanes, keep_from.unwrap_or(end).min(end)).await?;
         // Step 3. The note keeps the lane's fence: the epoch below which the client's writers are rejected.
         for (name, lane) in &lanes {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
+            // `base` is the lane's last frame before the cut. The purge removes the frames before it.
             let Some(base) = self.last_frame(name, Some(cut.min(head.next()))).await? else { continue };
             self.write_note(&Note::Base { at: base.at, fence: lane.state.fence() }).await?;
             self.api.call_stream("PURGE", &json!({"filter": base.subject, "seq": base.at})).await?;
@@ -92,7 +93,7 @@ impl NatsLog {
         Ok(())
     }
 
-    /// Computes the cut of a trim without appending. The loaded lanes respond in place of their transaction buffers.
+    /// Computes the cut of a trim without appending. Each proposed cut is checked against the lanes that step 1 loaded.
     async fn find_cut(
         &self,
         lanes: &BTreeMap<LaneName, LoadedLane>,
@@ -113,6 +114,7 @@ impl NatsLog {
                     };
                     trim.handle_response(&response);
                 }
+                // `Trim` scans for commits that a consumer has not read, and moves the cut before their messages.
                 TrimStep::Read(from) => {
                     let frames = self.read(from, None, READ_BYTES, Duration::from_secs(1)).await?;
                     if frames.is_empty() {
@@ -162,6 +164,7 @@ impl NatsLog {
     /// the caller's copy of the frame changes.
     pub(super) async fn restore_snapshot(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
         let Ok(mut frame) = Frame::decode(bytes) else { return Ok(()) };
+        // Nothing is needed if the frame is the lane's first, has its own snapshot, or still has its predecessor.
         let Some(previous) = frame.after.filter(|_| frame.leading_snapshot().is_none()) else { return Ok(()) };
         if self.api.get(&json!({"seq": previous})).await?.is_some() {
             return Ok(());

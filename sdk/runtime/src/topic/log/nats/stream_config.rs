@@ -59,6 +59,7 @@ pub(super) async fn open_or_create(
     if let Some(bytes) = max_bytes.filter(|bytes| *bytes < MIN_BYTES) {
         return Err(unsuitable(format!("max_bytes is {bytes}; use at least {MIN_BYTES}")));
     }
+    // Create the stream if it is missing. If the account demands a size limit, choose one and try again.
     let mut info = api.call_stream("INFO", &Value::Null).await;
     if info.as_ref().is_err_and(|failure| failure.has_code(STREAM_NOT_FOUND)) {
         info = create(api, topic, durability, max_bytes).await;
@@ -78,6 +79,7 @@ pub(super) async fn open_or_create(
         }
     }
     let info = info?;
+    // Validate the settings, whether the stream is new or not.
     let config = info.get("config").unwrap_or(&Value::Null);
     let problems = find_problems(config, topic, durability);
     if !problems.is_empty() {
@@ -85,6 +87,7 @@ pub(super) async fn open_or_create(
     }
     let id =
         topic_id(&info).ok_or_else(|| unsuitable(format!("its metadata has no {ID_KEY}; set that to a new UUID")))?;
+    // A message must fit the server's `max_payload` and both size limits of the stream.
     let limits = SIZE_LIMITS.iter().filter_map(|name| usize::try_from(limit(config, name)?).ok());
     let max_message_bytes = limits.fold(api.client.server_info().max_payload, usize::min);
     Ok((id.to_owned(), max_message_bytes))

@@ -83,6 +83,7 @@ mod tests {
     #[test]
     fn lanes_round_trip_through_their_subjects() {
         let topic: NatsTopic = "orders".parse().unwrap();
+        // In a lane's text form, `l.` marks a client and `c.` a consumer. `=2E` is an escaped dot.
         for (lane, subject) in [
             ("l.shop.sink.0", "ratified.orders.l.shop=2Esink=2E0"),
             ("c.shop.sink.0", "ratified.orders.c.shop=2Esink=2E0"),
@@ -91,6 +92,7 @@ mod tests {
             let lane: LaneName = lane.parse().unwrap();
             assert_eq!((topic.subject(&lane).as_str(), topic.parse_lane(subject)), (subject, Some(lane)));
         }
+        // These have another topic, an unknown kind of lane, an empty name, and an incomplete escape.
         for foreign in ["ratified.order.l.a", "ratified.orders.x.a", "ratified.orders.l.", "ratified.orders.l.a=2"] {
             assert_eq!(topic.parse_lane(foreign), None, "{foreign}");
         }

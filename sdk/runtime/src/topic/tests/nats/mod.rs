@@ -96,7 +96,8 @@ async fn commit_until_done(topic: &Topic, txn: &TxnContext, handle: &TopicHandle
     }
 }
 
-/// Commits each transaction from two instances while a server is killed, and asserts that it is read exactly once.
+/// Starts a cluster of `members` servers, and runs `kills` rounds. Each round commits one transaction from two
+/// instances while a server is killed and restarted. Asserts that each transaction is read exactly once.
 async fn survives_kills(members: usize, durability: Durability, kills: u8) {
     let mut nats = Nats::start(members);
     let ours = topic(&nats, "orders", durability).await;
@@ -105,6 +106,7 @@ async fn survives_kills(members: usize, durability: Durability, kills: u8) {
     for number in 0..kills {
         let txn = txn(number);
         let text = number.to_string();
+        // `stage` takes static strings, so leak the text.
         let handle = stage(&ours, &txn, &[Box::leak(text.clone().into_boxed_str())]).await;
         expected.push(text);
         let committing = tokio::spawn({
@@ -136,8 +138,8 @@ async fn commits_during_kills_of_cluster_members_are_read_once() {
     survives_kills(3, Durability::Replicated, 3).await;
 }
 
-/// Connects through a TCP proxy (`Cutter`). It holds back the topic's first append, and all later traffic, until its
-/// `deliver` is called.
+/// Connects a topic through a TCP proxy (`Cutter`). The proxy holds back the topic's first append, and all later
+/// traffic, until its `deliver` is called.
 async fn delayed_topic(nats: &Nats) -> (Topic, Cutter) {
     let urls = nats.urls();
     let proxy = Cutter::start(urls.trim_start_matches("nats://").parse().unwrap());
@@ -160,15 +162,18 @@ async fn a_delayed_duplicate_commit_delivers_nothing_twice() {
     let nats = Nats::start(1);
     let ours = topic(&nats, "orders", Durability::SyncAlways).await;
     let handle = stage(&ours, &txn(1), &["1"]).await;
+    // A second instance commits transaction 1, but its append is held in the proxy.
     let (delayed, proxy) = delayed_topic(&nats).await;
     let late = tokio::spawn({
         let handle = handle.clone();
         async move { commit_until_done(&delayed, &txn(1), &handle).await }
     });
     until_held(&proxy).await;
+    // Meanwhile the first instance commits the same transaction, and then another.
     assert_eq!(commit(&ours, &txn(1), &handle).await, Committed::Now);
     let next = stage(&ours, &txn(2), &["2"]).await;
     assert_eq!(commit(&ours, &txn(2), &next).await, Committed::Now);
+    // The held commit now arrives. It must succeed without delivering "1" a second time.
     proxy.deliver();
     late.await.unwrap();
     let mut reader = ours.reader().until_end();
@@ -180,6 +185,7 @@ async fn a_delayed_duplicate_commit_delivers_nothing_twice() {
 async fn messages_that_arrive_after_their_abort_are_never_read() {
     let nats = Nats::start(1);
     let ours = topic(&nats, "orders", Durability::SyncAlways).await;
+    // A second instance writes transaction 1, but its append is held in the proxy.
     let (delayed, proxy) = delayed_topic(&nats).await;
     let late = tokio::spawn(async move {
         let mut writer = delayed.sink().writer().await?;
@@ -195,6 +201,7 @@ async fn messages_that_arrive_after_their_abort_are_never_read() {
     let next = TxnContext { epoch: Epoch::new(2), ..txn(2) };
     let handle = stage(&ours, &next, &["next"]).await;
     assert_eq!(commit(&ours, &next, &handle).await, Committed::Now);
+    // The held append now arrives. The old writer's prepare must fail, and its message must never be read.
     proxy.deliver();
     late.await.unwrap().unwrap_err();
     let mut reader = ours.reader().until_end();

@@ -4,9 +4,9 @@
 //! The topic is named `t`, and each of its writers has the subject `ratified.t.l.<client>`. A *trim* is the SDK's own
 //! removal of the oldest messages. A *purge* here bypasses the SDK, and leaves a *gap* in the stream's sequences.
 //!
-//! The helpers are in the parent modules and their siblings. `stage` writes and prepares a transaction, `publish(topic,
-//! text, count)` writes messages without one, and `reader_after(topic, count)` returns a reader that has read `count`
-//! messages.
+//! The helpers are in the parent modules and their siblings. `stage` writes and prepares a transaction, and
+//! `publish(topic, text, count)` writes messages without one. `reader_after(topic, count)` returns a reader that has
+//! read `count` messages, and `assert_stops` asserts that a reader fails with a given text.
 
 use ratified_servers::Authority;
 use serde_json::{Value, json};
@@ -73,6 +73,8 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
         }
         let new = connect(&nats).await;
         publish(&new, "new", 50).await;
+        // The new stream is longer than the old one. The old reader, its position and the old writer must all be
+        // rejected.
         assert_stops(&mut reader, "recreated").await;
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
         assert!(old.publish(&client(), [Message::new("old")]).await.unwrap_err().is_lost());
@@ -93,7 +95,9 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
         assert_stops(&mut reader_after(&topic, 2).await, "accept_gap(3..=3)").await;
         publish(&topic, "b", 1).await;
     }
+    // The purged client cannot append either: each append is conditional on its previous message, which is gone.
     assert_rejected(topic.publish(&other, [Message::new("x")]).await, "are missing");
+    // An instance that accepts the gap reads everything else.
     let accepting = Topic::new(builder(&nats.urls()).accept_gap(3..=3).connect().await.unwrap()).unwrap();
     assert_eq!(read_all(&accepting).await, ["a", "a", "b", "b"]);
     // Purging all but the last message removes data that a new writer needs to recover its state.
@@ -113,6 +117,8 @@ async fn foreign_messages_on_any_subject_stop_no_reader_writer_or_trim() {
         }
     };
     publish_foreign_messages().await;
+    // Foreign messages surround each step: a write, a commit from a new instance, a repeated commit, and a plain
+    // message.
     let handle = stage(&topic, &txn(1), &["a"]).await;
     for (topic, expected) in [(&connect(&nats).await, Committed::Now), (&topic, Committed::Already)] {
         publish_foreign_messages().await;
@@ -126,6 +132,7 @@ async fn foreign_messages_on_any_subject_stop_no_reader_writer_or_trim() {
         assert_eq!(read(&mut reader).await, ["a", "b"]);
         reader.acknowledge(&reader.position()).await.unwrap();
     }
+    // The named reader has acknowledged both messages, so the trim removes them.
     topic.trim(None).await.unwrap();
     assert!(read_all(&topic).await.is_empty());
 }
@@ -153,6 +160,8 @@ async fn a_trim_frees_a_full_account_or_stream() {
 async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_transactions() {
     let mut nats = start_with_limits(1, "max_file: 1MB");
     let topic = connect(&nats).await;
+    // Create the state that must survive: a commit, a fence that rejects epochs below 2, and an undecided transaction.
+    // Then fill the stream with `count` messages.
     let done = stage(&topic, &txn(1), &["done"]).await;
     assert_eq!(commit(&topic, &txn(1), &done).await, Committed::Now);
     topic.sink().committer().await.unwrap().fence(&client(), Epoch::new(2)).await.unwrap();
@@ -170,8 +179,10 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     let topic = connect(&nats).await;
     // `txn(3)` has epoch 1, so the fence at epoch 2 must still reject it.
     assert_rejected(topic.sink().writer().await.unwrap().begin(&txn(3)).await, "fenced");
+    // The purged commit is still recognised, and the undecided transaction can still commit.
     assert_eq!(commit(&topic, &txn(1), &done).await, Committed::Already);
     assert_eq!(commit(&topic, &undecided, &handle).await, Committed::Now);
+    // After a complete trim, a reader still receives that transaction.
     topic.trim(Some(position.at())).await.unwrap();
     let mut reader = topic.reader().until_end();
     reader.seek(Some(&position)).await.unwrap();
@@ -183,13 +194,16 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_limits_are_checked_at_connect_and_respected() {
     let nats = start_with_limits(1, "max_file: 10MB, max_bytes_required: true");
+    // A stream of 1 GiB exceeds the account's quota, but one of 2 MiB fits.
     assert_rejected(builder(&nats.urls()).max_bytes(1 << 30).connect().await, "check max_bytes");
     builder(&nats.urls()).max_bytes(2 << 20).connect().await.unwrap();
     let mut config = call_stream(&nats, "INFO", &json!({})).await["config"].take();
     assert_eq!(config["max_bytes"], 2 << 20);
+    // A topic needs NATS messages of at least 64 KiB, so a lower limit is rejected.
     config["max_msg_size"] = json!(1000);
     call_stream(&nats, "UPDATE", &config).await;
     assert_rejected(builder(&nats.urls()).connect().await, "max_msg_size is 1000");
+    // With a limit just above that, the topic must split 300 KB of messages into appends that fit.
     config["max_msg_size"] = json!(70_000);
     call_stream(&nats, "UPDATE", &config).await;
     let topic = connect(&nats).await;
@@ -211,14 +225,19 @@ async fn passwords_and_client_certificates_work_and_denials_are_permanent() {
          {{user: reader, password: r, permissions: {{publish: \"$JS.>\"}}}}] }}",
         server.certificate, server.key
     );
+    // The server demands TLS with a client certificate. The user `shop` may do anything. The user `reader` may only
+    // call the JetStream API, so it can read but not append.
     let nats = Nats::start_with(1, &settings);
+    // Without the test's certificate authority, the server is not trusted.
     assert_rejected(builder(&nats.urls()).connect().await, "root_certificates");
+    // With both certificates, `shop` can write, using its percent-encoded password from the URL.
     let url = nats.urls().replace("nats://", "tls://shop:p%40ss@");
     let secured = || builder(&url).root_certificates(&roots).client_certificate(&user.certificate, &user.key);
     publish(&Topic::new(secured().connect().await.unwrap()).unwrap(), "x", 1).await;
     let reader = Topic::new(secured().user_and_password("reader", "r").connect().await.unwrap()).unwrap();
     assert_eq!(read_all(&reader).await, ["x"]);
     assert_rejected(reader.publish(&client(), [Message::new("y")]).await, "grant the user");
+    // Connecting fails with a wrong password, with no certificates, and without the client certificate.
     assert_rejected(secured().user_and_password("shop", "wrong").connect().await, "check the credentials");
     assert_rejected(builder(&url).connect().await, "root_certificates");
     assert!(builder(&url).root_certificates(&roots).connect().await.is_err());
@@ -226,6 +245,7 @@ async fn passwords_and_client_certificates_work_and_denials_are_permanent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_keeps_claims_without_access_to_consumers() {
+    // Claims are a job's key-value records in the stream. They must work for a user who is denied the consumer API.
     let settings = "authorization { users: [{user: a, password: b, permissions: {publish: {deny: \"$JS.API.CONSUMER.>\"}}}] }\n\
                     no_auth_user: a";
     let nats = Nats::start_with(1, settings);
@@ -233,6 +253,7 @@ async fn a_stream_keeps_claims_without_access_to_consumers() {
     assert_keeps_claims(&topic, &connect(&nats).await).await;
     let claims = claims(&topic).await;
     call_stream(&nats, "DELETE", &json!({})).await;
+    // A deleted stream must be reported as a loss, and not as an empty list of claims.
     assert!(claims.store().list().await.unwrap_err().is_lost());
 }
 
@@ -250,12 +271,14 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     // Trimming the log directly skips the checks of `Topic::trim`, and so removes the transaction's first message.
     topic.log().trim(keep_from).await.unwrap();
     assert_eq!(read_all(&topic).await, ["a"], "a new reader skips the transaction that the trim has cut");
+    // Interleave another client's messages, and purge them. That leaves two gaps in the middle and one at the end.
     for text in ["b", "c"] {
         topic.publish(&other, [Message::new("purged")]).await.unwrap();
         publish(&topic, text, 1).await;
     }
     topic.publish(&other, [Message::new("purged")]).await.unwrap();
     call_stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
+    // In either delivery order, a single `accept` must skip all losses and keep every intact message.
     assert_eq!(accept_and_read(&topic, Order::Commit, &start).await, ["a", "b", "c"]);
     let start = topic.reader().order(Order::Position).position();
     assert_eq!(accept_and_read(&topic, Order::Position, &start).await, ["a", "b", "c"]);
