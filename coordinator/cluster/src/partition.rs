@@ -163,6 +163,7 @@ mod tests {
             assert_eq!(partition_of("orders.12345", count), partition_of("orders", count));
         }
         assert_eq!(without_slot(b"a.1.2"), b"a.1");
+        // These names do not end in a dot followed by digits, so nothing is stripped.
         assert_eq!(without_slot(b"a1"), b"a1");
         assert_eq!(without_slot(b"a."), b"a.");
         assert_eq!(without_slot(b"a.1x"), b"a.1x");
@@ -189,6 +190,7 @@ mod tests {
         for n in 0..16_000 {
             clients[usize::from(partition_of(&format!("job-{n}"), 16))] += 1;
         }
+        // An even spread is 1000 clients per partition. Allow a deviation of 20%.
         assert!(clients.iter().all(|n| (800..1200).contains(n)), "{clients:?}");
     }
 

@@ -78,13 +78,15 @@ proptest! {
             }
         }
         prop_assert_eq!(token, None, "the listing must end");
+        // The pages together must have every client in order, except those that `client_page` filters out.
         let expected: Vec<_> = clients.into_iter().filter(|name| !name.as_str().ends_with('7')).collect();
         prop_assert_eq!(listed, expected);
     }
 }
 
 proptest! {
-    /// Each partition has its own opaque page token, and may return fewer items than were requested.
+    /// Lists items by *rank*, a sort key such as a time. Each partition has its own opaque page token, and may return
+    /// fewer items than were requested.
     #[test]
     fn listing_by_rank_returns_each_item_once_and_starts_with_the_lowest_rank(
         // The rank and the partition of each item.
@@ -112,12 +114,15 @@ proptest! {
         let mut listed = Vec::new();
         let mut token: Option<String> = None;
         for page_number in 0..=placements.len() {
+            // Split the merged token into one token for each partition that has more items.
             let mut tokens = PartitionPageTokens::parse(token.as_deref(), partitions).unwrap();
             let starts: BTreeMap<_, _> =
                 tokens.iter().map(|(partition, token)| (partition, token.map(str::to_owned))).collect();
             let request =
                 |partition: Partition, size| (partition, page_of(partition, starts[&partition].as_deref(), size));
-            // Request a full page from each partition, then a shorter one from each whose page fits only in part.
+            // Request a full page from each partition. A token marks only the end of a page, so a page cannot be used
+            // in part. `allocate_page` returns the pages that fit in the merged page (`whole`), and for the others the
+            // number of items that fit (`again`). Request those again with that smaller size.
             let full_pages = starts.keys().map(|partition| request(*partition, size)).collect();
             let PageAllocation { whole: mut pages, again: shares } = allocate_page(full_pages, size);
             pages.extend(shares.into_iter().map(|(partition, share)| request(partition, share)));
@@ -127,6 +132,8 @@ proptest! {
                 items.insert(partition, page.items);
             }
             let items = merge_by_rank(items);
+            // Each page is sorted, and the first starts with the lowest rank. Across pages the order may differ,
+            // because a partition that returned a short page can have lower ranks left.
             prop_assert!(items.len() <= size && items.is_sorted_by_key(|item| item.rank));
             prop_assert!(page_number > 0 || items.first().map(|item| item.rank) == lowest_rank);
             listed.extend(items);
@@ -136,6 +143,7 @@ proptest! {
             }
         }
         prop_assert_eq!(token, None, "the listing must end");
+        // All pages together must have each item exactly once.
         listed.sort_unstable_by_key(|item| item.id);
         let expected: Vec<_> = placements.iter().enumerate().map(|(id, (rank, _))| Item { rank: *rank, id }).collect();
         prop_assert_eq!(listed, expected);
@@ -189,6 +197,7 @@ proptest! {
             }
             cursors = merged.cursor.parse().unwrap();
         }
+        // In the end, the participant has received the last decision of every partition.
         for (partition, (decision_count, _)) in states {
             prop_assert_eq!(received.get(&partition.number()).copied().unwrap_or_default(), decision_count);
         }
@@ -214,6 +223,7 @@ proptest! {
             match router.next(&location, poll_count as u64, false) {
                 RoutingStep::Wait => {}
                 RoutingStep::Forward(_) => {
+                    // Only a request that came directly from a caller may be forwarded.
                     prop_assert!(!was_forwarded);
                     let failure = if is_reachable {
                         delivered += 1;
@@ -221,6 +231,7 @@ proptest! {
                     } else {
                         ForwardFailure::Unreached
                     };
+                    // `Some` is the error with which the router gives up.
                     if router.on_forward_failure(failure).is_some() {
                         break;
                     }

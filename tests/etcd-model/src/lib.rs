@@ -178,6 +178,7 @@ impl Etcd {
             return Err(error(3, "request is too large"));
         }
         assert!(
+            // Real etcd may serve such a transaction from a stale member, so the code under test must never send one.
             !txn.then.is_empty() || !txn.otherwise.is_empty(),
             "a transaction without operations is not linearizable: {txn:?}"
         );
@@ -186,6 +187,7 @@ impl Etcd {
         if self.quota == Quota::Exceeded && (has_put(&txn.then) || has_put(&txn.otherwise)) {
             return Err(no_space());
         }
+        // The compares are the transaction's conditions. They select one of its two branches.
         let succeeded = txn.compares.iter().all(|compare| self.evaluate(compare));
         let operations = if succeeded { &txn.then } else { &txn.otherwise };
         self.validate(operations)?;
@@ -194,6 +196,7 @@ impl Etcd {
             self.revision += 1;
         }
         let results = operations.iter().map(|op| self.apply(op)).collect();
+        // The write that exceeds the quota has been applied above, and still returns an error.
         if self.quota == Quota::ExceededByNextWrite && has_put(operations) {
             self.quota = Quota::Exceeded;
             return Err(no_space());
@@ -252,6 +255,7 @@ impl Etcd {
     /// Adds a version of `key` at the current revision. `None` deletes the key.
     fn write(&mut self, key: Bytes, value: Option<(Bytes, Option<LeaseId>)>) {
         let versions = self.keys.entry(key).or_default();
+        // Real etcd rejects a transaction that puts a key twice, so the code under test must never send one.
         assert!(versions.last().is_none_or(|last| last.revision < self.revision), "a key is written twice in a txn");
         versions.push(Version { revision: self.revision, value });
     }

@@ -27,7 +27,7 @@ use crate::{
     schema::{Cell, CompactionState, Layout, Record, Seq, map_key},
 };
 
-// The indexes of the reads that run if a compare fails.
+// If a condition (*compare*) of a write fails, etcd runs two reads instead. These are their indexes in the response.
 const CLAIM_READ: usize = 0;
 const COMPACTION_STATE_READ: usize = 1;
 
@@ -41,6 +41,7 @@ const COMPACTION_STATE_READ: usize = 1;
 ///   deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CompactLog {
+    /// The partition, and this owner's claim on it.
     token: FencingToken,
     /// The compaction state in etcd after the last acknowledged write.
     state: CompactionState,
@@ -96,6 +97,7 @@ impl CompactLog {
         keep_from: Seq,
         last_batch: u64,
     ) -> Self {
+        // Group the changes by map key. The records of one cell share a key, so their changes are collected together.
         let mut pending = BTreeMap::new();
         for (record_key, value) in changes {
             let key = map_key(layout, &record_key);
@@ -263,6 +265,7 @@ impl Machine for CompactLog {
                 vec![Op::Delete(KeyRange { from, to: Some(to) })]
             }
         };
+        // Every write also increments the count of compaction writes, and requires the claim and the old count.
         let state_key = keys.compaction_state(partition);
         then.push(Op::put(state_key.clone(), self.next_state().encode()));
         Txn {
@@ -275,6 +278,7 @@ impl Machine for CompactLog {
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<FinishedCompaction>, MachineError> {
         if let Stage::ReadCells(cell_keys) = &mut self.stage {
             let cell_keys = std::mem::take(cell_keys);
+            // Size the next read from the size of these cells.
             self.cell_page.adapt((0..cell_keys.len()).flat_map(|index| response.key_values(index)));
             self.merge_cells(cell_keys, &response)?;
             self.plan_next_stage();
@@ -291,6 +295,7 @@ impl Machine for CompactLog {
         Ok(Progress::Done(FinishedCompaction { state: self.state, last_batch: self.last_batch }))
     }
 
+    /// Reads fewer cells at once, because etcd's response was too large. Returns `false` if the read cannot shrink.
     fn shrink(&mut self) -> bool {
         let Stage::ReadCells(cell_keys) = &mut self.stage else { return false };
         let has_shrunk = self.cell_page.shrink();

@@ -51,6 +51,7 @@ impl MapKeys {
         self.is_in_cell(record_key) || self.keys.contains(record_key)
     }
 
+    /// Returns whether this record is stored in its client's cell instead of under its own key.
     fn is_in_cell(&self, record_key: &[u8]) -> bool {
         matches!(self.layout.placement(record_key), Placement::Cell(_))
     }

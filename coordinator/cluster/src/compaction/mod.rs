@@ -8,9 +8,10 @@
 //!    deleted since the last compaction needs no write (`map_keys.rs`).
 //! 3. The log is truncated, except for its newest batch of changes (`compact.rs`).
 //!
-//! An interruption leaves the whole log, which the partition's next owner replays over the map. Each write is
-//! conditional on the etcd value that names the owner, which fences a former owner. It is also conditional on a count
-//! of compaction writes, which rejects a delayed write of the same owner.
+//! If the partition's owner crashes before step 3, the log is still whole, and the next owner replays it over the map.
+//!
+//! Each write has two conditions. The etcd value that names the owner must be unchanged, which fences a former owner. A
+//! count of compaction writes must be unchanged too, which rejects a delayed duplicate from the same owner.
 //!
 //! This is separate from etcd's own compaction of old revisions. Stored keys and settings call it `fold`.
 

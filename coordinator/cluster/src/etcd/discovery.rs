@@ -33,7 +33,8 @@ struct Candidate {
     has_store: bool,
 }
 
-/// Chooses a cluster at startup, given the responses from `endpoints` configured endpoints.
+/// Chooses a cluster at startup. `observations` has the responses so far, and `endpoints` is the number of configured
+/// endpoints.
 ///
 /// A cluster needs more than half of the endpoints, or exactly half if it alone has a store. An empty cluster is never
 /// preferred to one with a store.
@@ -85,12 +86,15 @@ mod tests {
 
     #[test]
     fn a_minority_or_an_empty_cluster_never_displaces_the_store() {
+        // Cluster `a` wins: it has a majority, or it has half of the endpoints and the only store.
         for endpoints in ["a", "A", "aa-", "baa", "bAA", "BAA", "A-", "bA", "aA-"] {
             assert_eq!(chosen(endpoints), Choice::Cluster(b'a'.into()), "{endpoints}");
         }
+        // No cluster qualifies yet, and an endpoint has still to respond.
         for endpoints in ["-", "b-", "b--", "B--", "bc-", "AB-"] {
             assert_eq!(chosen(endpoints), Choice::Undecided, "{endpoints}");
         }
+        // All have responded and no cluster qualifies. In `Abb`, the majority is empty while a minority has the store.
         for endpoints in ["ab", "AB", "Abb", "abc"] {
             assert_eq!(chosen(endpoints), Choice::Conflict, "{endpoints}");
         }
@@ -100,6 +104,7 @@ mod tests {
     fn successor_needs_a_majority_and_no_endpoint_in_the_current_cluster() {
         // The current cluster has the ID 1. Each slice has the cluster ID that each endpoint reported.
         assert_eq!(successor(1, &[Some(2), Some(2), None]), Some(2));
+        // There is no successor while one endpoint is still in cluster 1, or while cluster 2 has no majority.
         assert_eq!(successor(1, &[Some(2), Some(2), Some(1)]), None);
         assert_eq!(successor(1, &[Some(2), None]), None);
         assert_eq!(successor(1, &[Some(1)]), None);

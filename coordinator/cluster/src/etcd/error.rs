@@ -62,8 +62,9 @@ impl EtcdError {
 
     /// Returns how the caller must handle this error.
     ///
-    /// Only codes that etcd returns before it proposes a request to Raft count as rejections. `RESOURCE_EXHAUSTED` is
-    /// not one of them: etcd applies the first write that exceeds its quota, and still returns that code.
+    /// An error counts as a rejection (`Refused`) only if etcd returns its code before it proposes the request to Raft,
+    /// so that the request was certainly not applied. `RESOURCE_EXHAUSTED` gives no such guarantee: etcd applies the
+    /// first write that exceeds its quota, and still returns that code. It therefore means a retry (`Again`).
     pub fn classify(&self) -> ErrorClass {
         let Self::Error { code, message } = self else { return ErrorClass::Again };
         let mentions = |text: &str| message.contains(text);
@@ -89,15 +90,18 @@ mod tests {
     fn only_errors_raised_before_a_proposal_count_as_rejections() {
         let classify = |code, message: &str| EtcdError::Error { code, message: message.to_owned() }.classify();
         // The numbers are gRPC status codes. The constants at the top of this file name them.
+        // A missing or outdated auth token needs a new login, whichever code etcd uses for it.
         assert_eq!(classify(16, "etcdserver: invalid auth token"), ErrorClass::Login);
         assert_eq!(classify(3, "etcdserver: revision of auth store is old"), ErrorClass::Login);
         assert_eq!(classify(3, "etcdserver: user name is empty"), ErrorClass::Login);
         assert_eq!(classify(2, "auth: revision in header is old"), ErrorClass::Login);
         assert_eq!(classify(2, "auth: invalid auth token"), ErrorClass::Login);
+        // These requests were rejected without effect, and are not retried.
         assert_eq!(classify(3, "etcdserver: request is too large"), ErrorClass::Refused);
         assert_eq!(classify(5, "etcdserver: requested lease not found"), ErrorClass::Refused);
         assert_eq!(classify(7, "etcdserver: permission denied"), ErrorClass::Refused);
         assert_eq!(classify(9, "etcdserver: not leader"), ErrorClass::Refused);
+        // One code covers a revision that is too old and one that is too new, so the message distinguishes them.
         assert_eq!(classify(11, "etcdserver: mvcc: required revision has been compacted"), ErrorClass::Compacted);
         assert_eq!(classify(11, "etcdserver: mvcc: required revision is a future revision"), ErrorClass::Restored);
         assert_eq!(

@@ -114,8 +114,8 @@ impl Txn {
     /// etcd serves a read-only transaction without the Raft log. A delete in the `otherwise` branch makes etcd treat it
     /// as a write. That branch never runs, because there are no compares.
     ///
-    /// The etcd user needs permission even for that unused delete. Its key is therefore a key that `self` reads, plus a
-    /// suffix. Nothing else of `self` is used.
+    /// The etcd user needs permission even for that unused delete, so its key must lie where the user has access. This
+    /// method takes the first key that `self` reads, and adds a suffix. Nothing else of `self` is used.
     pub(crate) fn barrier(&self) -> Self {
         let unused_key = self.then.iter().chain(&self.otherwise).find_map(|op| match op {
             Op::Range { keys, .. } => Some(KeyRange::one([keys.from.as_ref(), b"\0barrier"].concat().into())),
@@ -202,7 +202,9 @@ mod tests {
         let all = KeyRange { from: "a/".into(), to: Some("a0".into()) };
         let rest = all.after(b"a/x");
         assert!(all.contains(b"a/x") && !rest.contains(b"a/x"));
+        // The rest starts with the very next key, and keeps the exclusive end.
         assert!(rest.contains(b"a/x\0") && rest.contains(b"a/xa") && !rest.contains(b"a0"));
+        // A range without an end contains its one key, and not even the next.
         assert!(KeyRange::one("a".into()).contains(b"a") && !KeyRange::one("a".into()).contains(b"a\0"));
     }
 }

@@ -43,8 +43,8 @@ impl PageSize {
             count += 1;
             bytes += key.len() + value.len();
         }
-        // An empty page has no average size, and leaves the limit unchanged.
-        // `keys_that_fit` is `PAGE_BYTES` divided by the average size of a pair, which is `bytes / count`.
+        // `keys_that_fit` is `PAGE_BYTES` divided by the average size of a pair, which is `bytes / count`. An empty
+        // page has no average size, and leaves the limit unchanged.
         if let Some(keys_that_fit) = PAGE_BYTES.saturating_mul(count).checked_div(bytes) {
             self.key_count = keys_that_fit.clamp(1, self.max_keys.min(self.key_count * 2));
         }

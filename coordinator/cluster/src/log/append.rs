@@ -33,6 +33,7 @@ const PREVIOUS_ENTRY_READ: usize = 2;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct AppendBatch {
     token: FencingToken,
+    /// The batch being written, and the position of its first entry.
     logged: LoggedBatch,
     /// The position of the next entry to write.
     seq: Seq,
@@ -69,13 +70,16 @@ impl AppendBatch {
         let is_position_taken = response.value(ENTRY_READ).is_some();
         let has_previous_entry = response.value(PREVIOUS_ENTRY_READ).is_some();
         if !self.token.is_same_claim(claim) {
-            // Compaction truncates the log from the front. If this position or the previous one has an entry, an
-            // applied write would still be visible. If neither has, the new owner may have compacted it away.
+            // This node was fenced. Determine whether an earlier attempt may have been applied before that. Compaction
+            // deletes entries only from the front of the log. If this position or the previous one has an entry, ours
+            // cannot have been deleted, so it was never written. If neither has, the new owner may have compacted it
+            // away.
             let applied =
                 if is_position_taken || has_previous_entry { WriteApplied::No } else { WriteApplied::Unknown };
             return self.token.fenced_error(claim, applied);
         }
-        // The claim is unchanged, so no other node can have written to the log. Only a restore explains the difference.
+        // The claim is unchanged, so no other node can have written to the log. The log can differ from what this owner
+        // wrote only because etcd was restored from a snapshot.
         MachineError::Restored(if is_position_taken {
             "the log has an entry that its owner did not write"
         } else {

@@ -4,9 +4,11 @@
 //! them are in the partition's log. Older values have been compacted into a range of etcd keys called the *map*.
 //!
 //! Before it loads, the node writes a unique value, its *claim*, to the etcd key that names the owner. Every write is
-//! conditional on that value, so this fences the previous owner. A load before that point could miss writes that the
-//! previous owner acknowledges later. Once the claim is committed, so is every earlier write, and no loaded data can
-//! disappear (compare Kafka's bug KAFKA-21349).
+//! conditional on that value, so this fences the previous owner. The order matters: a load before the claim could miss
+//! writes that the previous owner acknowledges later. Once etcd has committed the claim, it has also committed every
+//! earlier write, so no loaded data can disappear.
+//!
+//! The load has three steps:
 //!
 //! 1. One transaction reads the claim, the position at which the log starts, and the first pages of the map and the
 //!    log. For most partitions that is all the data.
@@ -43,9 +45,13 @@ pub struct LoadPartition {
     stage: Stage,
     /// The latest value of each record read so far.
     records: BTreeMap<Bytes, Bytes>,
+    /// The keys found in the map, so that a later compaction deletes only keys that exist.
     map_keys: MapKeys,
+    /// Validates the log entries, and groups them into atomic batches of changes.
     replay: Replay,
+    /// How many keys of the map to read at once.
     map_page: PageSize,
+    /// How many log entries to read at once.
     log_page: PageSize,
 }
 
@@ -95,6 +101,7 @@ impl LoadPartition {
 
     /// Handles the response to [`Stage::Begin`]. Returns the next stage, or `None` if everything has been read.
     fn handle_first_response(&mut self, response: &TxnResponse) -> Result<Option<Stage>, MachineError> {
+        // Stop if another node has already replaced the claim.
         let claim = response.value(CLAIM_READ);
         if !self.token.is_same_claim(claim) {
             return Err(self.token.fenced_error(claim, WriteApplied::No));
@@ -156,6 +163,7 @@ impl LoadPartition {
     ) -> Result<Option<KeyRange>, MachineError> {
         for (etcd_key, value) in response.key_values(op_index) {
             let seq = self.token.keys().parse_entry(self.token.partition(), etcd_key);
+            // `apply_entry` returns no changes until an entry completes its batch.
             for change in self.replay.apply_entry(seq, etcd_key, value)?.to_vec() {
                 self.apply_change(etcd_key, change.key, change.value)?;
             }
@@ -239,6 +247,7 @@ impl Machine for LoadPartition {
         Ok(Progress::Goes)
     }
 
+    /// Reads fewer keys at once, because etcd's response was too large. Returns `false` if the read cannot shrink.
     fn shrink(&mut self) -> bool {
         match self.stage {
             // Either page may be the cause, so shrink both.

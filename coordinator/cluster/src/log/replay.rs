@@ -83,6 +83,7 @@ impl Replay {
     /// Checks that an entry with this header may follow the entries replayed so far.
     fn check_order(&self, part: Part) -> Result<(), &'static str> {
         let previous_part = self.incomplete.as_ref().map(|(part, _)| *part);
+        // A part other than the first must directly follow the previous part of its batch, from the same owner.
         if part.index > 0 {
             let continues_batch = previous_part.is_some_and(|previous| {
                 previous.loads == part.loads && previous.batch == part.batch && previous.index + 1 == part.index
@@ -93,6 +94,8 @@ impl Replay {
         if previous_part.is_some_and(|previous| previous.loads >= part.loads) {
             return Err("the previous batch is incomplete");
         }
+        // Compared with the newest complete batch, the load number must not decrease, and the batch number must be the
+        // next one.
         match self.newest_complete {
             Some((loads, _)) if loads > part.loads => Err("the entry was written by a fenced owner"),
             Some((_, batch)) if batch + 1 != part.batch => Err("the batch number is out of sequence"),

@@ -29,6 +29,7 @@ pub struct Log {
     batches: VecDeque<LoggedBatch>,
     /// The total size of the keys and values in `batches`.
     uncompacted_bytes: usize,
+    /// The keys that exist in the map, so that compaction deletes only those.
     map_keys: MapKeys,
 }
 

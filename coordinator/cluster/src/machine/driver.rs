@@ -84,7 +84,8 @@ impl<M: Machine> Driver<M> {
     ) -> Result<NextAction<M::Done>, MachineError> {
         match result {
             Ok(response) if self.is_outdated(&response) => self.handle_old_revision(),
-            // The barrier's revision is current, so etcd has lost nothing. Retry the read on another member.
+            // This is the response to the barrier, and its revision is current. etcd has lost nothing, so the earlier
+            // read was merely stale. Retry that read on another member.
             Ok(_) if self.is_confirming => {
                 self.is_confirming = false;
                 self.handle_error(now, EtcdError::Unanswered("an etcd member returned a stale read".to_owned()))
@@ -93,11 +94,13 @@ impl<M: Machine> Driver<M> {
                 self.first_sent_at = None;
                 self.failures = 0;
                 match self.machine.answer(response)? {
+                    // The machine has a further transaction, which the caller sends at once (`Ask`).
                     Progress::Goes => Ok(NextAction::Ask),
                     Progress::Done(output) => Ok(NextAction::Done(output)),
                 }
             }
-            // A smaller read is a new command, so its timeout starts over.
+            // The response to a read was too large, so the machine reads fewer keys (`shrink`). That is a new command,
+            // so its timeout starts over.
             Err(error) if error.is_too_large() && self.machine.command().is_read_only() => {
                 self.first_sent_at = None;
                 if self.machine.shrink() { Ok(NextAction::Ask) } else { Err(MachineError::Refused(error.to_string())) }
@@ -129,7 +132,7 @@ impl<M: Machine> Driver<M> {
         match class {
             // etcd rejected the request for good.
             ErrorClass::Refused => return Err(MachineError::Refused(error.to_string())),
-            // The command reads a revision that etcd has not reached, although etcd returned it earlier.
+            // The command reads a revision that etcd reports as a future one, although etcd returned it earlier.
             ErrorClass::Restored => return self.handle_old_revision(),
             // etcd has discarded the revision that the command reads. The machine starts over if it can.
             ErrorClass::Compacted => {
@@ -146,6 +149,7 @@ impl<M: Machine> Driver<M> {
         if now.saturating_sub(first_sent_at) >= self.timeout {
             return Err(MachineError::TimedOut { patience: self.timeout, last: error });
         }
+        // Retry on the next endpoint (`AskAnother`), after a new login if the auth token was the cause.
         Ok(if class == ErrorClass::Login { NextAction::Login(backoff) } else { NextAction::AskAnother(backoff) })
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     schema::Keys,
 };
 
-/// Sends a compare that must fail, as a node's first request.
+/// Sends a compare that must fail, as a node's first request. It requires the existence of a key that never exists.
 ///
 /// If etcd, or a proxy in front of it, ignored compares that it does not understand, it would apply the writes of
 /// fenced owners.
@@ -30,6 +30,7 @@ impl Machine for ProbeCompares {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<()>, MachineError> {
+        // Success means that the impossible condition was ignored.
         if response.succeeded {
             return Err(MachineError::Refused(
                 "transaction compares are ignored; connect to etcd without the proxy".to_owned(),

@@ -51,7 +51,8 @@ impl Machine for SetState {
         if response.succeeded {
             return Ok(Progress::Done(Stored { record: wanted, bytes: wanted.encode() }));
         }
-        // The compare failed, so the `otherwise` branch ran. Its only read has the index 0.
+        // The compare failed, so the `otherwise` branch ran. Its only read has the index 0. No operation deletes the
+        // metadata, so a missing key means that etcd was restored to a point before the cluster was created.
         let found = response.value(0).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
         // `see` decodes the value and keeps its bytes, which later transactions compare.
         self.last_read = Meta::see(&self.keys.meta(), found)?;

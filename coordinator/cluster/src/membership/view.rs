@@ -58,6 +58,7 @@ impl Machine for ReadView {
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<View>, MachineError> {
         let keys = &self.0;
+        // No operation deletes the metadata, so a missing key means that etcd was restored from an older snapshot.
         let meta = response.value(META_READ).ok_or(MachineError::Restored("the store's metadata key is missing"))?;
         // `see` returns a `Stored`: the decoded value (`record`), and its bytes, which later transactions compare.
         let meta = Meta::see(&keys.meta(), meta)?;

@@ -40,9 +40,13 @@ pub fn check_vacant(view: &View, cluster_id: Uuid, loads: u64) -> Result<(), Occ
     // Each partition's claim, the record of its last owner, has the load number that the partition reached.
     let existing_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
     match state {
+        // The data of a different store must stay.
         ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),
+        // The store had a higher load number when it was exported, so the copy to import predates that export.
         ClusterState::Moved if existing_loads > loads => Err(Occupied::Newer),
+        // This store's own interrupted import, or its obsolete export, may be overwritten.
         ClusterState::Importing | ClusterState::Moved => Ok(()),
+        // The cluster is in use, or will be again once an operator has accepted a restore of etcd.
         ClusterState::Ready | ClusterState::Accepting | ClusterState::Halted => Err(Occupied::Served),
     }
 }

@@ -52,10 +52,12 @@ impl Machine for FinishMigration {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
-        // If a compare failed, an earlier attempt may have been applied, and its response lost. The stored metadata
-        // then equals `wanted`. Another migration could have written the same metadata, so also check that partition 0
-        // still has this migration's claim. Skip that check if the new state is `Ready`, because a coordinator may
-        // already have claimed the partition.
+        // A failed compare can mean that an earlier attempt was applied, and its response was lost. The stored metadata
+        // then equals `wanted`.
+        //
+        // Another migration could have written the same metadata, so partition 0 must also still have this migration's
+        // claim. The exception is the state `Ready`, which ends an import: coordinators may claim partitions from that
+        // moment, so a changed claim proves nothing.
         let has_wanted_meta = response.value(META_READ) == Some(&self.wanted.bytes);
         let is_ready = self.wanted.record.state == ClusterState::Ready;
         let first_claim = response.value(FIRST_CLAIM_READ);

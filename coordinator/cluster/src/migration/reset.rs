@@ -59,12 +59,13 @@ impl Machine for ResetCluster {
         let claim_key = self.keys.claim(Partition::FIRST);
         let otherwise = vec![Op::get(meta_key.clone()), Op::get(claim_key.clone())];
         if self.has_replaced_meta {
-            // Step 2. It requires the claim to be absent, so a delayed duplicate cannot delete newly imported data.
+            // Step 2. It requires partition 0 to have no claim. An import claims that partition before it writes, so a
+            // delayed duplicate of this step cannot delete newly imported data.
             let compares = vec![Compare::Equals(meta_key, self.wanted.bytes.clone()), Compare::Absent(claim_key)];
             let then = self.keys.data_ranges().map(Op::Delete).into();
             return Txn { compares, then, otherwise };
         }
-        // Step 1.
+        // Step 1. It requires the metadata and the claim of partition 0 to be as they were last read.
         let claim_unchanged = match &self.expected_first_claim {
             Some(claim) => Compare::Equals(claim_key, claim.clone()),
             None => Compare::Absent(claim_key),
@@ -76,7 +77,8 @@ impl Machine for ResetCluster {
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
         if !response.succeeded {
-            // An earlier attempt may have been applied, and its response lost.
+            // An earlier attempt may have been applied, and its response lost. The metadata is then the wanted one, and
+            // the claims are gone. Any other state means that another process changed the cluster.
             let was_applied_earlier =
                 response.value(META_READ) == Some(&self.wanted.bytes) && response.value(FIRST_CLAIM_READ).is_none();
             if !was_applied_earlier {

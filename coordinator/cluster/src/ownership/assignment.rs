@@ -52,8 +52,8 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         return local.busy.iter().copied().map(OwnershipChange::Release).collect();
     }
 
-    // This node may have stopped serving a partition without its release reaching etcd. No other node claims that
-    // partition while this one is a member, so release it again.
+    // This node may have stopped serving a partition without its release reaching etcd. The claim then still names this
+    // node, and no other node takes the partition while this node is a member. Release it again.
     let is_abandoned =
         |partition: &Partition| owner_of(view, *partition) == Some(local.node) && !local.busy.contains(partition);
     let mut changes: Vec<_> = view.claims.keys().copied().filter(is_abandoned).map(OwnershipChange::Release).collect();
@@ -61,6 +61,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
     // If every partition has an owner, only a rebalance can be due.
     let distribution = Distribution::new(view);
     if distribution.free.is_empty() {
+        // `is_calm` means that the membership is stable. Waiting for that avoids needless moves while nodes restart.
         if local.is_calm
             && let Some(partition) = distribution.partition_to_rebalance(view, local.node)
         {

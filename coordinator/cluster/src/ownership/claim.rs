@@ -50,12 +50,13 @@ impl ClaimPartition {
     /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value, which makes the
     /// claim unique.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
-        // `loads` is the *load number*, an owner epoch like a Raft term. It is at least etcd's revision, and
+        // `loads` is the *load number*, an owner epoch like a Raft term. It starts from etcd's revision, and
         // `if_unchanged` raises it above that of the previous claim. `tenure` stays `Held` until the owner releases the
         // partition.
         let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
+        // Require that this node is still a member.
         let mut compares = vec![Compare::Present(keys.member(node))];
-        // If another node still holds the partition, require that it is no longer a member.
+        // If the previous claim was never released and names another node, require that node's lease to have expired.
         if let Some(previous) = view.claims.get(&partition)
             && previous.record.tenure == ClaimState::Held
             && previous.record.node != node

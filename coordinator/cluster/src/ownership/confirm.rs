@@ -15,9 +15,10 @@ use crate::{
 
 /// Reads the partition's claim linearizably. One read covers all responses that are waiting.
 ///
-/// A successful append to the partition's log proves ownership too, because it compares the claim. It counts only if it
-/// was sent after the response was computed. etcd may have applied an earlier append just before the partition changed
-/// owner, and the response may have been computed after that change.
+/// A successful append to the partition's log proves ownership too, because it is conditional on the claim. It covers
+/// only the responses that were computed before the append was sent. For example, etcd applies an append, another node
+/// then takes the partition, and this node computes a response before it learns of the append's success. That response
+/// may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConfirmOwnership(FencingToken);
 

@@ -63,6 +63,7 @@ impl FencingToken {
     pub(crate) fn fenced_error(&self, found: Option<&Bytes>, applied: WriteApplied) -> MachineError {
         // A claim that cannot be decoded was written by a newer release. It fences this node all the same.
         let found = found.and_then(|bytes| Claim::decode(&self.claim_key(), bytes).ok()).map(Box::new);
+        // `Lost` means that the partition was lost to another owner. `landed` is whether etcd applied the write.
         MachineError::Lost { found, landed: applied }
     }
 }

@@ -20,8 +20,9 @@ use crate::{
 
 /// Frees a partition, if this node's claim is still current.
 ///
-/// The caller must have stopped writing to the partition. Its last append saves the partition's clock (its *uptime*)
-/// for the next owner. The caller must wait until that append is durable, or give up on it.
+/// The caller must have stopped writing to the partition. Before a release, the owner appends a last log entry that
+/// saves the partition's clock, so that the next owner can continue it. The caller must wait until that append is
+/// durable, or give up on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReleasePartition {
     token: FencingToken,

@@ -10,9 +10,12 @@ use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals
 /// Merges the partitions' responses to an operator action on a participant, such as retiring it. Returns `None` if
 /// there are no responses.
 ///
-/// A participant is a system that applies transaction decisions, and can have transactions in every partition. An
-/// interrupted action may have reached only some partitions. The preview of a dry run therefore comes from a partition
-/// that the action would still change, if there is one.
+/// A participant is a system that applies the commits and aborts of transactions, and can have transactions in every
+/// partition. To *retire* it is to stop waiting for its acknowledgements.
+///
+/// A dry run changes nothing, and each partition returns a *preview* of the action's effect. The previews can differ,
+/// because an interrupted action may have reached only some partitions. The merged preview comes from a partition that
+/// the action would still change, if there is one.
 pub fn merge_participant_responses(
     responses: impl IntoIterator<Item = ParticipantAnswer>,
 ) -> Option<ParticipantAnswer> {
@@ -116,9 +119,12 @@ mod tests {
 
     #[test]
     fn dry_run_sums_counts_and_uses_the_preview_of_a_partition_that_would_change() {
+        // One partition has already retired the participant, and the other has not. Each has 3 affected transactions.
         for order in [[SubjectState::Retired, SubjectState::Active], [SubjectState::Active, SubjectState::Retired]] {
             let merged = merge_participant_responses(order.map(|before| dry_run_response(before, 3))).unwrap();
             let preview = merged.dry_run.unwrap();
+            // In either order, the merge keeps the preview of the partition where it is still active, and sums the
+            // counts.
             assert_eq!((preview.changes(), preview.affected, preview.means.as_str()), (true, 6, "Active"));
         }
         assert_eq!(merge_participant_responses([]), None);
@@ -148,10 +154,12 @@ mod tests {
         not_ready.warnings = vec!["its disk".to_owned()];
         // The only point of `not_ready` is its newest, so its 5 is added to the last point of `[1, 2, 3]`.
         let merged = merge_overviews([overview(&[1, 2, 3], 4, 30), not_ready, overview(&[], 0, 0)]).unwrap();
+        // One node is not ready and has a warning, each node has one client, and the oldest transaction is 70 ms old.
         assert_eq!(
             (merged.ready, merged.warnings.len(), merged.totals.clients, merged.oldest.open_ms),
             (false, 1, 3, 70)
         );
+        // The open transactions add up: 4 + 2 + 0.
         assert_eq!(merged.totals.transactions.into_values().collect::<Vec<_>>(), [6]);
         assert_eq!(merged.points.iter().map(|point| point.begun).collect::<Vec<_>>(), [1, 2, 8]);
         assert_eq!(merge_overviews([]), None);

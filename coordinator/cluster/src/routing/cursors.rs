@@ -100,8 +100,9 @@ fn payload_bytes(decision: &Decision) -> usize {
 
 /// Returns whether `text` is the cursor of a single partition or of an unpartitioned store.
 ///
-/// That is `<load number>.<number>` if the numbering restarts with each owner, and `<number>` if it continues. The load
-/// number identifies the owner, like a leader epoch in Kafka.
+/// A cursor is the sequence number of an item, in one of two forms. A plain `<number>` is used if the numbering
+/// continues across owners of the partition. If each owner numbers the items anew, the form is `<load
+/// number>.<number>`, where the load number identifies the owner like a leader epoch in Kafka.
 fn is_single_cursor(text: &str) -> bool {
     let is_canonical_number = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
     match text.split_once('.') {
@@ -161,6 +162,7 @@ mod tests {
         let responses =
             BTreeMap::from([(partition(3), response("c", 2, 0, "6.1")), (partition(1), response("b", 1, 0, "4.1"))]);
         let merged = cursors.merge_decisions(responses, 0);
+        // The result has one decision of client `b` and two of client `c`. Partition 0 still has its old cursor.
         assert_eq!((clients(&merged).as_str(), merged.cursor.as_str()), ("bcc", "0:5.7,1:4.1,3:6.1"));
     }
 
@@ -199,6 +201,7 @@ mod tests {
                 "a cursor from an unpartitioned store starts from the beginning"
             );
         }
+        // Each is incomplete, repeats a partition, names the nonexistent partition 4, or has a malformed number.
         for invalid in ["", "0:", "0:1.", "0:1.2,", "0:1.2,0:1.2", "4:1.2", "0:1.2.3", "0:+1.2", "0:01", "x"] {
             assert_eq!(Cursors::parse(invalid, four), Err(CursorsError), "{invalid}");
         }

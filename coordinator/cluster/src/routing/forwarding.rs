@@ -106,9 +106,12 @@ impl RequestRouter {
     pub fn next(&mut self, location: &PartitionLocation, poll_count: u64, is_past_deadline: bool) -> RoutingStep {
         match location {
             PartitionLocation::Here => RoutingStep::Serve,
+            // Another node forwarded the request, but this node is not the owner. Reject it, so that the sender
+            // retries.
             PartitionLocation::There(_) | PartitionLocation::Nowhere if self.was_forwarded => {
                 RoutingStep::Refuse(RoutingError::NotOwner)
             }
+            // The time to find an owner is over. `RoutingError::Loading` covers every reason for having none.
             _ if is_past_deadline => RoutingStep::Refuse(RoutingError::Loading),
             // After a failed forward, wait for a newer poll, which may show a different owner.
             PartitionLocation::There(owner) if self.forwarded_at_poll.is_none_or(|last| poll_count > last) => {
@@ -123,7 +126,9 @@ impl RequestRouter {
     /// continues with [`next`](Self::next).
     pub fn on_forward_failure(&mut self, failure: ForwardFailure) -> Option<RoutingError> {
         match failure {
+            // The connection failed before anything was sent, so a retry is safe.
             ForwardFailure::Unreached => None,
+            // The request was sent and its response was lost, so only the caller can decide to retry.
             ForwardFailure::Cut => Some(RoutingError::Unknown),
             ForwardFailure::NotOwner => {
                 self.not_owner_responses += 1;
@@ -235,19 +240,23 @@ mod tests {
     fn not_owner_response_is_retried_once_after_a_new_poll() {
         let mut router = RequestRouter::new(false);
         assert_eq!(router.next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
+        // The first "not the owner" response returns no error, so routing continues.
         assert_eq!(router.on_forward_failure(ForwardFailure::NotOwner), None);
         assert_eq!(router.next(&there(5), 1, false), RoutingStep::Wait, "the cluster has not been polled again");
         assert_eq!(router.next(&there(6), 2, false), RoutingStep::Forward(owner(6)));
+        // The second one ends the request: the caller learns that the partition has no reachable owner yet.
         assert_eq!(router.on_forward_failure(ForwardFailure::NotOwner), Some(RoutingError::Loading));
     }
 
     #[test]
     fn unreachable_owner_is_retried_until_the_deadline() {
         let mut router = RequestRouter::new(false);
+        // Each connection fails (`Unreached`), and the request is forwarded again after each new poll.
         for poll_count in 1..=5 {
             assert_eq!(router.next(&there(5), poll_count, false), RoutingStep::Forward(owner(5)));
             assert_eq!(router.on_forward_failure(ForwardFailure::Unreached), None);
         }
+        // The deadline ends the retries.
         assert_eq!(router.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
         assert_eq!(
             router.on_forward_failure(ForwardFailure::Cut),
@@ -262,6 +271,7 @@ mod tests {
             assert_eq!(RequestRouter::new(false).next(&location, 1, false), RoutingStep::Wait);
             assert_eq!(RequestRouter::new(false).next(&location, 1, true), RoutingStep::Refuse(RoutingError::Loading));
         }
+        // The caller sees the same error code in both cases in which the request was certainly not applied.
         let code = |error: RoutingError| error.problem().code.known();
         assert_eq!(code(RoutingError::Loading), Some(Code::CoordinatorLoading));
         assert_eq!(code(RoutingError::NotOwner), Some(Code::CoordinatorLoading));
@@ -274,10 +284,13 @@ mod tests {
         let four = Partitions::new(4).unwrap();
         let three = four.get(3).unwrap();
         let valid = forwarding_target(cluster_id, three, &owner(7)).unwrap();
+        // The text form is `<cluster id>.<partition>:<load number>`.
         assert_eq!(valid.to_string(), "00000000-0000-0000-0000-000000000001.3:7");
         assert_eq!(target_partition(cluster_id, four, &valid), Ok(three));
+        // The receiver belongs to another cluster, or has only the partitions 0 to 2.
         assert_eq!(target_partition(Uuid::from_u128(2), four, &valid), Err(RoutingError::NotOwner));
         assert_eq!(target_partition(cluster_id, Partitions::new(3).unwrap(), &valid), Err(RoutingError::NotOwner));
+        // The first target names no partition, and the second names two.
         for invalid in
             [StoreId::new(cluster_id, 7), StoreId::partitioned(cluster_id, BTreeMap::from([(0, 1), (3, 7)])).unwrap()]
         {

@@ -122,7 +122,8 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
     let page_ends = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?;
     // `None` if every partition has reached the end of its list.
     let scanned_up_to = page_ends.into_iter().min();
-    // If the caller's permissions filtered any partition's page, the merged page reports that too.
+    // `visible` has the name patterns that the caller may read, and is set if they may have hidden items. If any
+    // partition's page has it, so does the merged page.
     let visible = pages.iter().find_map(|page| page.visible.clone());
 
     let mut items: Vec<_> = pages
@@ -189,10 +190,12 @@ mod tests {
 
     #[test]
     fn items_after_the_smallest_token_are_left_for_the_next_page() {
+        // The first partition has scanned only up to "d", so "e" must wait for the next page.
         let pages = vec![page(&["a", "c"], Some("d")), page(&["b", "e"], None)];
         assert_eq!(merged(pages, 50), expected(&["a", "b", "c"], Some("d")));
-        // The first partition scanned up to "b" without finding a match.
+        // The first partition scanned up to "b" without finding a match. "b.1" sorts after that, so the page is empty.
         assert_eq!(merged(vec![page(&[], Some("b")), page(&["b.1"], None)], 50), expected(&[], Some("b")));
+        // No partition has more items, so there is no next token.
         assert_eq!(merged(vec![page(&["b"], None), page(&["a"], None)], 50), expected(&["a", "b"], None));
         assert_eq!(merged(vec![], 50), expected(&[], None));
     }
@@ -200,16 +203,21 @@ mod tests {
     #[test]
     fn full_page_resumes_after_its_last_item() {
         let pages = || vec![page(&["a", "c"], Some("c")), page(&["b", "d"], Some("x"))];
+        // "a", "b" and "c" are ready. If the page holds only two of them, the next page starts after "b".
         assert_eq!(merged(pages(), 2), expected(&["a", "b"], Some("b")));
         assert_eq!(merged(pages(), 3), expected(&["a", "b", "c"], Some("c")));
+        // The page size defaults to 50, and is clamped to between 1 and 1000.
         assert_eq!([None, Some(0), Some(7), Some(9999)].map(page_size), [50, 1, 7, 1000]);
+        // This token has a comma, but lacks the transaction id that must follow it.
         let malformed = List::<ClientItem>::new(Vec::new(), Some("a,".to_owned()));
         assert_eq!(merge_by_name(vec![malformed], 1), Err(PageTokenError));
     }
 
     #[test]
     fn merged_page_reports_the_permission_filter_of_any_partition() {
+        // Only one of the two pages is filtered by permissions.
         let mut filtered = page(&["a"], None);
+        // `visible` has the name patterns that the caller may read, and is set if they may have hidden items.
         filtered.visible = Some(vec!["a*".to_owned()]);
         let merged = merge_by_name(vec![page(&["b"], None), filtered], 50).unwrap();
         assert_eq!(merged.visible, Some(vec!["a*".to_owned()]));

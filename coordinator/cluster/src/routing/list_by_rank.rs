@@ -1,4 +1,5 @@
-//! Merges lists that are sorted by a *rank* other than name: stuck transactions by age, events and audit items by time.
+//! Merges the partitions' pages of a list that is sorted by a key other than the name, called the *rank*. Stuck
+//! transactions are ranked by how long they have been stuck, and events and audit items by their time.
 //!
 //! Each partition has its own opaque page token, which marks only the end of a page that it returned. A page therefore
 //! cannot be used in part, and a merge takes these steps:
@@ -211,12 +212,14 @@ mod tests {
 
     #[test]
     fn smallest_rank_comes_first_and_each_partition_keeps_its_order() {
+        // The ranks 1, 2, 3 and 4 come from the partitions `a`, `b`, `b` and `a`.
         assert_eq!(names(merge_by_rank(pages(&[&[1, 4], &[2, 3], &[]]))), "abba");
         assert_eq!(
             names(merge_by_rank(pages(&[&[5, 1], &[2, 6]]))),
             "baab",
             "a partition keeps its order even if its clock went backwards"
         );
+        // Of equal ranks, those of the lower partition come first.
         assert_eq!(names(merge_by_rank(pages(&[&[1, 1], &[1]]))), "aab");
     }
 
@@ -237,6 +240,7 @@ mod tests {
         // The merged order of the ranks is 1, 2, 3, 4, 9. Partition 3 has an empty page, which always fits.
         assert_eq!(allocate(9), (vec![0, 1, 2, 3], vec![]));
         assert_eq!(allocate(4), (vec![0, 1, 3], vec![]), "partition 2 is left for the next page");
+        // A page of 3 or of 1 has space for only one of partition 0's two items, so that one is requested again.
         assert_eq!(allocate(3), (vec![1, 3], vec![(0, 1)]));
         assert_eq!(allocate(1), (vec![3], vec![(0, 1)]));
     }
@@ -252,10 +256,12 @@ mod tests {
         let token = tokens.token().unwrap();
         assert_eq!(token, "0:17,a.0,x;1:;3:");
         assert_eq!(PartitionPageTokens::parse(Some(&token), four), Ok(tokens.clone()));
+        // Once every partition has reached its end, there is no next page.
         for partition in four.all() {
             tokens.advance(partition, None);
         }
         assert_eq!(tokens.token(), None);
+        // Each lacks a `<partition>:` prefix, repeats a partition, or names one that does not exist.
         for invalid in ["", "0", "17,a.0,x", "4:", "0:;0:", "x:", "0:;"] {
             assert_eq!(PartitionPageTokens::parse(Some(invalid), four), Err(PageTokenError), "{invalid}");
         }

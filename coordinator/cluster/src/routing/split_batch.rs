@@ -96,12 +96,14 @@ mod tests {
             (two, Ok(ManyAnswer::new(Vec::new()))),
         ]);
         let joined = split.join(BTreeMap::from([(1, malformed)]), responses);
+        // Describe a success by its client's name, and an error by its HTTP status and its code.
         let describe = |result: &BatchResult| match (&result.txn, &result.problem) {
             (Some(txn), None) => txn.client_name.to_string(),
             (None, Some(problem)) => format!("{} {}", result.status, problem.code),
             _ => String::new(),
         };
         let results: Vec<_> = joined.results.iter().map(describe).collect();
+        // The operations of partitions 2 and 3 may have been applied. This error reports such an unknown outcome.
         let unknown = "503 STORAGE_UNAVAILABLE";
         assert_eq!(results, ["a", "400 INVALID_ARGUMENT", "503 COORDINATOR_LOADING", "d", unknown, unknown]);
     }

@@ -1,8 +1,8 @@
 //! The *claim*: the value of the etcd key `claims/<partition>`, which names the owner of a partition and fences all
 //! earlier owners.
 //!
-//! A *node* is one coordinator process. A *load* is one owner's term on a partition: it starts when the node writes its
-//! claim and reads the partition's data.
+//! The owner is a coordinator process, or *node*. After it has written its claim, it *loads* the partition's data from
+//! etcd. Each term of ownership is therefore called a *load*, and has a number.
 
 use std::fmt;
 

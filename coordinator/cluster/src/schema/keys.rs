@@ -194,6 +194,7 @@ impl Keys {
     /// Returns the position in a log entry's key, or `None` if the key is not in this partition's log.
     pub fn parse_entry(&self, partition: Partition, key: &[u8]) -> Option<Seq> {
         let seq = str::from_utf8(strip_range_prefix(key, &self.log(partition))?).ok()?;
+        // Only the canonical spelling, padded to 20 digits, is accepted.
         seq.parse().ok().filter(|parsed| format!("{parsed:020}") == seq).map(Seq)
     }
 
@@ -245,17 +246,20 @@ mod tests {
         let one = partition(1);
         let two = partition(2);
         assert!(
+            // A map's range has its lowest and its highest keys, and none of the next partition.
             keys.map(one).contains(&keys.record(one, b"")) && keys.map(one).contains(&keys.record(one, b"\xff\xff"))
         );
         assert!(!keys.map(one).contains(&keys.record(two, b"")));
         assert!(keys.log(one).contains(&keys.entry(one, Seq(0))) && !keys.log(one).contains(&keys.entry(two, Seq(0))));
         assert!(keys.claims().contains(&keys.claim(two)) && keys.all().contains(&keys.meta()));
+        // The cluster's range excludes the bare prefix, and a cluster whose prefix merely starts with the same text.
         assert!(!keys.all().contains(b"ratified/prod") && !keys.all().contains(b"ratified/prod2/meta"));
     }
 
     #[test]
     fn non_canonical_keys_do_not_parse() {
         let keys = keys();
+        // In order: no padding, a sign, another prefix, no padding, and a UUID in upper case.
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/3"), None);
         assert_eq!(keys.parse_claim(b"ratified/prod/claims/+3"), None);
         assert_eq!(keys.parse_claim(b"ratified/claims/03"), None);

@@ -1,8 +1,8 @@
 //! The value of the etcd key `meta`: the cluster's identity, partition count and state.
 //!
 //! The state determines whether the *nodes*, which are the coordinator processes, may take ownership of partitions.
-//! They must not do so during a migration, which copies all data into etcd or out of it. Nor may they after etcd was
-//! restored from a snapshot: that can lose commits, so an operator must first *accept* the restore.
+//! They must wait during a migration, which copies all data into etcd or out of it. They must also wait after etcd was
+//! restored from a snapshot. A restore can lose commits, so an operator must first *accept* that loss.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -91,13 +91,16 @@ fn corrupt_or_misplaced_entry_is_rejected() {
         Entry::decode(partition, seq, b"k", &Bytes::copy_from_slice(bytes)).unwrap_err().to_string()
     };
     let mismatch = "damaged or unknown data at k: checksum mismatch";
+    // The checksum covers the partition and the log position, so intact bytes in another place are rejected.
     assert_eq!(decode_error(partition(4), Seq(9), &bytes), mismatch);
     assert_eq!(decode_error(partition(3), Seq(10), &bytes), mismatch);
+    // Flip one bit in each byte after the version.
     for index in 1..bytes.len() {
         let mut flipped = bytes.to_vec();
         flipped[index] ^= 1;
         assert_eq!(decode_error(partition(3), Seq(9), &flipped), mismatch);
     }
+    // Four bytes end within the checksum.
     assert!(decode_error(partition(3), Seq(9), &bytes[..4]).ends_with("the entry is truncated"));
 }
 
@@ -112,6 +115,7 @@ fn large_batch_is_split_into_parts_within_the_limit() {
         (5..).zip(&entries).map(|(seq, bytes)| Entry::decode(partition(0), Seq(seq), b"k", bytes).unwrap()).collect();
     assert!(entries.iter().all(|entry| entry.len() <= 400));
     let headers: Vec<_> = parts.iter().map(|entry| (entry.part.index, entry.part.is_last)).collect();
+    // The ten changes take four parts, and only the final one is marked as last.
     assert_eq!(headers, [(0, false), (1, false), (2, false), (3, true)]);
     assert!(parts.iter().all(|entry| (entry.part.loads, entry.part.batch) == (2, 8)));
     assert_eq!(parts.into_iter().flat_map(|entry| entry.changes).collect::<Vec<_>>(), batch.changes);
@@ -120,7 +124,9 @@ fn large_batch_is_split_into_parts_within_the_limit() {
 #[test]
 fn empty_batch_takes_one_entry_and_an_oversized_change_is_rejected() {
     let empty = Batch { number: 0, changes: Vec::new() };
+    // In both calls, the owner's epoch is 1, and an entry holds at most 400 bytes.
     assert_eq!(encode_batch(partition(0), Seq(0), 1, &empty, 400).unwrap().len(), 1);
+    // A key of 400 bytes leaves no space for the entry's header.
     let large = Batch { number: 1, changes: vec![change("a", None), Change { key: vec![1; 400].into(), value: None }] };
     let error = encode_batch(partition(0), Seq(1), 1, &large, 400).unwrap_err();
     assert_eq!(error.to_string(), "a record of 400 bytes exceeds the limit of 400; raise etcd_max_entry_bytes");
@@ -134,11 +140,14 @@ fn unknown_versions_and_malformed_values_are_rejected() {
     assert_eq!(decode_error(&[]), format!("{prefix}the value is empty"));
     assert_eq!(decode_error(&[2, 0, 0]), format!("{prefix}unknown version 2 of this record; upgrade ratifyd"));
     assert_eq!(decode_error(&[1, 0, 0, 0]), format!("{prefix}1 trailing bytes"));
+    // The second number is missing. The rest of that message comes from postcard.
     assert!(decode_error(&[1, 0]).starts_with(prefix));
     // After the version byte, each record of a cell is: the length of the prefix that it shares with the previous key,
     // the length and bytes of the rest of its key, and the length and bytes of its value.
+    // This cell has the key "b" and then the key "a", both with empty values.
     let unordered = Bytes::from_static(&[1, 0, 1, b'b', 0, 0, 1, b'a', 0]);
     assert!(Cell::decode(b"k", &unordered).unwrap_err().problem.contains("not in order"));
+    // The first record claims to share one byte with a previous key, but there is none.
     let prefix_too_long = Bytes::from_static(&[1, 1, 1, b'b', 0]);
     assert!(Cell::decode(b"k", &prefix_too_long).unwrap_err().problem.contains("longer than the previous key"));
 }

@@ -22,6 +22,7 @@ fn load_returns_the_appended_changes() {
     append(&mut etcd, &token, &mut log, batch(2, &["ma=2", "mb"]));
     let (loaded_log, records) = load(&mut etcd, &token).unwrap();
     assert_eq!(records, ["ma=2"]);
+    // Positions 0 to 2 are used, and the writer and a fresh load agree on the next one.
     assert_eq!((loaded_log.next(), log.next()), (Seq(3), Seq(3)));
 }
 
@@ -43,6 +44,7 @@ fn retried_append_succeeds_without_writing_twice() {
 fn append_of_a_fenced_owner_is_rejected() {
     let (mut etcd, old_token, log) = owned_partition();
     let new_token = take_over(&mut etcd, 2);
+    // Node 1 does not know of the takeover, and appends. It must get `Lost`, the error of a fenced owner.
     let machine = log.append(old_token.clone(), batch(1, &["ma=old"]), 4096).unwrap();
     // `found` is the etcd value that names the current owner. `landed` is whether etcd applied the write.
     let Err(MachineError::Lost { found, landed }) = etcd.run(machine.clone()) else {
@@ -72,7 +74,9 @@ fn delayed_duplicate_is_rejected_after_compaction_has_deleted_its_entry() {
     append(&mut etcd, &token, &mut log, batch(3, &["ma=new"]));
     compact(&mut etcd, &token, &mut log);
     assert_eq!(etcd.get(&keys().entry(partition(0), Seq(1))), None, "compaction must have freed the position");
+    // The duplicate's position is free again, but the previous entry is gone too, so etcd rejects it.
     assert!(!etcd.txn(&duplicate).unwrap().succeeded);
+    // The log is still usable, and `ma` has not reverted to its old value.
     append(&mut etcd, &token, &mut log, batch(4, &["mb=1"]));
     assert_eq!(load(&mut etcd, &token).unwrap().1, ["ma=new", "mb=1"]);
 }
@@ -89,6 +93,7 @@ fn split_batch_is_loaded_only_if_all_its_parts_were_written() {
     }
     let new_token = take_over(&mut etcd, 2);
     let (mut log, records) = load(&mut etcd, &new_token).unwrap();
+    // The new owner ignores the two parts, but they keep their positions, so it appends after them.
     assert_eq!((records, log.next()), (Vec::new(), Seq(3)));
     append(&mut etcd, &new_token, &mut log, batch(1, &["md=1"]));
     assert_eq!(load(&mut etcd, &new_token).unwrap().1, ["md=1"]);
@@ -104,20 +109,23 @@ fn split_batch_is_loaded_only_if_all_its_parts_were_written() {
 #[test]
 fn owner_detects_a_restored_etcd_when_it_appends_or_compacts() {
     let (mut etcd, token, mut log) = owned_partition();
+    // A clone of etcd serves as a snapshot. Running an operation against it imitates a restore.
     let snapshot = etcd.clone();
     append(&mut etcd, &token, &mut log, batch(1, &["ma=1"]));
     append(&mut etcd, &token, &mut log, batch(2, &["ma=2"]));
-    // The owner's previous entry is missing.
+    // Case 1: the snapshot lacks both appends, so the next append finds its previous entry missing.
     let mut restored = snapshot.clone();
     let machine = log.append(token.clone(), batch(3, &["ma=3"]), 4096).unwrap();
     let lost = MachineError::Restored("the log has lost entries that its owner has written");
     assert_eq!(restored.run(machine.clone()), Err(lost));
-    // The owner's next position is taken, although its claim is unchanged.
+    // Case 2: etcd has other data at positions 2 and 3, although it still names this owner. The append finds its
+    // position, 3, taken.
     let mut diverged = snapshot;
     let put = |seq| Op::put(keys().entry(partition(0), Seq(seq)), "strange".into());
     diverged.txn(&Txn { then: vec![put(2), put(3)], ..Txn::default() }).unwrap();
     assert_eq!(diverged.run(machine), Err(MachineError::Restored("the log has an entry that its owner did not write")));
-    // A compaction detects a restore to a point before the previous compaction.
+    // Case 3: etcd is restored to a point before a compaction. It then has a lower count of compaction writes than the
+    // owner expects, which the next compaction detects.
     append(&mut etcd, &token, &mut log, batch(3, &["ma=3"]));
     let before_compaction = etcd.clone();
     compact(&mut etcd, &token, &mut log);

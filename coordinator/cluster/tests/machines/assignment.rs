@@ -71,6 +71,7 @@ fn free_partitions_are_spread_evenly_and_a_node_claims_at_most_four_at_once() {
     let claims_of = |number, loading| {
         assign(&view, &LocalNode { node: node(number), busy: &no_partitions, loading, is_calm: true })
     };
+    // Each node's share is five or six partitions, but it starts only four claims at once.
     assert_eq!([1, 2, 3].map(|number| claims_of(number, 0).len()), [4, 4, 4]);
     // Each partition that the node is still loading counts against its limit of four.
     assert_eq!([0, 3, 4, 9].map(|loading| claims_of(1, loading).len()), [4, 1, 0, 0]);
@@ -87,7 +88,9 @@ fn partitions_of_a_dead_node_are_reassigned_and_a_new_node_gets_its_share() {
     for number in [1, 2] {
         join(&mut etcd, number, &member(number));
     }
+    // Two nodes split the 16 partitions.
     assert_eq!(converge(&mut etcd, &[1, 2]).1, [8, 8]);
+    // Node 1 dies, so node 2 takes all of them. Node 3 then joins, and gets half.
     expire_lease(&mut etcd, 1);
     assert_eq!(converge(&mut etcd, &[2]).1, [16]);
     join(&mut etcd, 3, &member(3));
@@ -100,7 +103,10 @@ fn rebalancing_moves_one_partition_at_a_time_and_waits_for_stable_membership() {
     join(&mut etcd, 1, &member(1));
     converge(&mut etcd, &[1]);
     join(&mut etcd, 2, &member(2));
+    // Node 1 owns all four partitions. Just after node 2 has joined, the membership is not stable (`false`), so nothing
+    // moves.
     assert_eq!(changes_of(&mut etcd, 1, false), []);
+    // Once it is stable, node 1 releases only one. Node 2 has nothing to claim until that release reaches etcd.
     assert_eq!(changes_of(&mut etcd, 1, true), [OwnershipChange::Release(partition(0))]);
     assert_eq!(changes_of(&mut etcd, 2, true), []);
 }
@@ -110,9 +116,11 @@ fn partition_is_neither_assigned_nor_rebalanced_to_a_node_that_declines_it() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let mut declining = member(2);
+    // A node lists in `refuses` the partitions that it recently failed to serve.
     declining.refuses = BTreeSet::from([partition(0), partition(1)]);
     join(&mut etcd, 2, &declining);
     assert_eq!(changes_of(&mut etcd, 2, true), []);
+    // Node 1 gets both partitions, and keeps them despite the imbalance.
     assert_eq!(converge(&mut etcd, &[1, 2]).1, [2, 0]);
 }
 
@@ -121,6 +129,7 @@ fn leaving_node_releases_all_its_partitions_and_claims_none() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     converge(&mut etcd, &[1]);
+    // Node 1 owns both partitions, and now announces that it is shutting down.
     let mut leaving = member(1);
     leaving.is_leaving = true;
     join(&mut etcd, 1, &leaving);
@@ -128,6 +137,7 @@ fn leaving_node_releases_all_its_partitions_and_claims_none() {
         changes_of(&mut etcd, 1, false),
         [OwnershipChange::Release(partition(0)), OwnershipChange::Release(partition(1))]
     );
+    // Those releases were only computed, and never sent to etcd. Node 2 must therefore claim nothing.
     join(&mut etcd, 2, &member(2));
     assert_eq!(converge(&mut etcd, &[2]).1, [0], "node 1 keeps its unreleased partitions while it is a member");
 }
@@ -140,6 +150,8 @@ fn node_releases_a_partition_that_it_owns_but_does_not_serve() {
     claim(&mut etcd, 0, 1, 10);
     let view = read_view(&mut etcd);
     let no_partitions = BTreeSet::new();
+    // etcd names node 1 as the owner, but the node is not working on the partition. No other node may take it, so node
+    // 1 must release it.
     let local = LocalNode { node: node(1), busy: &no_partitions, loading: 0, is_calm: false };
     assert_eq!(assign(&view, &local), [OwnershipChange::Release(partition(0))]);
 }

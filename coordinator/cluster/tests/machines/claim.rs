@@ -26,10 +26,12 @@ fn only_the_first_claim_creates_the_log_and_the_compaction_state() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let token = claim(&mut etcd, 0, 1, 10);
+    // The first claim writes the log's first entry, and the key that tracks the progress of log compaction.
     assert!(etcd.get(&keys().entry(partition(0), Seq(0))).is_some());
     assert!(etcd.get(&keys().compaction_state(partition(0))).is_some());
     // Overwrite the compaction state with an arbitrary value, which the second claim must leave alone.
     etcd.set(keys().compaction_state(partition(0)), Some("counted".into()));
+    // Release the partition, and claim it a second time.
     etcd.run(ReleasePartition::new(token, nonce(11))).unwrap();
     claim(&mut etcd, 0, 1, 12);
     assert_eq!(etcd.get(&keys().compaction_state(partition(0))), Some(&"counted".into()));
@@ -41,9 +43,11 @@ fn load_number_exceeds_the_previous_one_and_is_at_least_the_revision_of_the_view
     join(&mut etcd, 1, &member(1));
     let view_revision = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
+    // Without a previous claim, the load number is the view's etcd revision.
     assert_eq!(first.claim().loads, view_revision.0);
     etcd.run(ReleasePartition::new(first, nonce(11))).unwrap();
-    // After a restore, the stored load number can be far above etcd's revision.
+    // The stored load number can be far above etcd's revision, for example after a restore. Imitate that with a
+    // released claim whose load number is 1000. The next claim must still exceed it.
     let high_claim = Claim { loads: 1000, tenure: ClaimState::Free, ..claim(&mut etcd, 0, 1, 12).claim().clone() };
     etcd.set(keys().claim(partition(0)), Some(high_claim.encode()));
     assert_eq!(claim(&mut etcd, 0, 1, 13).claim().loads, 1001);
@@ -55,6 +59,7 @@ fn only_one_of_two_claims_from_the_same_view_succeeds() {
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let view = read_view(&mut etcd);
+    // Both nodes saw the partition as free. Node 1 wins it (`Ours`), so the claim of node 2 fails (`Missed`).
     assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Ours(..))));
     assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(ClaimResult::Missed));
 }
@@ -65,11 +70,14 @@ fn owner_that_rejoins_before_a_takeover_keeps_its_partition() {
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let token = claim(&mut etcd, 0, 1, 10);
+    // The owner's lease expires, and node 2 reads a view without it. The owner rejoins before node 2 acts.
     expire_lease(&mut etcd, 1);
     let view_without_owner = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
+    // The claim of node 2 fails, and node 1 is still the owner.
     assert_eq!(etcd.run(claim_machine(&view_without_owner, 0, 2, 20)), Ok(ClaimResult::Missed));
     assert_eq!(etcd.run(ConfirmOwnership::new(token)), Ok(()));
+    // Once the owner's lease has expired again, a claim from the same view succeeds.
     expire_lease(&mut etcd, 1);
     assert!(matches!(etcd.run(claim_machine(&view_without_owner, 0, 2, 21)), Ok(ClaimResult::Ours(..))));
 }
@@ -79,9 +87,11 @@ fn claim_fails_if_the_node_is_not_a_member_or_the_metadata_has_changed() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     let view = read_view(&mut etcd);
+    // The node's own lease expires after it has read the view, so its claim fails.
     expire_lease(&mut etcd, 1);
     assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
     join(&mut etcd, 1, &member(1));
+    // The node is a member again, but the cluster is halted after the view was read, so the claim fails again.
     let halted = etcd.run(SetState::new(keys(), view.meta.clone(), ClusterState::Halted)).unwrap();
     assert_eq!(halted.record.state, ClusterState::Halted);
     assert_eq!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Missed));
@@ -107,11 +117,14 @@ fn fenced_owner_can_neither_confirm_ownership_nor_release_the_new_claim() {
     let old_token = claim(&mut etcd, 0, 1, 10);
     expire_lease(&mut etcd, 1);
     let new_token = claim(&mut etcd, 0, 2, 20);
+    // Node 1's check of its ownership returns `Lost` with the claim of node 2. The check writes nothing, so `landed`,
+    // which is whether etcd applied a write, is `No`.
     let found = Some(Box::new(new_token.claim().clone()));
     assert_eq!(
         etcd.run(ConfirmOwnership::new(old_token.clone())),
         Err(MachineError::Lost { found, landed: WriteApplied::No })
     );
+    // Node 1's release returns no error, but must leave the claim of node 2 in place.
     etcd.run(ReleasePartition::new(old_token, nonce(11))).unwrap();
     assert_eq!(etcd.run(ConfirmOwnership::new(new_token)), Ok(()));
 }
@@ -121,6 +134,7 @@ fn node_without_a_token_releases_its_claim_from_the_view() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     claim(&mut etcd, 0, 1, 10);
+    // The token was discarded, so the release uses the claim in the view. `tenure` then shows that it is free.
     let current = read_view(&mut etcd).claims.remove(&partition(0)).unwrap();
     etcd.run(ReleasePartition::from_view(keys(), partition(0), current, nonce(11))).unwrap();
     assert_eq!(read_view(&mut etcd).claims[&partition(0)].record.tenure, ClaimState::Free);
@@ -129,6 +143,7 @@ fn node_without_a_token_releases_its_claim_from_the_view() {
 #[test]
 fn second_bootstrap_returns_the_existing_cluster() {
     let mut etcd = bootstrapped_etcd(16);
+    // A second node starts with a partition count of 8. The stored count must win.
     let mut other_meta = read_view(&mut etcd).meta.record;
     other_meta.partitions = 8.try_into().unwrap();
     let existing = etcd.run(BootstrapCluster::new(keys(), other_meta)).unwrap();
@@ -138,6 +153,8 @@ fn second_bootstrap_returns_the_existing_cluster() {
 #[test]
 fn probe_rejects_an_etcd_that_ignores_compares() {
     let mut etcd = bootstrapped_etcd(1);
+    // The probe sends a transaction with a condition (*compare*) that cannot hold. A correct etcd fails that condition,
+    // so the probe passes.
     assert_eq!(etcd.run(ProbeCompares(keys())), Ok(()));
     let mut machine = ProbeCompares(keys());
     // Imitate an etcd that ignores the probe's condition: remove the condition, so that the transaction succeeds.

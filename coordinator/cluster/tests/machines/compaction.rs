@@ -44,11 +44,13 @@ fn compaction_writes_the_latest_values_to_the_map_and_keeps_the_newest_batch() {
     append(&mut etcd, &token, &mut log, batch(1, &["ma=1", "ca/1=x", "ca/2=x", "cb/1=x", "pa/1=x"]));
     append(&mut etcd, &token, &mut log, batch(2, &["ma=2", "ca/1", "ca/3=y"]));
     compact(&mut etcd, &token, &mut log);
+    // Only the entry of batch 2 remains in the log. The map has the cells of clients `a` and `b`, and two other keys.
     assert_eq!(log_positions(&etcd), [Seq(2)]);
     assert_eq!(map_keys(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
     let expected = ["ca/2=x", "ca/3=y", "cb/1=x", "ma=2", "pa/1=x"];
     assert_eq!(load(&mut etcd, &token).unwrap().1, expected);
     assert!(log.start_compaction(token.clone()).is_none(), "every batch is already compacted");
+    // Delete all remaining records of client `a`, update the cell of client `b`, and compact again.
     append(&mut etcd, &token, &mut log, batch(3, &["ca/2", "ca/3", "cb/1=z", "pa/1"]));
     compact(&mut etcd, &token, &mut log);
     assert_eq!(load(&mut etcd, &token).unwrap().1, ["cb/1=z", "ma=2"]);
@@ -60,6 +62,8 @@ fn compaction_deletes_a_record_only_if_it_reached_the_map() {
     let (mut etcd, token, mut log) = owned_partition();
     append(&mut etcd, &token, &mut log, batch(1, &["pa/1=x", "pa/2=x", "pa/3=x"]));
     append(&mut etcd, &token, &mut log, batch(2, &["pa/1"]));
+    // `pa/1` was deleted before any compaction, so the first write must not mention it. It only puts the other two
+    // records, and the count of compaction writes.
     let put_key = |op: &Op| match op {
         Op::Put { key, .. } => key.clone(),
         other => panic!("the compaction must only put keys: {other:?}"),
@@ -70,6 +74,7 @@ fn compaction_deletes_a_record_only_if_it_reached_the_map() {
     append(&mut etcd, &token, &mut log, batch(3, &["pa/2"]));
     compact(&mut etcd, &token, &mut log);
     assert_eq!(map_keys(&etcd), ["r/map/00/pa/3"], "`pa/2` was in the map, so it must be deleted");
+    // Delete the last record, and leave its compaction to a new owner.
     append(&mut etcd, &token, &mut log, batch(4, &["pa/3"]));
     let new_token = take_over(&mut etcd, 2);
     let mut log = load(&mut etcd, &new_token).unwrap().0;
@@ -120,6 +125,7 @@ proptest! {
                     log = load(&mut etcd, &token).unwrap().0;
                 }
             }
+            // After every step, a load must return exactly the records of the model, `expected`.
             let records = load(&mut etcd, &token).unwrap().1;
             prop_assert_eq!(records, expected.values().cloned().collect::<Vec<_>>());
         }
@@ -135,6 +141,7 @@ fn batch_appended_during_a_compaction_stays_in_the_log() {
     append(&mut etcd, &token, &mut log, batch(3, &["ma=3", "mb"]));
     log.finish_compaction(etcd.run(compaction).unwrap());
     // Only batch 3 is uncompacted. Its keys and values, `ma`, `3` and `mb`, have 5 bytes.
+    // The log also keeps batch 2, because a compaction never deletes the newest batch that it covers.
     assert_eq!((log_positions(&etcd), log.uncompacted_bytes()), (vec![Seq(2), Seq(3)], 5));
     assert_eq!(load(&mut etcd, &token).unwrap().1, ["ma=3"]);
 }
@@ -144,6 +151,8 @@ fn batch_appended_during_a_compaction_stays_in_the_log() {
 #[test]
 fn compaction_can_be_interrupted_at_any_step() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Write 60 cells and 61 other keys. A compaction reads 32 cells at once and writes 99 keys at once, so it needs two
+    // reads and two writes.
     for n in 1..=60 {
         let text = [format!("ca{n}/1={n}"), format!("ma={n}"), format!("pa{n}={n}")];
         append(&mut etcd, &token, &mut log, batch(n, &text.each_ref().map(String::as_str)));
@@ -152,10 +161,13 @@ fn compaction_can_be_interrupted_at_any_step() {
     let mut compaction = log.start_compaction(token.clone()).unwrap();
     let mut sent = Vec::new();
     loop {
+        // In a copy of etcd, interrupt the compaction here. The new owner must load every record.
         let mut copy = etcd.clone();
         let new_token = take_over(&mut copy, 2);
         let (mut new_log, records) = load(&mut copy, &new_token).unwrap();
         assert_eq!(records, expected);
+        // The new owner changes two records and compacts. Then the old owner's transactions arrive again, and must not
+        // revert them.
         append(&mut copy, &new_token, &mut new_log, batch(61, &["ma=new", "ca1/1=new"]));
         compact(&mut copy, &new_token, &mut new_log);
         let after = load(&mut copy, &new_token).unwrap().1;
@@ -163,6 +175,7 @@ fn compaction_can_be_interrupted_at_any_step() {
             let _ = copy.txn(delayed);
         }
         assert_eq!(load(&mut copy, &new_token).unwrap().1, after);
+        // In the original etcd, let the compaction take its next step.
         let txn = compaction.command();
         let response = etcd.txn(&txn).unwrap();
         sent.push(txn);
@@ -213,6 +226,7 @@ fn compaction_of_a_fenced_owner_changes_nothing() {
     let compaction = log.start_compaction(old_token).unwrap();
     take_over(&mut etcd, 2);
     let before = etcd.clone();
+    // `Lost` means that the partition has another owner.
     assert!(matches!(etcd.run(compaction), Err(MachineError::Lost { .. })));
     assert_eq!(etcd, before);
 }
@@ -220,6 +234,7 @@ fn compaction_of_a_fenced_owner_changes_nothing() {
 #[test]
 fn compaction_writes_stay_within_the_transaction_limits() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Append 400 large records that each get a cell, and 400 small ones that each get their own key.
     let value = "x".repeat(3000);
     let mut changes = BTreeMap::new();
     for n in 0..400 {
@@ -231,6 +246,7 @@ fn compaction_writes_stay_within_the_transaction_limits() {
     let appended = etcd.run(log.append(token.clone(), large, 1 << 20).unwrap()).unwrap();
     log.finish_append(appended);
     let mut compaction = log.start_compaction(token).unwrap();
+    // Run the compaction, and measure each transaction that writes.
     let mut max_operations = 0;
     let mut max_bytes = 0;
     let mut writes = 0;
@@ -246,6 +262,7 @@ fn compaction_writes_stay_within_the_transaction_limits() {
             break;
         }
     }
+    // A full write has 99 keys of the map, and the update of the compaction count.
     assert_eq!(max_operations, MAX_TXN_OPERATIONS);
     // The extra 100 bytes allow for the update of the compaction count.
     assert!(max_bytes <= MAX_COMPACTION_TXN_BYTES + 100, "a write had {max_bytes} bytes");

@@ -42,10 +42,12 @@ fn confirmation_driver() -> (Etcd, Driver<ConfirmOwnership>) {
 fn failed_request_is_retried_on_another_endpoint_with_backoff_until_the_timeout() {
     let (_, mut driver) = confirmation_driver();
     let unavailable = || Err(error(14, "unavailable"));
+    // The first attempt is at 1000 ms. Each retry sends the same transaction, and the delay doubles.
     let first = driver.command(millis(1000), Revision(0));
     assert_eq!(driver.handle_response(millis(1001), unavailable()), Ok(NextAction::AskAnother(millis(10))));
     assert_eq!(driver.command(millis(1011), Revision(0)), first);
     assert_eq!(driver.handle_response(millis(1012), unavailable()), Ok(NextAction::AskAnother(millis(20))));
+    // The timeout of 10 s counts from the first attempt, so it ends at 11,000 ms.
     assert_eq!(driver.handle_response(millis(10_999), unavailable()), Ok(NextAction::AskAnother(millis(40))));
     let error = driver.handle_response(millis(11_000), unavailable()).unwrap_err();
     assert_eq!(error.to_string(), "etcd request timed out after 10s; last error: error 14: unavailable");
@@ -54,6 +56,7 @@ fn failed_request_is_retried_on_another_endpoint_with_backoff_until_the_timeout(
 #[test]
 fn invalid_auth_token_causes_a_login_and_permission_denied_is_permanent() {
     let (_, mut driver) = confirmation_driver();
+    // The first error means to log in and retry after 10 ms. The second ends the operation (`Refused`).
     driver.command(millis(0), Revision(0));
     assert_eq!(
         driver.handle_response(millis(0), Err(error(16, "invalid auth token"))),
@@ -73,15 +76,21 @@ fn stale_read_is_retried_after_a_barrier_shows_no_data_loss() {
     let stale = etcd.txn(&read);
     etcd.set("other".into(), Some("1".into()));
     let known_revision = etcd.revision();
+    // A lagging etcd member either returns an old revision, or reports that it has not reached the requested one.
     for suspicious in [stale, Err(error(11, "required revision is a future revision"))] {
         driver.command(millis(0), known_revision);
+        // The driver suspects a restore (`is_confirming`), and sends a barrier at once. The barrier must look like a
+        // write, because etcd serves a read without its Raft log.
         assert_eq!(driver.handle_response(millis(0), suspicious), Ok(NextAction::Ask));
         let barrier = driver.command(millis(0), known_revision);
         assert!(driver.is_confirming() && !barrier.is_read_only());
+        // The barrier returns the current revision, so the original read is retried on another endpoint.
         assert!(matches!(driver.handle_response(millis(0), etcd.txn(&barrier)), Ok(NextAction::AskAnother(_))));
+        // The barrier writes nothing. A write would raise the revision of a restored etcd toward the known one.
         assert_eq!(etcd.revision(), known_revision, "the barrier must not hide a loss");
         assert_eq!(driver.command(millis(0), known_revision), read);
     }
+    // An up-to-date response finishes the read.
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&read)), Ok(NextAction::Done(())));
 }
 
@@ -91,10 +100,12 @@ fn old_revision_confirmed_by_a_barrier_means_etcd_was_restored() {
     // The process has seen a revision that etcd no longer has, as it would after a restore.
     let known_revision = Revision(etcd.revision().0 + 1);
     let read = driver.command(millis(0), known_revision);
+    // The read returns an old revision, so a barrier follows. Its first attempt fails.
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&read)), Ok(NextAction::Ask));
     let barrier = driver.command(millis(0), known_revision);
     driver.handle_response(millis(0), Err(error(14, "unavailable"))).unwrap();
     assert_eq!(driver.command(millis(0), known_revision), barrier, "a failed barrier must be retried");
+    // The barrier cannot be stale, so its old revision proves the restore.
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&barrier)), Err(MachineError::REVISION_DECREASED));
 }
 
@@ -102,7 +113,8 @@ fn old_revision_confirmed_by_a_barrier_means_etcd_was_restored() {
 fn write_that_reuses_a_known_revision_means_etcd_was_restored() {
     let (mut etcd, token, log) = owned_partition();
     let mut driver = Driver::new(log.append(token, batch(1, &["ma=1"]), 4096).unwrap(), TIMEOUT);
-    // The process has already seen the revision that this write will get.
+    // The process has already seen the revision that this write will get. A write always creates a new revision, so
+    // this proves a restore without a barrier.
     let write = driver.command(millis(0), Revision(etcd.revision().0 + 1));
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&write)), Err(MachineError::REVISION_DECREASED));
 }

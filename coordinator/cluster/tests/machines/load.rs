@@ -47,6 +47,7 @@ fn load_while_history_is_compacted(mut etcd: Etcd, token: FencingToken) -> Optio
     for request_count in 1..=20 {
         let txn = driver.command(Duration::ZERO, etcd.revision());
         let result = etcd.txn(&txn);
+        // Advance the revision with an unrelated write, and discard all earlier revisions.
         etcd.set("other".into(), Some("1".into()));
         etcd.compact(etcd.revision());
         if let NextAction::Done(loaded) = driver.handle_response(Duration::ZERO, result).unwrap() {
@@ -67,10 +68,12 @@ fn paged_load_returns_everything_acknowledged_before_the_claim() {
 
 #[test]
 fn load_ignores_writes_made_after_its_first_page() {
+    // 501 records need two pages. Read the first one.
     let (mut etcd, token, _) = partition_with(501, 1);
     let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
     let response = etcd.txn(&machine.command()).unwrap();
     assert_eq!(machine.answer(response), Ok(Progress::Goes));
+    // Add a record that would be on the second page. That page is read at the revision of the first, and omits it.
     etcd.set(keys().record(partition(0), b"mz"), Some("late".into()));
     assert_eq!(etcd.run(machine).unwrap().records.len(), 501);
 }
@@ -81,8 +84,10 @@ fn small_partition_loads_in_one_request_even_if_old_revisions_are_always_compact
         let (etcd, token, _) = partition_with(records, entries);
         load_while_history_is_compacted(etcd, token)
     };
-    // Both partitions fill exactly one page, so one request returns all their records.
+    // Both partitions fill exactly one page, so one request returns all their records. Each result is the number of
+    // requests and the number of records.
     assert_eq!([load(500, 1), load(1, 256)], [Some((1, 500)), Some((1, 256))]);
+    // One more record or entry needs a second page. Its revision is gone by then, so the load restarts forever.
     assert_eq!([load(501, 1), load(1, 257)], [None, None], "a second page needs the revision of the first");
 }
 
@@ -92,10 +97,13 @@ fn load_restarts_when_its_revision_is_compacted_unless_it_is_fenced() {
     let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
     let response = etcd.txn(&machine.command()).unwrap();
     assert_eq!(machine.answer(response), Ok(Progress::Goes));
+    // After the first of two pages, etcd discards the revision that the load is reading.
     etcd.set("other".into(), Some("1".into()));
     etcd.compact(etcd.revision());
     let mut fenced = etcd.clone();
+    // The load starts over, and returns every record.
     assert_eq!(etcd.run(machine.clone()).unwrap().records.len(), 501);
+    // In a copy of etcd, another node takes the partition first. The restarted load notices that, and fails (`Lost`).
     take_over(&mut fenced, 2);
     assert!(matches!(fenced.run(machine), Err(MachineError::Lost { .. })));
 }
@@ -128,16 +136,22 @@ fn load_reports_damage_with_the_affected_key() {
     let loads = token.claim().loads;
     // Each case is a key, its damaged value (`None` deletes it), and the expected error.
     let cases: Vec<(Bytes, Option<Bytes>, String)> = vec![
+        // A gap in the log, in the middle or at the start, is reported at the entry that follows it.
         (entry_key(2), None, format!("{}: entry 2 of the log is missing", key_text(3))),
         (entry_key(0), None, format!("{}: entry 0 of the log is missing", key_text(1))),
+        // A valid entry at the wrong position fails its checksum, which covers the position.
         (entry_key(2), etcd.get(&entry_key(1)).cloned(), format!("{}: checksum mismatch", key_text(2))),
+        // Batch 7 follows batch 2.
         (entry_key(3), encoded(loads, 7, 0, 3), format!("{}: the batch number is out of sequence", key_text(3))),
         (
             entry_key(3),
+            // The writer's epoch is lower than that of the previous entry.
             encoded(loads - 1, 3, 0, 3),
             format!("{}: the entry was written by a fenced owner", key_text(3)),
         ),
+        // The entry has the index 1 in batch 3, but no entry has the index 0.
         (entry_key(3), encoded(loads, 3, 1, 3), format!("{}: the first part of the batch is missing", key_text(3))),
+        // The key that stores the position at which the log starts is missing.
         (keys().compaction_state(partition(0)), None, "r/fold/00: the record is missing".to_owned()),
         (
             // A map key that starts with a zero byte holds several encoded records. `?` is 63, an invalid version byte.
@@ -149,6 +163,7 @@ fn load_reports_damage_with_the_affected_key() {
     for (key, value, expected_error) in cases {
         assert_eq!(load_error_after(&mut etcd, |etcd| etcd.set(key, value)), expected_error);
     }
+    // A valid log is never empty, so deleting all of its entries is damage too.
     let log_entries = etcd.range(&keys().log(partition(0)));
     let error = load_error_after(&mut etcd, |etcd| {
         for (key, _) in log_entries {
@@ -162,6 +177,7 @@ fn load_reports_damage_with_the_affected_key() {
 fn client_of_another_partition_is_reported_as_damage() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
+    // Node 1 claims partition 0 of two, with the nonce 10.
     let token = claim(&mut etcd, 0, 1, 10);
     let (mut log, _) = load(&mut etcd, &token).unwrap();
     let partition_of = |name: &str| Partitions::new(2).unwrap().of(&name.parse().unwrap()).number();
@@ -176,7 +192,9 @@ fn client_of_another_partition_is_reported_as_damage() {
 fn load_reads_the_claim_and_fails_if_it_has_changed() {
     let (mut etcd, token, _) = owned_partition();
     let reads = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT).command();
+    // The *claim* is the etcd value that names the owner. The load has no conditions, and reads that value instead.
     assert!(reads.compares.is_empty() && reads.then.contains(&Op::get(keys().claim(partition(0)))));
+    // Once another node owns the partition, a load with the old token fails as fenced (`Lost`).
     take_over(&mut etcd, 2);
     assert!(matches!(load(&mut etcd, &token), Err(MachineError::Lost { .. })));
 }

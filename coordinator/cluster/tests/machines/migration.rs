@@ -63,6 +63,7 @@ fn exported_cluster() -> Etcd {
     let token = claim(&mut etcd, 0, 1, 10);
     let mut log = load(&mut etcd, &token).unwrap().0;
     append(&mut etcd, &token, &mut log, batch(1, &["ma=old", "pa/1=old"]));
+    // Export the store. The migration's nonce is 50, and 0 sets no minimum for its load number.
     let tokens = claim_all(&mut etcd, 50, 0);
     assert!(finish(&mut etcd, ClusterState::Moved, &tokens));
     etcd
@@ -78,6 +79,7 @@ fn reset(etcd: &mut Etcd, view: &View) -> bool {
 fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
     let mut etcd = exported_cluster();
     let view = read_view(&mut etcd);
+    // Delete the old data, and claim the partition for an import (nonce 60) of a store whose load number is 700.
     assert!(reset(&mut etcd, &view));
     let tokens = claim_all(&mut etcd, 60, 700);
     assert_eq!(tokens[0].claim().loads, 700);
@@ -85,8 +87,10 @@ fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
     let import = import_records(tokens[0].clone(), LAYOUT, &expected).unwrap();
     assert_eq!(import.remaining_keys(), 3, "the records `ca/1` and `ca/2` share one etcd value");
     etcd.run(import).unwrap();
+    // The partition has only the imported records. The old `pa/1` is gone.
     assert_eq!(load(&mut etcd, &tokens[0]).unwrap().1, ["ca/1=x", "ca/2=y", "ma=new", "pa/2=z"]);
     assert!(finish(&mut etcd, ClusterState::Ready, &tokens));
+    // Node 1 takes the imported partition. Its load number continues from the import's, and it can append.
     let new_token = claim(&mut etcd, 0, 1, 70);
     assert_eq!(new_token.claim().loads, 701);
     let (mut log, _) = load(&mut etcd, &new_token).unwrap();
@@ -99,8 +103,10 @@ fn export_finishes_only_if_all_its_claims_are_unchanged() {
     let mut etcd = bootstrapped_etcd(2);
     join(&mut etcd, 1, &member(1));
     let tokens = claim_all(&mut etcd, 50, 0);
+    // Node 1 takes partition 1 from the export (nonce 50), and could change its data.
     claim(&mut etcd, 1, 1, 10);
     assert!(!finish(&mut etcd, ClusterState::Moved, &tokens), "a node has claimed a partition since");
+    // Two more exports start. Only the later one (nonce 52) still has its claims.
     let first = claim_all(&mut etcd, 51, 0);
     let second = claim_all(&mut etcd, 52, 0);
     assert!(!finish(&mut etcd, ClusterState::Moved, &first), "another migration has replaced the claims");
@@ -112,6 +118,7 @@ fn export_finishes_only_if_all_its_claims_are_unchanged() {
         "no node may claim a partition after the export"
     );
     let view = read_view(&mut etcd);
+    // An interrupted migration can rebuild its tokens from its nonce, but only while its claims are in place.
     assert_eq!(tokens_for_nonce(&keys(), &view, nonce(52)), Some(second));
     assert_eq!(tokens_for_nonce(&keys(), &view, nonce(51)), None);
 }
@@ -121,7 +128,8 @@ fn delayed_writes_of_a_crashed_import_do_not_affect_the_next_import() {
     let mut etcd = exported_cluster();
     let view = read_view(&mut etcd);
     let wanted = meta_with_state(&mut etcd, ClusterState::Importing);
-    // Collect the transactions of an import that crashes before it writes any record.
+    // Collect the transactions of an import that crashes. etcd applies the two steps of its reset, which deletes the
+    // old data. Its write of a record and its final update of the state are sent, but do not arrive yet.
     let mut crashed_reset = ResetCluster::new(keys(), &view, wanted);
     let mut sent = vec![crashed_reset.command()];
     crashed_reset.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
@@ -179,11 +187,15 @@ fn prefix_is_vacant_only_for_the_exported_store_and_not_for_an_older_copy() {
     let cluster_id = Uuid::from_u128(9);
     let view = read_view(&mut etcd);
     let loads = view.claims[&partition(0)].record.loads;
+    // `check_vacant` decides whether a store with this id and load number may be imported under the etcd key prefix.
+    // The exported store may return. An older copy of it may not, and neither may a different store.
     assert_eq!(check_vacant(&view, cluster_id, loads), Ok(()));
     assert_eq!(check_vacant(&view, cluster_id, loads - 1), Err(Occupied::Newer));
     assert_eq!(check_vacant(&view, Uuid::nil(), loads), Err(Occupied::Other(cluster_id)));
+    // Start an import, and leave it unfinished.
     assert!(reset(&mut etcd, &view));
     assert_eq!(check_vacant(&read_view(&mut etcd), cluster_id, 0), Ok(()), "an interrupted import may be repeated");
+    // A cluster that is in use (`Served`) is never overwritten.
     assert_eq!(check_vacant(&read_view(&mut bootstrapped_etcd(1)), cluster_id, loads), Err(Occupied::Served));
 }
 

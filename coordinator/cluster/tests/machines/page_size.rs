@@ -56,6 +56,7 @@ fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
         let load = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT);
         let (before, rejected) = run_with_limit(&mut etcd, load.clone(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(before.records.len(), 24 * round);
+        // Each rejection quarters the page, so even the largest page, 500 keys, shrinks to one key within five.
         assert!((1..=5).contains(&rejected), "{rejected}");
         // So does a compaction, and a load after it returns the same records.
         let (finished, rejected) =
@@ -69,6 +70,7 @@ fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
 #[test]
 fn load_fails_permanently_if_even_the_smallest_page_is_too_large() {
     let (mut etcd, token, _) = owned_partition();
+    // No response fits in 1 byte, so the load must give up (`Refused`) instead of retrying forever.
     let loaded = run_with_limit(&mut etcd, LoadPartition::new(token, Partitions::ONE, LAYOUT), 1);
     assert!(matches!(loaded, Err(MachineError::Refused(message)) if message.contains("larger than max")));
 }

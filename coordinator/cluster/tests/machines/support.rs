@@ -88,7 +88,8 @@ pub(crate) fn claim(etcd: &mut Etcd, partition_number: u16, node_number: u128, n
     }
 }
 
-/// Determines from a record's key which client it belongs to, and how compaction stores it:
+/// A *record* is one key and value of the coordinator's state. This function determines from the key which client the
+/// record belongs to, and how log compaction stores it:
 ///
 /// - `p<client>/...` belongs to a client, and has its own etcd key after compaction.
 /// - `c<client>/...` belongs to a client, and is compacted into its *cell*: one etcd value that holds many records.
@@ -102,7 +103,8 @@ pub(crate) const LAYOUT: Layout = Layout(|key| {
     }
 });
 
-/// Builds a batch. The change `key=value` writes a record, and `key` alone deletes it.
+/// Builds a batch: a numbered set of changes that is appended to a partition's log atomically. The change `key=value`
+/// writes a record, and `key` alone deletes it.
 pub(crate) fn batch(number: u64, changes: &[&str]) -> Batch {
     let parse = |change: &&str| match change.split_once('=') {
         Some((key, value)) => Change { key: key.to_owned().into(), value: Some(value.to_owned().into()) },
@@ -120,11 +122,13 @@ pub(crate) fn load(etcd: &mut Etcd, token: &FencingToken) -> Result<(Log, Vec<St
     Ok((loaded.log, records.collect()))
 }
 
+/// Appends a batch to the partition's log in etcd, in entries of at most 4096 bytes, and updates `log`.
 pub(crate) fn append(etcd: &mut Etcd, token: &FencingToken, log: &mut Log, batch: Batch) {
     let appended = etcd.run(log.append(token.clone(), batch, 4096).unwrap()).unwrap();
     log.finish_append(appended);
 }
 
+/// Runs a whole compaction, which copies each record's latest value out of the log and truncates the log.
 pub(crate) fn compact(etcd: &mut Etcd, token: &FencingToken, log: &mut Log) {
     let finished = etcd.run(log.start_compaction(token.clone()).unwrap()).unwrap();
     log.finish_compaction(finished);

@@ -1,6 +1,7 @@
 //! A seeded pseudorandom generator (SplitMix64), the simulation's only source of randomness.
 //!
-//! Adding, removing or reordering a draw changes every run, and with it the seeds in `faults/defect.rs`.
+//! Adding, removing or reordering a draw changes every run. `faults/defect.rs` records a random seed whose run detects
+//! each planted defect, and those seeds may then need updating.
 
 pub(crate) struct Rng(u64);
 

@@ -36,7 +36,7 @@ use crate::{
 /// The validated timeouts of an instance. The builder's methods describe them.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
-    /// Set by `max_unknown`.
+    /// How long a message may stay undecided before the coordinator discards it. `max_unknown` sets it.
     pub(super) prepared_timeout: TimeoutMs,
     pub(super) first_check_delay: TimeoutMs,
     pub(super) check_interval: TimeoutMs,
@@ -88,8 +88,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         }
     }
 
-    /// Sets how long a message may stay undecided before it is discarded (PIP-31 `maxMessageUnknownTime`). It must
-    /// exceed any outage of the whole group. Default: 72 hours; maximum: 7 days.
+    /// Sets how long a message may stay undecided before it is discarded (`maxMessageUnknownTime` in Pulsar's proposal
+    /// PIP-31). It must exceed any outage of the whole group. Default: 72 hours; maximum: 7 days.
     #[must_use]
     pub fn max_unknown(mut self, time: Duration) -> Self {
         self.max_unknown = time;
@@ -181,6 +181,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     }
 
     async fn open_instance(self) -> Result<HalfMessages<S>, HalfError> {
+        // An ordered sink needs each transaction to be visible before the next begins, but messages overlap.
         if self.sink.capabilities().is_ordered {
             let why = "the sink needs ordered transactions, which half messages cannot guarantee; use Job or JobSink";
             return Err(HalfError::Sink { call: "sink.is_ordered", error: SinkError::unusable(why) });
@@ -190,14 +191,17 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         let instance = self.instance_name;
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
 
-        // Opening the client raises its epoch, a counter by which the coordinator rejects (fences) the previous
-        // process. The same epoch then fences that process in the sink.
+        // This clone keeps its own record of which coordinator database it has seen, so that other users of the same
+        // `CoordinatorApi` cannot affect its detection of a replaced database.
         let coordinator = self.coordinator.with_own_store_tracker();
-        // The incarnation is a random id of this `open`, by which the coordinator recognises a retry of it.
+        // Opening the client raises its epoch, a counter by which the coordinator rejects (fences) the previous
+        // process. The incarnation is a random id of this `open`, by which the coordinator recognises a retry of it.
         let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
+        // `owner` describes this process, for the error that the fenced process receives.
         request.owner = this_process().try_into().ok();
         request.create = true;
         let opened = coordinator.open(&client, &request).await?;
+        // Fence the previous process in the sink too, with the same epoch.
         let sink_error = |call| move |error| HalfError::Sink { call, error };
         let committer = self.sink.committer().await.map_err(sink_error("sink.committer"))?;
         committer.fence(&client, opened.epoch).await.map_err(sink_error("sink.fence"))?;

@@ -4,8 +4,9 @@
 //! that commits. If the sender dies in between, any *instance* (process) of the sending service can look the outcome
 //! up:
 //!
-//! 1. Each instance that has a check callback long-polls the coordinator for the due checks of its group (the service).
-//! 2. It runs the application's callback, which looks up the local transaction in the database.
+//! 1. The application gives an instance a *check callback*. That instance then long-polls the coordinator for *checks*:
+//!    requests for the outcome of a message of its *group*, which is the whole service.
+//! 2. For each check, it runs the callback, which looks up the local transaction in the database.
 //! 3. It reports the result, a `Verdict`. Commit or abort decides the message, and after "unknown" the coordinator
 //!    checks again.
 
@@ -69,6 +70,7 @@ impl<S: TwoPhaseSink> Instance<S> {
 
     /// Runs the callback and reports its result. An error, a panic or a timeout is reported as unknown.
     async fn run_check(&self, id: &HalfId, check: Check, callback: CheckCallback) {
+        // The checks of one message are numbered, and the report names the check that it responds to.
         let number = check.number;
         let call = std::panic::AssertUnwindSafe(async move { callback(check).await }).catch_unwind();
         let timeout = self.settings.check_timeout;
@@ -94,6 +96,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         let Err(error) = self.coordinator.check(&id.client, id.txn_id, &request).await else { return };
         // If the coordinator has the opposite outcome, the database and the sink disagree, and an operator must fix it.
         match super::error::to_half_error(id, error) {
+            // `metrics::contradicted` counts these disagreements.
             HalfError::Discarded { end_reason, .. } if local_outcome == Verdict::Commit => {
                 metrics::contradicted();
                 let end_reason = end_reason.map(|reason| reason.to_string());

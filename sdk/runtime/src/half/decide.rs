@@ -53,7 +53,8 @@ impl<S: TwoPhaseSink> Half<S> {
         // `observer.pass` marks a step at which a crash test can kill the process.
         self.instance.observer.pass(Point::LocallyCommitted);
         let HalfId { client, txn_id } = &self.id;
-        // Only the commits that are queued by now must be published before this one (`apply/queue.rs`).
+        // Note the current end of the queue. The commits that are already in it must be published before this one. Any
+        // that are queued later overlap with this call, so they have no order (`apply/queue.rs`).
         let called_at = self.instance.apply_queue.borrow().end();
         // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
         let response =
@@ -75,6 +76,7 @@ impl<S: TwoPhaseSink> Half<S> {
 
     /// Records the abort at the coordinator. This does not remove the staged records from the sink.
     pub(super) async fn abort(&self, coordinator: &CoordinatorApi) -> Result<(), HalfError> {
+        // With the epoch, the coordinator rejects the abort if a newer process with this name has fenced this one.
         let request = EpochRequest { epoch: Some(self.instance.epoch) };
         let response = coordinator.abort(&self.id.client, self.id.txn_id, &request, None).await;
         response.map(drop).map_err(|error| to_half_error(&self.id, error))

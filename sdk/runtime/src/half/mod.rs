@@ -31,8 +31,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! * Each running process needs its own instance name. If a name is not reused after a restart, the group finishes its
-//!   messages.
+//! * Each running process needs its own instance name. If no process reopens a name after a crash, the other instances
+//!   of the group finish its messages.
 //! * The check callback must record an abort in the database before returning it, so that a running local transaction
 //!   cannot commit afterwards. `DecisionRow` in `ratified-postgres` does this.
 //! * If one [`Half::commit`] of an instance returns before another is called, their messages are published in that
@@ -52,9 +52,10 @@
 //!   within a partition.
 //! * Overlapping commits, and those of different instances, have no order.
 //! * If an instance stalls, another one takes over its decided messages and keeps their order. Newer messages of other
-//!   instances, including the sender's replacement, can be published before them.
-//! * After a restart under the same name, decided messages precede new ones. Those among the group's oldest 1,000
-//!   unacknowledged decisions keep their commit order, and the rest follow in the order in which they were sent.
+//!   instances can be published before them, including those of a replacement that has a different name.
+//! * After a restart under the same name, the previous process's decided messages precede new ones. Recovery reads the
+//!   commit order from the group's oldest 1,000 unacknowledged decisions. Any messages beyond those follow in the order
+//!   in which they were sent.
 //! * A message that a check decides is ordered by the time of that check, so it may follow later messages.
 
 // The path of one message:
@@ -113,7 +114,7 @@ use crate::{
 /// The limit on decisions that are applied concurrently. Takeovers and checks each have the same limit.
 const MAX_CONCURRENT_TASKS: usize = 16;
 
-/// The state of a message (PIP-31).
+/// The state of a message. The variants are named as in Pulsar's proposal PIP-31.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HalfState {
     /// The outcome of the local transaction has not been reported.
@@ -128,6 +129,7 @@ pub enum HalfState {
 pub struct HalfMessages<S: TwoPhaseSink> {
     instance: Arc<Instance<S>>,
     report: HalfReport,
+    /// The background tasks, which are cancelled when this value is dropped.
     _tasks: Vec<OwnedTask>,
 }
 
@@ -153,11 +155,13 @@ struct Instance<S: TwoPhaseSink> {
     /// The client's epoch. A later process with the same name gets a higher one, which fences this process.
     epoch: Epoch,
     sink: S,
+    /// The part of the sink that commits and aborts staged records.
     committer: S::Committer,
     coordinator: CoordinatorApi,
     settings: Settings,
     writers: WriterPool<S>,
     ids: Mutex<IdSource>,
+    /// This instance's decided messages that are not yet applied to the sink and acknowledged.
     apply_queue: watch::Sender<ApplyQueue<DecidedMessage>>,
     /// Runs one task for each stalled instance whose decisions this instance applies.
     takeover_pool: WorkerPool<ClientName>,
@@ -180,7 +184,7 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         HalfMessagesBuilder::new(group, instance, sink, coordinator)
     }
 
-    /// Returns the counts of unfinished messages found at open.
+    /// Returns how many unfinished messages the previous process with this name had left when this instance opened.
     pub fn report(&self) -> HalfReport {
         self.report
     }

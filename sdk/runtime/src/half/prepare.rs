@@ -41,7 +41,8 @@ impl<S: TwoPhaseSink> HalfMessages<S> {
         let instance = &self.instance;
         instance.ensure_running()?;
         let id = HalfId::new(instance.client.clone(), instance.next_txn_id()?);
-        // This `Half` is used only to abort the transaction, which needs no payload.
+        // If a step below fails or the future is dropped, this guard aborts the transaction. Its `Half` is used only
+        // for that abort, which needs no payload.
         let abort_on_drop =
             AbortOnDrop(Some(Half { instance: instance.clone(), id: id.clone(), payload: Payload::default() }));
         // `reported` only makes sure that warnings are printed, even if the program has set up no logging.
@@ -82,13 +83,15 @@ impl<S: TwoPhaseSink> Instance<S> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let handle = self.writers.stage(&self.sink, &txn, records, retry_delays, deadline).await?;
         self.observer.pass(Point::PreCommitted);
-        // The payload reuses the `Envelope` format of jobs, which has a worker's index (`Slot`), a handle and a source
-        // position. A half message needs only the handle, so the index is 0 and the position is `None`.
+        // The payload is an `Envelope`, the format that the SDK's streaming jobs use. It has a worker's index (`Slot`),
+        // a handle and a source position. A half message needs only the handle, so the index is 0 and the position is
+        // `None`.
         let payload =
             encode_handle(&handle).and_then(|handle| Envelope::new(Slot::new(0), Some(handle), None).to_payload());
         payload.map_err(|error| HalfError::Handle { why: error.to_string() })
     }
 
+    /// Prepares the transaction at the coordinator, which stores the payload and schedules the check-back.
     async fn prepare(&self, id: &HalfId, payload: &Payload) -> Result<(), HalfError> {
         let mut check_back = CheckBack::new(self.group.clone());
         check_back.after_ms = self.settings.first_check_delay;

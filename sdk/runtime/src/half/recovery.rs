@@ -1,10 +1,10 @@
-//! Resumes the unfinished half messages of an instance's previous process, when the instance opens.
+//! Resumes the unfinished half messages of a previous process, when a process opens under the same name.
 //!
-//! Decided messages are queued for the sink. For undecided ones, the application's check callback looks up the outcome
-//! of the local transaction at once, without waiting for the coordinator to request it.
+//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
+//! Each named process of the sending service is an *instance*, and together they form a *group*.
 //!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits. An
-//! *instance* is one process of the sending service, and the *group* is all of its instances.
+//! Decided messages are queued for the sink. Each undecided one gets a *check*: the application's callback looks up the
+//! outcome of the local transaction. Normally the coordinator requests a check, but recovery runs it at once.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,8 +14,10 @@ use super::{HalfError, HalfId, HalfReport, Instance, apply::DecidedMessage, chec
 use crate::connector::TwoPhaseSink;
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Sorts the transactions in the order of their decisions, as far as the first page of the group's decisions lists
-    /// them. The others follow by id, which is the order in which they were sent.
+    /// Sorts the transactions in the order in which they were decided, so that they are published in that order.
+    ///
+    /// The order comes from the coordinator's list of the group's unacknowledged decisions, of which only the first
+    /// page is read. Transactions that are not on that page follow by id, which is the order in which they were sent.
     pub(super) async fn sort_by_decision_order(&self, mut unfinished: Vec<Txn>) -> Result<Vec<Txn>, HalfError> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;

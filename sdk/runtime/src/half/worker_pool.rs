@@ -137,6 +137,7 @@ mod tests {
 
     use super::{super::HalfId, *};
 
+    /// Returns a distinct key for each number. It is the id of a half message, whose content does not matter here.
     fn id(number: usize) -> HalfId {
         format!("g~a/0190f2c4-7a61-7c3e-9d0a-{number:012x}").parse().unwrap()
     }
@@ -158,14 +159,17 @@ mod tests {
         for number in 0..MAX_TASKS {
             assert!(pool.try_spawn(&id(number), work()));
         }
+        // A repeated key returns `true`, but spawns nothing.
         assert!(pool.try_spawn(&id(0), work()), "the key already has a task");
         assert!(!pool.try_spawn(&id(MAX_TASKS), work()), "the pool is full");
         tokio::task::yield_now().await;
         assert_eq!(runs.load(Ordering::SeqCst), 2, "only two tasks run at a time");
+        // Open the gate. Each key then runs once, and the repeated and the rejected work never run.
         gate.send_replace(true);
         pool.until_idle().await;
         assert_eq!(runs.load(Ordering::SeqCst), MAX_TASKS);
         assert!(pool.try_spawn(&id(0), work()), "a finished task frees its key");
+        // Stopping cancels that last task, and the pool then accepts no more.
         pool.stop();
         pool.until_idle().await;
         assert!(!pool.try_spawn(&id(1), work()));

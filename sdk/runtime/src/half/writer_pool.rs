@@ -54,9 +54,11 @@ impl<S: TwoPhaseSink> WriterPool<S> {
                 Err(error) => return Err(record_send_error("sink.begin", error)),
             }
         };
+        // If `begin` needed retries, log that the sink works again.
         retrier.log_recovery();
         let record_count = records.len() as u64;
         let bytes_before = writer.staged_bytes();
+        // Write the records, and make them durable with `pre_commit`.
         writer.write(txn, &mut handle, records).await.map_err(|error| record_send_error("sink.write", error))?;
         writer.pre_commit(txn, &mut handle).await.map_err(|error| record_send_error("sink.pre_commit", error))?;
         metrics::written(record_count, writer.staged_bytes().saturating_sub(bytes_before));

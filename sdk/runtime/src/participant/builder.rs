@@ -25,7 +25,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ParticipantPoint {
-    /// The transaction is in the pending store, and the participant has not registered yet.
+    /// The transaction is in the pending store, and the participant has not yet registered at the coordinator.
     Noted,
     /// The participant has registered and staged nothing yet.
     Joined,
@@ -49,7 +49,8 @@ pub struct ParticipantReport {
     pub pending: Vec<(ClientName, TxnId)>,
     /// Transactions that an earlier process recorded but never joined. Nothing was staged for them.
     pub never_joined: Vec<(ClientName, TxnId)>,
-    /// Transactions that the coordinator no longer retains: already applied, never flushed, or skipped by policy.
+    /// Transactions that were dropped because the coordinator does not know their outcome. Each was already applied,
+    /// was never flushed, or was skipped under the `on_forgotten` policy.
     pub forgotten: Vec<(ClientName, TxnId)>,
 }
 
@@ -136,13 +137,15 @@ impl<S: TwoPhaseSink> ParticipantBuilder<S> {
     }
 
     async fn open_participant(self) -> Result<Participant<S>, ParticipantError> {
-        // A pending store keeps one log per client name, so the participant's name is used as one.
+        // A pending store keeps one log per client name. A participant is not a client, but its name has the same
+        // syntax, so it names the participant's log.
         let undecodable = |error: ratified_protocol::IdError| ParticipantError::Undecodable { why: error.to_string() };
         let log_name = self.name.as_str().parse().map_err(undecodable)?;
         let pending_log = self.pending.open(&log_name).await?;
+        // This clone keeps its own record of which coordinator database it has seen.
         let coordinator = self.coordinator.with_own_store_tracker();
-        // `store` identifies the coordinator's database as the previous process last saw it. Requests must fail if that
-        // database was replaced or rolled back since.
+        // `store` identifies the coordinator's database as the previous process last saw it. `expect_store` makes
+        // requests fail if that database was replaced or rolled back since.
         if let Some(store) = pending_log.contents().store {
             coordinator.expect_store(&store)?;
         }

@@ -19,7 +19,8 @@ use crate::{
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum ParticipantError {
-    /// The epoch is superseded or unknown to the coordinator. Stop accepting work from the owner that supplied it.
+    /// The owner's epoch is outdated, or unknown to the coordinator. Stop accepting work from that process of the
+    /// owner.
     #[error("the epoch given for client {client} is not current: {problem}; stop accepting work from that owner")]
     Fenced {
         /// The client that owns the transaction.
@@ -27,7 +28,8 @@ pub enum ParticipantError {
         /// The coordinator's error.
         problem: Box<Problem>,
     },
-    /// An operator retired this participant, so its transactions may have finished without it.
+    /// An operator retired this participant: the coordinator no longer waits for its acknowledgements. Its transactions
+    /// may therefore have finished without it.
     #[error(
         "{participant} is retired and may have missed decisions; check its staged data, then run `ratify reinstate`"
     )]
@@ -35,7 +37,7 @@ pub enum ParticipantError {
         /// The participant name.
         participant: ParticipantName,
     },
-    /// The transaction is no longer open.
+    /// The transaction cannot be joined, because its owner has already prepared it, or it is decided.
     #[error("cannot join transaction {txn_id} of {client}: {problem}; the owner must begin a new transaction")]
     TooLate {
         /// The client that owns the transaction.

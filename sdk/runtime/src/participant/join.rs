@@ -1,7 +1,7 @@
 //! Lets a sink join, as a *participant*, a transaction that another client (its *owner*) has begun. The result is a
 //! `Branch`, the participant's part of the transaction. Joining has three steps:
 //!
-//! 1. Record the transaction in the local pending store, so that recovery finds it after a crash.
+//! 1. Record the transaction in the participant's local *pending store*, so that recovery finds it after a crash.
 //! 2. Register at the coordinator, which from then on waits for this participant's acknowledgement.
 //! 3. Fence the owner's earlier processes, which have lower epochs, in the sink. Then begin the transaction there.
 
@@ -43,7 +43,8 @@ impl<S: TwoPhaseSink> Participant<S> {
                 shared.remove_joined(txn_id);
                 return Err(error);
             }
-            // The transaction stays tracked as abandoned, so that the background task acknowledges its outcome.
+            // The guard marks the transaction as abandoned: it has no `Branch`, but stays tracked. The coordinator may
+            // be waiting for this participant, so the background task must still acknowledge the outcome.
             Err(JoinFailure::MaybeRegistered(error)) => return Err(error),
         }
         // A call of `observer` marks a step at which a crash test can kill the process.
@@ -81,6 +82,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     /// Runs the three steps at the top of this file.
     async fn join(&self, joined: &JoinedTxn<S>) -> Result<(), JoinFailure> {
         self.record_pending(joined).await.map_err(JoinFailure::NotRegistered)?;
+        // `Noted` is the crash-test point between steps 1 and 2.
         (self.observer)(ParticipantPoint::Noted);
         let txn = &joined.txn;
         if let Err(error) = self.coordinator.register(&txn.client, txn.txn_id, &self.name, txn.epoch).await {
@@ -90,6 +92,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             if !is_rejected {
                 return Err(JoinFailure::MaybeRegistered(error));
             }
+            // The coordinator rejected the registration, so undo step 1.
             return match self.pending_log.remove(txn.txn_id).await {
                 Ok(()) => Err(JoinFailure::NotRegistered(error)),
                 Err(store_error) => Err(JoinFailure::NotRegistered(store_error.into())),

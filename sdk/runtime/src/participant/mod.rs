@@ -19,7 +19,8 @@
 //!   name until it returns or an operator retires it.
 //! * The owner must not commit before every participant has flushed. Unflushed records are lost, and the participant
 //!   stops with an error.
-//! * Errors are sticky. Fix the cause and open the participant again to resume.
+//! * Errors are sticky: once the participant has stopped, later calls return the same error. Fix the cause and open the
+//!   participant again to resume.
 //!
 //! ```no_run
 //! # use ratified::{ClientName, CoordinatorApi, Epoch, TxnId, participant::Participant, pending::FileStore, sinks::file::FileSink};
@@ -49,8 +50,9 @@
 //    identifies them (`prepare.rs`).
 // 3. Poll. A background task long-polls the coordinator for decisions (`apply/poll.rs`).
 // 4. Apply. It commits or aborts in the sink, acknowledges, and removes the pending entry (`apply/mod.rs`).
-// 5. Reconcile. At open, and when a poll returns no decision, it looks up each joined transaction at the coordinator
-//    (`reconcile.rs`). A participant never decides, so it receives no check-backs as the senders in `half/` do.
+// 5. Reconcile. Polls miss a transaction in which the coordinator does not wait for this participant, for example after
+//    a crash before the registration. At open, and when a poll returns no decision, the participant therefore looks up
+//    each joined transaction at the coordinator (`reconcile.rs`).
 //
 // `joined_txn.rs` has a transaction's state in memory, and `pending_entry.rs` its entry on disk.
 
@@ -109,6 +111,7 @@ struct Shared<S: TwoPhaseSink> {
     coordinator: CoordinatorApi,
     /// The local record of the joined transactions, from which the next process recovers them.
     pending_log: Arc<dyn PendingLog>,
+    /// Whether to stop or to continue if the coordinator does not know the outcome of flushed records.
     on_forgotten: LostPolicy,
     observer: Observer,
     /// The highest epoch of each client with which the sink has been fenced.
@@ -224,8 +227,8 @@ impl<S: TwoPhaseSink> Shared<S> {
         drop(by_id);
     }
 
-    /// Saves the identity of the coordinator's store in the pending store, if it has changed. The next process with
-    /// this name can then detect a coordinator whose store was replaced or restored from a backup.
+    /// Saves the identity of the coordinator's database (its *store*) in the local pending log, if it has changed. The
+    /// next process with this name can then detect that the database was replaced or restored from a backup.
     async fn record_store_identity(&self) -> Result<(), ParticipantError> {
         match self.coordinator.known_store() {
             Some(store) if self.pending_log.contents().store.as_ref() != Some(&store) => {

@@ -69,6 +69,7 @@ mod tests {
     #[test]
     fn the_stored_format_is_stable() {
         for (handle, text) in [
+            // The entry before the flush, and after it. The handle here is a tuple of a number and a string.
             (None, r#"{"version":1,"client":"c","epoch":7,"handle":null}"#),
             (Some((1, "x".to_owned())), r#"{"version":1,"client":"c","epoch":7,"handle":[1,"x"]}"#),
         ] {
@@ -82,6 +83,7 @@ mod tests {
     fn a_handle_that_does_not_round_trip_is_rejected_when_encoded() {
         let entry = |handle| PendingEntry { client: "c".parse().unwrap(), epoch: Epoch::new(7), handle: Some(handle) };
         assert!(entry(Some(Some(1.0))).encode().is_ok());
+        // JSON has no NaN. It is written as `null`, which would decode as `None`, so recovery would get another handle.
         let error = entry(Some(Some(f64::NAN))).encode().unwrap_err().to_string();
         assert!(error.contains("deserializes to a different value"), "{error}");
     }
@@ -90,6 +92,7 @@ mod tests {
     fn an_unknown_version_or_malformed_entry_is_rejected() {
         for (text, why) in [
             (r#"{"version":2,"client":"c","epoch":7,"handle":null}"#, "version 2 is unknown"),
+            // The handle's type is `u64`, so a string is invalid.
             (r#"{"version":1,"client":"c","epoch":7,"handle":"x"}"#, "invalid type"),
             ("", "EOF"),
         ] {

@@ -74,8 +74,10 @@ impl<S: TwoPhaseSink> Branch<S> {
         Ok(())
     }
 
-    /// Stores the handle durably in the pending store. `attach` becomes durable only with the next `begin`, so this
-    /// repeats `begin` for the same id, which has no other effect.
+    /// Stores the handle durably in the pending store.
+    ///
+    /// The store's `attach` adds data to a transaction's entry, but does not sync it to disk. Its `begin` records a
+    /// transaction id, and syncs everything. This method therefore calls `begin` again for the same id, only to sync.
     async fn save_handle(&self, handle: S::Handle) -> Result<(), ParticipantError> {
         let txn_id = self.joined.txn.txn_id;
         self.shared.pending_log.attach(txn_id, self.joined.encode_entry(Some(handle))?).await?;
@@ -92,7 +94,8 @@ impl<S: TwoPhaseSink> Branch<S> {
             Phase::Failed(error) => return Err(error.clone()),
             Phase::Joining | Phase::Decided => return Err(self.aborted_error()),
         }
-        // `finish_call` overwrites this phase. It remains only if the caller drops the future before then.
+        // Mark the branch as failed in advance. `finish_call` overwrites the mark, so it remains only if the caller
+        // drops the future in the middle of the call, when the writer's state is unknown.
         state.phase = Phase::Failed(self.misuse_error("an earlier call was cancelled; abort the transaction"));
         Ok(state)
     }

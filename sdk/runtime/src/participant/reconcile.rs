@@ -4,7 +4,8 @@
 //! *joins* by recording the transaction in its local *pending store*, and then registering at the coordinator. It then
 //! stages records, *flushes* them to make them durable, and polls the coordinator for the decision.
 //!
-//! No poll would report a transaction in these cases:
+//! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It therefore
+//! misses a transaction in these cases:
 //!
 //! * The join ended before the participant had registered.
 //! * An operator has *retired* the participant, so that the transaction was decided without it.
@@ -45,8 +46,9 @@ impl<S: TwoPhaseSink> Shared<S> {
     pub(super) async fn recover(&self, timeout: Duration) -> Result<ParticipantReport, ParticipantError> {
         let mut report = ParticipantReport::default();
         for (txn_id, entry) in self.pending_log.contents().entries {
-            // Only the id was stored before the crash, so the transaction was never flushed. If the participant did
-            // register, a poll reports the decision.
+            // The entry has only the id, and lacks the client and the sink's handle. A flush stores those durably, so
+            // the process crashed before it flushed. Drop the entry. If the participant had registered, a poll still
+            // reports the decision.
             let Some(entry) = entry else {
                 self.pending_log.remove(txn_id).await?;
                 continue;
@@ -91,6 +93,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         first_error.map_or(Ok(report), Err)
     }
 
+    /// Looks up one transaction at the coordinator, and finishes it if possible.
     async fn reconcile(
         &self,
         joined: &JoinedTxn<S>,
@@ -102,7 +105,7 @@ impl<S: TwoPhaseSink> Shared<S> {
             LocalState { phase: state.phase.clone(), has_writer: state.writer.is_some() }
         };
         if matches!(local.phase, Phase::Joining) {
-            // A join that is still running may register at any moment.
+            // A join that is still running may register at any moment, so leave it alone.
             if !joined.is_abandoned() {
                 return Ok(());
             }
@@ -150,9 +153,10 @@ impl<S: TwoPhaseSink> Shared<S> {
             return self.forget_finished(txn_id).await;
         }
         if is_registered {
-            // A poll will report the decision.
+            // The transaction is undecided, and a poll will report its decision.
             return Ok(());
         }
+        // The transaction is undecided, and the coordinator does not list this participant.
         match local.phase {
             // The join ended before it had registered. Nothing is staged, and the coordinator does not wait for it.
             Phase::Open if !local.has_writer => {
@@ -166,8 +170,9 @@ impl<S: TwoPhaseSink> Shared<S> {
 
     /// Handles a transaction whose outcome the coordinator does not have.
     ///
-    /// If the sink has no flushed data for it, the outcome was applied earlier or there is nothing to commit, so the
-    /// transaction is dropped. Otherwise the `on_forgotten` policy chooses between failing and leaving the data staged.
+    /// If the sink holds no flushed records of it, the outcome was applied earlier or there is nothing to commit, so
+    /// the transaction is dropped. Otherwise nobody knows whether to publish those records. The `on_forgotten` policy
+    /// then chooses between failing, and dropping the transaction while its records stay staged.
     async fn reconcile_forgotten(
         &self,
         joined: &JoinedTxn<S>,
@@ -179,6 +184,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         let txn_id = joined.txn.txn_id;
         let staged = self.committer.list_staged(&client).await;
         let staged = staged.map_err(|error| ParticipantError::Sink { call: "sink.list_staged", error })?;
+        // `list_staged` returns the transactions whose records the sink still holds without a decision.
         let is_staged = staged.contains(&txn_id) && matches!(phase, Phase::Flushed);
         if is_staged && self.on_forgotten == LostPolicy::Fail {
             return Err(ParticipantError::Forgotten { client, txn_id, code });

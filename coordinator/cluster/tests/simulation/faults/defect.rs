@@ -14,40 +14,49 @@ use crate::model::task::TaskKind;
 pub(crate) enum Defect {
     /// Appends and compactions do not compare the claim, so a fenced owner can still write.
     NoClaimCompare,
-    /// Writes compare the claim's revision instead of its value. A restored etcd reuses revisions.
+    /// Writes compare the claim's revision instead of its value. A restored etcd reuses revisions, so a new claim can
+    /// get the old claim's revision, and etcd then accepts the old owner's delayed writes.
     ComparesRevision,
-    /// A node reuses its load number and the random part of its claim, so two of its claims have the same value.
+    /// A node reuses its load number and the random part of its claim, so two of its claims have the same value. A
+    /// delayed write from its earlier ownership then passes the compare.
     EqualClaims,
     /// A load reads at a revision from before the claim, and can miss the previous owner's last writes.
     ReadsBeforeClaim,
-    /// An owner serves requests before its load record is durable.
+    /// An owner serves requests before its load record is durable. If it then crashes, users have seen a load number
+    /// that the next owner has no record of, which looks like data loss.
     ServesBeforeLoadRecord,
-    /// An owner assumes that a timed-out append was not applied, and reuses its log position.
+    /// An owner assumes that a timed-out append was not applied, and reuses its log position. If that append was
+    /// applied after all, the owner finds an entry that it did not expect.
     SeqReused,
-    /// An owner assumes that a timed-out append was applied, and continues after its log position.
+    /// An owner assumes that a timed-out append was applied, and continues after its log position. If that append was
+    /// lost, the owner acknowledges changes that are not in the log.
     SeqSkipped,
-    /// A load applies the first parts of a batch whose owner crashed before it wrote the last part.
+    /// A large batch of changes takes several log entries. A load applies the first entries of a batch whose owner
+    /// crashed before it wrote the last, so the batch is no longer atomic.
     LoadsIncompleteBatch,
-    /// An append does not require the previous log entry to exist.
+    /// An append does not require the previous log entry to exist. After compaction has deleted an entry, a delayed
+    /// duplicate can then write it again.
     NoPredecessorCompare,
-    /// A compaction includes the batch that is still being appended.
+    /// A compaction includes the batch that is still being appended, so it stores changes that may never reach the log.
     CompactsUnacknowledged,
-    /// A compaction truncates the log before it has written the compacted records.
+    /// A compaction truncates the log before it has written the compacted records, so a crash in between loses them.
     TruncatesEarly,
-    /// A compaction's writes do not compare the compaction count, so a delayed duplicate can be applied.
+    /// A compaction's writes do not compare the count of compaction writes, so a delayed duplicate can revert a record.
     NoCompactionCountCompare,
-    /// An owner takes an append that began before a request arrived as proof that it still owned the partition when it
-    /// handled that request.
+    /// An owner treats a successful append as proof of ownership even for requests that arrived after the append began.
+    /// It may have been fenced in between, and then returns stale state.
     ConfirmsByEarlierAppend,
-    /// A node forwards a request that another node forwarded to it.
+    /// A node forwards a request that another node forwarded to it, so nodes with different views can form a loop.
     ForwardsTwice,
-    /// Some nodes use the wrong partition count, and no node checks the partition of a forwarded request.
+    /// Some nodes use the wrong partition count, and no node checks the partition of a forwarded request. A client's
+    /// requests then reach the wrong partition.
     WrongPartitionCount,
-    /// A merged page of clients omits a partition that did not respond.
+    /// A merged page of clients omits a partition that did not respond, so the listing skips that partition's clients.
     PartialPage,
-    /// An owner accepts a poll cursor from another owner, which numbered the decisions differently.
+    /// An owner accepts a poll cursor from another owner, which numbered the commit and abort decisions differently.
+    /// The poll then skips some decisions.
     CursorOfOtherLoad,
-    /// A response reports its load number for the wrong partition.
+    /// A response reports its load number for the wrong partition, whose owner then has no record of that number.
     WrongStoreId,
 }
 
@@ -89,6 +98,7 @@ pub(crate) fn apply_defect(
     // `r` is the cluster's key prefix. `r/fold/` holds the count of compaction writes.
     match (defect, kind) {
         (Some(Defect::NoClaimCompare), TaskKind::Append | TaskKind::Compact) => drop_compares(txn, "r/claims/"),
+        // Only the condition on the previous entry is dropped. The one that requires a free position stays.
         (Some(Defect::NoPredecessorCompare), TaskKind::Append) => drop_compares(txn, "r/log/"),
         (Some(Defect::NoCompactionCountCompare), TaskKind::Compact) => drop_compares(txn, "r/fold/"),
         (Some(Defect::ReadsBeforeClaim), TaskKind::Load) => {

@@ -32,6 +32,7 @@ impl Simulation {
     pub(crate) fn restore_etcd(&mut self) {
         let partitions: Vec<_> = Partitions::new(2).unwrap().all().collect();
         let partition = partitions[self.rng.below(partitions.len())];
+        // A claim is the etcd value that names a partition's owner. `mod_revision` is the revision of its last write.
         let Some(claim_revision) = self.etcd.mod_revision(&keys().claim(partition)) else { return };
         // Go back about as many revisions as the new nodes need to claim the partition. The new claim may then have the
         // same revision as the old one, which exposes fencing that compares revisions instead of values.
@@ -42,6 +43,7 @@ impl Simulation {
         // Of the old nodes' requests, keep only the appends, and deliver them late.
         self.delayed.append(&mut self.in_flight);
         self.delayed.retain(|request| request.kind == TaskKind::Append);
+        // Replace all nodes and users.
         self.cluster = Cluster::default();
         for _ in 0..NODES {
             self.start_node();
@@ -52,6 +54,7 @@ impl Simulation {
 
     /// Delivers a random request to etcd. The network may lose, delay or duplicate the request, or lose the response.
     pub(crate) fn deliver_message(&mut self) {
+        // In 6% of the calls, deliver a request that was delayed earlier.
         if !self.delayed.is_empty() && self.rng.chance_per_mille(60) {
             let request = self.delayed.swap_remove(self.rng.below(self.delayed.len()));
             // The sender never gets the response to a delayed request.
@@ -100,7 +103,7 @@ impl Simulation {
                     self.expire_lease_of(crashed_node);
                 }
             }
-            // etcd compacts its old revisions, which can interrupt a load.
+            // etcd discards its old revisions. A node that is reading a partition at one of them must start over.
             3 => {
                 let kept_revisions = self.rng.below(30) as u64;
                 self.etcd.compact(Revision(self.etcd.revision().0.saturating_sub(kept_revisions)));
@@ -115,6 +118,7 @@ impl Simulation {
             }
             // The node keeps running but loses its lease, as after a long pause or a network partition.
             8 => self.expire_lease_of(node_number),
+            // The node pauses, and takes no steps until it is resumed.
             _ => {
                 if let Some(node) = self.cluster.nodes.get_mut(&node_number) {
                     node.is_paused = true;

@@ -52,9 +52,11 @@ impl Machine for IncompleteBatchLoad {
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<Loaded>, MachineError> {
         self.track_entries(&response);
+        // `answer` passes etcd's response to the real load. `Goes` means that it has more pages to read.
         Ok(match self.load.answer(response)? {
             Progress::Goes => Progress::Goes,
             Progress::Done(mut loaded) => {
+                // This is the defect: apply changes that the real load has correctly ignored.
                 for Change { key, value } in self.incomplete_changes.drain(..) {
                     match value {
                         Some(value) => loaded.records.insert(key, value),

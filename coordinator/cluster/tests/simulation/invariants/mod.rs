@@ -5,8 +5,8 @@
 //! 2. A client's epoch grows, and no epoch is returned twice.
 //! 3. A partition's load number, which is the epoch of its owner, never decreases.
 //! 4. A listing of clients is sorted, and has every client that was opened before the listing began.
-//! 5. Each response is of the kind that its request expects. In particular, an owner never rejects a request because it
-//!    has no record of a load number that an earlier response reported.
+//! 5. Each response is of the kind that its request expects. In particular, no owner reports data loss. It would do so
+//!    if a request carried a load number from an earlier response, and the partition had no record of that number.
 //! 6. After the faults stop, every outcome can be read again, and reaches the user that polls for decisions
 //!    (`history.rs`).
 //!

@@ -1,5 +1,6 @@
-//! Checks each response that a user receives against the history of earlier responses, and adds it to that history.
-//! `mod.rs` lists the invariants.
+//! Checks each response that a simulated user receives against the history of earlier responses, and adds it to that
+//! history. A user either acts as a client that decides transactions, lists all clients, or polls for all commit and
+//! abort decisions. `mod.rs` lists the invariants.
 
 use ratified_cluster::routing::Listed;
 use ratified_protocol::{ClientItem, DecisionsAnswer, List, Outcome};
@@ -60,6 +61,7 @@ impl User {
             }
             (Response::Clients(page), ..) => self.check_page(page, history)?,
             (Response::Decisions(response), ..) => self.check_decisions(response, history)?,
+            // Anything else is a violation, including `StoreChanged`, with which an owner reports that data was lost.
             (response, client, call) => {
                 return Err(format!("unexpected response {response:?} to {call:?} of client {client:?}"));
             }
@@ -70,12 +72,14 @@ impl User {
     /// Checks that a page continues the listing in order, and that a finished listing has every expected client.
     fn check_page(&mut self, page: List<ClientItem>, history: &mut History) -> Result<(), String> {
         for item in &page.items {
+            // Names must strictly increase. `mark` is the item's position in the list, which is its name.
             if self.listed.last().is_some_and(|last| *last >= item.client_name) {
                 return Err(format!("{} is listed out of order, after {:?}", item.mark(), self.listed));
             }
             self.listed.push(item.client_name.clone());
         }
         self.page_token = page.next_page_token;
+        // After the last page, the listing must have every client that was opened before it began (`expected`).
         if self.page_token.is_none() {
             history.listings += 1;
             if let Some(missing) = self.expected.iter().find(|name| !self.listed.contains(name)) {

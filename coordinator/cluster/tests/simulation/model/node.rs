@@ -90,6 +90,7 @@ pub(crate) fn keys() -> Keys {
 
 impl Node {
     pub(crate) fn new(number: u128, partitions: Partitions, defect: Option<Defect>) -> Self {
+        // With this planted defect, every third node believes that there is one partition, and sends all clients to it.
         let has_wrong_partition_count = defect == Some(Defect::WrongPartitionCount) && number.is_multiple_of(3);
         Self {
             number,
@@ -130,7 +131,7 @@ impl Node {
         self.partitions.of(client)
     }
 
-    /// Returns where this node believes that a partition is served.
+    /// Returns where this node believes that a partition is served: here, by another node, or nowhere yet.
     pub(crate) fn locate(&self, partition: Partition) -> PartitionLocation {
         match self.held.get(&partition) {
             Some(held) if held.is_serving() => PartitionLocation::Here,
@@ -183,8 +184,8 @@ impl Node {
         let Some(term) = &mut held.term else { return };
         let term_id = held.term_id;
         let new_tasks = term.start_tasks();
-        // Each reply reports the partition and the owner's epoch, `loads`. The defect names the other of the two
-        // partitions.
+        // Each reply reports the partition and the owner's epoch, `loads`. With the planted defect `WrongStoreId`, it
+        // names the other of the two partitions, so users attribute the epoch to the wrong owner.
         let reported_partition = match self.defect {
             Some(Defect::WrongStoreId) => self.partitions.get(1 - partition.number()).unwrap_or(partition),
             _ => partition,
@@ -213,7 +214,8 @@ impl Node {
             let kind = task.kind;
             let mut txn = task.driver.next_txn(now, self.known_revision);
 
-            // The next lines matter only to defects, which alter the transaction or need the revision of the claim.
+            // The next lines matter only to planted defects. Some alter the transaction, and `ComparesRevision` needs
+            // the etcd revision at which the partition was claimed.
             let held = task.term.and_then(|(partition, _)| Some((partition, self.held.get(&partition)?)));
             let revision_before_claim = held.and_then(|(_, held)| held.revision_before_claim);
             apply_defect(self.defect, kind, revision_before_claim, &mut txn);
@@ -235,6 +237,7 @@ impl Node {
         task.in_flight = None;
         let revision = response.result.as_ref().map_or(Revision(0), |txn_response| txn_response.revision);
         self.known_revision = self.known_revision.max(revision);
+        // `Ok(None)` means that the task continues with another request.
         let task_result = match task.driver.handle_response(now, response.result) {
             Ok(None) => return Ok(()),
             Ok(Some(result)) => Ok(result),
@@ -251,6 +254,7 @@ impl Node {
         let partition = term.map(|(partition, _)| partition);
         match task_result {
             Ok(result) => {
+                // Remember the revision of the claim for the planted defect `ComparesRevision`.
                 if kind == TaskKind::Claim
                     && let Some(held) = partition.and_then(|partition| self.held.get_mut(&partition))
                 {
@@ -273,6 +277,7 @@ impl Node {
         }
         let Some(held) = self.held.get_mut(&partition) else { return };
         match (result, &mut held.term) {
+            // A finished load starts the term, unless it has already started.
             (TaskResult::Loaded(_), Some(_)) => {}
             (TaskResult::Loaded(loaded), term) => {
                 let token = self.loading_tokens.remove(&partition);
@@ -280,6 +285,7 @@ impl Node {
             }
             (TaskResult::Appended(appended), Some(term)) => term.on_appended(appended),
             (TaskResult::Compacted(finished), Some(term)) => term.on_compacted(finished),
+            // A read of the claim has confirmed that this node is still the owner.
             (TaskResult::Nothing, Some(term)) if kind == TaskKind::Confirm => term.on_confirmed(),
             _ => {}
         }
@@ -319,8 +325,8 @@ impl Node {
     fn start_claim(&mut self, view: &View, partition: Partition) {
         let mut claim_view = view.clone();
         if self.defect == Some(Defect::EqualClaims) {
-            // The new claim's epoch, `loads`, is derived from these two values. Zero them, so that it is always the
-            // same.
+            // The new claim's epoch, `loads`, is derived from the view's revision and from the previous claim's epoch.
+            // Zero both, so that all claims of this node are equal, and a newer one does not fence an older one.
             claim_view.revision = Revision(0);
             if let Some(claim) = claim_view.claims.get_mut(&partition) {
                 claim.record.loads = 0;
@@ -362,11 +368,13 @@ impl Node {
     ) -> Result<(), String> {
         let is_timeout = match error {
             MachineError::TimedOut { .. } => true,
+            // The node was fenced: another node has taken the partition.
             MachineError::Lost { .. } => false,
             error => return Err(format!("{kind:?} failed: {error}")),
         };
         let Some(partition) = partition else { return Ok(()) };
-        // Two defects keep the partition after an append has timed out.
+        // With the planted defects `SeqReused` and `SeqSkipped`, the owner guesses whether a timed-out append was
+        // applied, and keeps the partition.
         if is_timeout
             && kind == TaskKind::Append
             && let Some(term) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut())

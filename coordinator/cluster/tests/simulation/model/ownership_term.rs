@@ -1,7 +1,8 @@
 //! An *ownership term*: the period in which one simulated node serves one partition. It starts when the node has loaded
 //! the partition's data from etcd, and ends when the node releases the partition.
 //!
-//! 1. The owner appends a *load record* with its load number, which acts as a leader epoch. Then it starts to serve.
+//! 1. The owner has a *load number*, which grows with each owner like a leader epoch. It appends that number to the
+//!    partition's log as the *load record*, and starts to serve once that is durable.
 //! 2. It applies each request to the in-memory state machine, and holds the response back.
 //! 3. It appends the changes to the log, one batch at a time, and compacts the log when it is long.
 //! 4. It returns a response once the batch that the response depends on is durable.
@@ -37,6 +38,7 @@ const COMPACTION_THRESHOLDS: CompactionThresholds = CompactionThresholds { bytes
 
 /// A response that is held back until it is safe to return.
 struct PendingResponse {
+    /// The request's id, which matches the reply to it.
     ticket: u64,
     response: Response,
     /// The position of the request among this term's requests, counted from 1.
@@ -110,8 +112,9 @@ impl OwnershipTerm {
     /// Applies a request to the state machine, and holds its response back.
     pub(crate) fn handle_request(&mut self, request: &OwnerRequest<'_>) {
         self.request_count += 1;
-        // Reject a caller that has seen a load number of which this owner has no record. Either data was lost, or this
-        // owner is fenced. In the second case the confirmation fails, so the caller never gets the rejection.
+        // Reject a caller that has seen a load number of which this owner has no record (`StoreChanged`). Either data
+        // was lost, or the number belongs to a newer owner that has fenced this one. In the second case the
+        // confirmation fails, so the caller never gets the rejection.
         let is_unknown_load = request.known_load.is_some_and(|load| !self.state_machine.has_load(load));
         let StepResult { response, required_batch, needs_confirmation } = if is_unknown_load {
             let required_batch = self.state_machine.newest_batch();
@@ -159,6 +162,7 @@ impl OwnershipTerm {
     /// Returns the append, compaction and confirmation that are due, and marks them as running.
     pub(crate) fn start_tasks(&mut self) -> Vec<(TaskKind, Box<dyn AnyDriver>)> {
         let mut tasks = Vec::new();
+        // Append the pending changes as one batch, unless an append is running or the log is too long.
         let may_append = self.running_append.is_none()
             && !self.state_machine.pending_changes.is_empty()
             && !self.log.must_wait_for_compaction(&COMPACTION_THRESHOLDS);
@@ -174,6 +178,7 @@ impl OwnershipTerm {
             self.running_append = Some(RunningAppend { machine, batch, request_count: self.request_count });
         }
 
+        // Compact the log once it reaches a threshold.
         if !self.is_compacting
             && self.log.needs_compaction(&COMPACTION_THRESHOLDS)
             && let Some(driver) = self.compaction_driver()
@@ -194,12 +199,14 @@ impl OwnershipTerm {
     /// Returns the driver of a new compaction, or `None` if every batch is already compacted.
     fn compaction_driver(&self) -> Option<Box<dyn AnyDriver>> {
         let mut log = self.log.clone();
+        // This planted defect treats the running append as finished, so it compacts changes that may never be durable.
         if self.defect == Some(Defect::CompactsUnacknowledged)
             && let Some(append) = &self.running_append
         {
             log.finish_append(fake_success(append.machine.clone()));
         }
         let compaction = log.start_compaction(self.token.clone())?;
+        // This planted defect truncates the log first, so a crash loses the records that were not yet compacted.
         if self.defect == Some(Defect::TruncatesEarly) {
             let truncation = Some(truncation_txn(&self.token, log.next()));
             return Some(new_driver(EarlyTruncation { truncation, compaction }));
@@ -211,6 +218,8 @@ impl OwnershipTerm {
         self.log.finish_append(appended);
         let Some(append) = self.running_append.take() else { return };
         self.durable_batch = append.batch.number;
+        // The append proves ownership only for the requests that arrived before it started. The planted defect also
+        // confirms later ones, although the node may have been fenced before they arrived.
         let confirmed = match self.defect {
             Some(Defect::ConfirmsByEarlierAppend) => self.request_count,
             _ => append.request_count,
@@ -235,7 +244,8 @@ impl OwnershipTerm {
     pub(crate) fn ignore_append_timeout(&mut self) -> bool {
         match self.defect {
             Some(Defect::SeqReused) => {
-                // Return the changes to the next batch, unless a newer change has replaced them.
+                // Guess that the append failed. Reuse its batch number and its log position, and queue its changes
+                // again, except those that a newer change has replaced.
                 let Some(append) = self.running_append.take() else { return false };
                 self.state_machine.next_batch = append.batch.number;
                 for change in append.batch.changes {
@@ -244,6 +254,7 @@ impl OwnershipTerm {
                 true
             }
             Some(Defect::SeqSkipped) => {
+                // Guess that the append succeeded, so its responses are released although it may have been lost.
                 let Some(append) = &self.running_append else { return false };
                 let appended = fake_success(append.machine.clone());
                 self.on_appended(appended);

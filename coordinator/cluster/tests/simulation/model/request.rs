@@ -103,6 +103,7 @@ impl Request {
             partition,
             call,
             known_load: known_loads.get(&partition).copied(),
+            // `false` means that the request comes from a user, and was not forwarded.
             router: RequestRouter::new(false),
             stage: Stage::AtEntryNode,
             reply: None,
@@ -161,6 +162,7 @@ impl Request {
                         pages.push(page.clone());
                     }
                 }
+                // The planted defect `PartialPage` merges the pages that arrived, and so skips those clients.
                 let lacks_a_partition = pages.len() < replies.len() && defect != Some(Defect::PartialPage);
                 if lacks_a_partition || pages.is_empty() {
                     Response::Unknown
@@ -221,6 +223,7 @@ impl Subrequest {
         }
 
         // A node rejects a forwarded request if it maps the client to a different partition than the entry node did.
+        // The location `Nowhere` makes its router do that. The planted defect `WrongPartitionCount` omits this check.
         let was_forwarded = matches!(self.stage, Stage::Forwarded { .. });
         let agrees_on_partition = client.is_none_or(|client| node.partition_of(client) == self.partition);
         let location = if was_forwarded && !agrees_on_partition && defect != Some(Defect::WrongPartitionCount) {
@@ -245,6 +248,8 @@ impl Subrequest {
             RoutingStep::Forward(_) if was_forwarded => Err("a request was forwarded twice".into()),
             RoutingStep::Forward(owner) => {
                 if let Some(owner_node) = nodes.values().find(|node| node.url == owner.url) {
+                    // The planted defect omits the mark, so a receiver that is not the owner forwards the request
+                    // again.
                     let is_marked_as_forwarded = defect != Some(Defect::ForwardsTwice);
                     let router = RequestRouter::new(is_marked_as_forwarded);
                     self.stage = Stage::Forwarded { node: owner_node.number, router };
@@ -254,7 +259,8 @@ impl Subrequest {
                 }
                 Ok(None)
             }
-            // The subrequest returns to the entry node, whose router either retries it or fails it.
+            // The receiver is not the owner. The subrequest returns to the entry node, whose router retries or fails
+            // it.
             RoutingStep::Refuse(RoutingError::NotOwner) => {
                 self.stage = Stage::AtEntryNode;
                 let error = self.router.on_forward_failure(ForwardFailure::NotOwner);

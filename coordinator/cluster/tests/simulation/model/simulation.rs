@@ -65,10 +65,10 @@ impl Simulation {
     /// A description of the first invariant that was violated.
     pub(crate) fn run(seed: u64, defect: Option<Defect>) -> Result<(), String> {
         let mut simulation = Self::new(seed, defect);
-        // The defect `ComparesRevision` fences by etcd revision instead of by value. Only a restore can expose it, so
-        // every run with that defect has one.
+        // With the planted defect `ComparesRevision`, a write checks the etcd revision of the key that names the owner,
+        // instead of its value. That fails only if revisions are reused, so every run with that defect has a restore.
         let has_restore = seed % RESTORE_EVERY == RESTORE_EVERY - 1 || defect == Some(Defect::ComparesRevision);
-        // The tick comes from a separate generator, so choosing it does not shift the run's other draws.
+        // Choose the tick of the restore with a separate random generator, so that the run's other draws do not shift.
         let restore_tick = has_restore.then(|| Rng::new(!seed).below(FAULTY_TICKS as usize) as u32);
         for tick in 0..FAULTY_TICKS {
             if restore_tick == Some(tick) {
@@ -122,6 +122,7 @@ impl Simulation {
 
     fn tick(&mut self) -> Result<(), String> {
         self.now += Duration::from_millis(1);
+        // The probabilities of the four events are 30%, 45%, 23.5% and 1.5%.
         match self.rng.below(1000) {
             0..=299 => self.step_node()?,
             300..=749 => self.deliver_message(),
@@ -187,7 +188,7 @@ impl Simulation {
         }
         let Some(request) = self.users[index].pending_request() else { return Ok(()) };
         request.advance(&mut self.cluster, self.now, self.defect)?;
-        // Choose which of the two partitions comes first in a merged poll.
+        // A poll for decisions merges the responses of both partitions. Choose at random which comes first.
         let rotation = self.rng.below(2);
         let Some(response) = request.merged_response(self.defect, rotation) else { return Ok(()) };
         self.users[index].check_response(response, &mut self.history)

@@ -176,12 +176,15 @@ impl StateMachine {
             Call::ListClients(page_token) => Response::Clients(self.list_clients(page_token.as_deref())),
             Call::PollDecisions(cursor) => Response::Decisions(self.poll_decisions(cursor.as_deref(), defect)),
         };
+        // Unlike an outcome, these responses can become stale. They wait for all changes so far to be durable, and for
+        // confirmation of ownership.
         StepResult { response, required_batch: self.newest_batch(), needs_confirmation: true }
     }
 
     /// Returns a transaction's outcome. A durable outcome never changes, so even a fenced owner may return it.
     fn outcome(&self, key: &str) -> StepResult {
         let is_committed = text(&self.records[key.as_bytes()]).parse().unwrap();
+        // An outcome that was loaded from etcd is already durable, so it requires only batch 0.
         let required_batch = self.batch_of_key.get(key.as_bytes()).copied().unwrap_or_default();
         StepResult { response: Response::Outcome(is_committed), required_batch, needs_confirmation: false }
     }
@@ -200,7 +203,8 @@ impl StateMachine {
     /// Returns the next decisions. A cursor is `<load>.<position in decided_keys>`.
     fn poll_decisions(&self, cursor: Option<&str>, defect: Option<Defect>) -> DecisionsAnswer {
         let (cursor_load, position) = cursor.map_or(("0", "0"), |cursor| cursor.split_once('.').unwrap());
-        // Another load ordered the decisions differently, so its cursor restarts the poll from the beginning.
+        // Each owner orders the decisions differently, so a cursor from another load restarts the poll from the
+        // beginning. The planted defect continues at the cursor's position, and so can skip decisions.
         let accepts_cursor = cursor_load == self.load.to_string() || defect == Some(Defect::CursorOfOtherLoad);
         let start = if accepts_cursor { position.parse().unwrap() } else { 0 };
         let keys: Vec<_> = self.decided_keys.iter().skip(start).take(PAGE_SIZE).collect();

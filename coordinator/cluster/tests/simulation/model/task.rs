@@ -19,12 +19,19 @@ const MACHINE_TIMEOUT: Duration = Duration::from_millis(600);
 /// The operation that a task performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TaskKind {
+    /// Polls etcd for the live nodes and the owner of each partition.
     ReadView,
+    /// Takes ownership of a partition.
     Claim,
+    /// Reads the data of a claimed partition.
     Load,
+    /// Writes a batch of changes to a partition's log.
     Append,
+    /// Copies the latest values out of a partition's log, and truncates the log.
     Compact,
+    /// Checks that the node still owns a partition.
     Confirm,
+    /// Gives a partition up.
     Release,
 }
 
@@ -68,6 +75,7 @@ where
         // This calls the inherent method `Driver::handle_response`, not this trait method.
         Ok(match self.handle_response(now, result)? {
             NextAction::Done(output) => Some(output.into()),
+            // All three mean "send a transaction". The simulation has no endpoints or logins, and ignores the backoff.
             NextAction::Ask | NextAction::AskAnother(_) | NextAction::Login(_) => None,
         })
     }

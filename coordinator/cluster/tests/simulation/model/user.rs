@@ -72,6 +72,7 @@ impl User {
         match self.role {
             Role::Participant => self.call = Some(Call::PollDecisions(self.cursor.clone())),
             Role::Lister => {
+                // A new listing begins. It must return every client that has been opened, and so has an epoch.
                 if self.page_token.is_none() {
                     self.expected = history.epochs.keys().cloned().collect();
                     self.listed.clear();
@@ -123,6 +124,7 @@ impl User {
             (Some(client), Call::Get(txn) | Call::Decide(txn, _)) => Some((client.clone(), *txn)),
             _ => None,
         };
+        // Record what the users know now. The response is stale if it reports anything older.
         let at_send = HistoryAtSend {
             outcome: txn.and_then(|txn| history.outcomes.get(&txn).copied()),
             epoch: self.client.as_ref().and_then(|client| history.epochs.get(client).copied()).unwrap_or_default(),

@@ -38,6 +38,7 @@ const POLL_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct DecidedMessage {
     pub(super) id: HalfId,
     pub(super) outcome: Outcome,
+    /// The epoch of the sending process. Epochs number the successive processes of an instance, for fencing.
     pub(super) epoch: Epoch,
     /// The payload of the prepare request: the sink's encoded handle, which identifies the staged records. A commit
     /// needs it, so it is fetched from the coordinator if it is `None`.
@@ -45,7 +46,8 @@ pub(super) struct DecidedMessage {
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Queues one of this instance's own messages. See [`ApplyQueue::push`] for `called_at`.
+    /// Queues one of this instance's own messages. `called_at` is the queue's end at the time when the application
+    /// called `commit`, or `None` if the decision has another source. See [`ApplyQueue::push`].
     pub(super) fn enqueue_decision(&self, message: DecidedMessage, called_at: Option<QueuePosition>) {
         self.apply_queue.send_modify(|queue| queue.push(message.id.txn_id, message.outcome, called_at, message));
     }
@@ -85,6 +87,7 @@ impl<S: TwoPhaseSink> Instance<S> {
     /// Applies and acknowledges one queued decision, and records each step in the queue.
     async fn apply_and_acknowledge(self: Arc<Self>, message: DecidedMessage) -> Result<(), HalfError> {
         let txn_id = message.id.txn_id;
+        // A commit without its handle is fetched from the coordinator first. That may show that it is already finished.
         let lacks_handle = message.outcome == Outcome::Committed && message.payload.is_none();
         let unapplied = if lacks_handle { self.fetch_unapplied_decision(&message.id).await? } else { Some(message) };
         if let Some(message) = unapplied {
@@ -124,8 +127,9 @@ impl<S: TwoPhaseSink> Instance<S> {
             Ok(committed) => committed,
             Err(error) => match self.fetch_unapplied_decision(&message.id).await? {
                 Some(_) => return Err(error),
-                // Another instance has applied and acknowledged the decision. The sink's error is then harmless: a sink
-                // must recognise a repeated commit only until that commit is acknowledged.
+                // Another instance has applied and acknowledged the decision. A sink must recognise a repeated commit
+                // only until that commit is acknowledged, so this repetition was allowed to fail, and the error is
+                // harmless.
                 None => Some(Committed::Already),
             },
         };
@@ -138,6 +142,7 @@ impl<S: TwoPhaseSink> Instance<S> {
     /// was new or repeated, and `None` for an abort.
     async fn apply_to_sink(&self, message: &DecidedMessage) -> Result<Option<Committed>, HalfError> {
         let DecidedMessage { id, outcome, epoch, payload } = message;
+        // `Concurrent` informs the sink that several commits run at once, and may be repeated in any order.
         let txn = TxnContext::new(id.client.clone(), id.txn_id, *epoch).with_commit_order(CommitOrder::Concurrent);
         let handle = payload.as_ref().map(decode_payload::<S>).transpose()?.flatten();
         let delays = self.coordinator.retry_delays();
@@ -187,6 +192,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         loop {
             let poll = || self.coordinator.decisions(&self.group, Some(POLL_WAIT), cursor.as_deref());
             let page = match self.retry_until_response(poll).await {
+                // The instance has failed in the meantime, so stop polling.
                 Ok(_) if self.ensure_running().is_err() => return,
                 Ok(page) => page,
                 Err(error) => return self.fail(error.into()),
@@ -219,6 +225,7 @@ impl<S: TwoPhaseSink> Instance<S> {
     {
         loop {
             match request().await {
+                // The call has already retried with backoff until its own deadline, so no delay is needed here.
                 Err(error @ ApiError::Unanswered { .. }) => self.warn_no_response(&error),
                 response => return response,
             }

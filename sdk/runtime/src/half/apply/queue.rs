@@ -12,8 +12,10 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-/// Only the first `WINDOW` positions, counted from the oldest unacknowledged decision, may start. That decision can be
-/// applied again after a crash, so this bounds the number of recent commits that a sink must recognise as repeated.
+/// Only the first `WINDOW` positions, counted from the oldest unacknowledged decision, may start.
+///
+/// After a crash, an unacknowledged commit is applied again, and the sink must recognise it as a repetition. The window
+/// limits how many newer commits can have reached the sink by then, and so how many the sink must remember.
 const WINDOW: u64 = 32;
 
 /// The sequence number of a decision in the queue.
@@ -57,7 +59,8 @@ impl<T> ApplyQueue<T> {
         // No commit lies before position 0, so an abort never waits for one.
         let wait_until = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
         if let Some(entry) = self.entry(id) {
-            // A poll can report a decision before `commit` returns. The entry keeps the weaker of the two constraints.
+            // Polling the coordinator can report a decision before the application's `commit` returns, so it arrives
+            // here twice. The entry keeps the earlier position, which waits for fewer commits.
             entry.wait_until = entry.wait_until.min(wait_until);
             return;
         }
@@ -70,7 +73,8 @@ impl<T> ApplyQueue<T> {
     pub(super) fn start_next(&mut self) -> Option<T> {
         let (oldest, _) = self.entries.first_key_value()?;
         let window = ..QueuePosition(oldest.0 + WINDOW);
-        // Every commit before `published_until` is published, so an entry that waits for no later one may start.
+        // `published_until` is the position of the oldest unpublished commit. An entry may start if all commits that it
+        // waits for lie before that position.
         let first_unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
         let published_until = first_unpublished.map_or(self.end, |(position, _)| *position);
         for (_, entry) in self.entries.range_mut(window) {
@@ -129,6 +133,7 @@ mod tests {
             // Each call starts after the previous one was queued. The work item is the transaction's number.
             queue.push(id(n), outcome, Some(queue.end()), n);
         }
+        // The first commit and the abort start at once. Commit 3 must wait until commit 7 is published.
         assert_eq!(start_all(&mut queue), [7, 8]);
         queue.mark_published(id(7));
         assert_eq!(start_all(&mut queue), [3]);
@@ -157,6 +162,7 @@ mod tests {
             assert_eq!(start_all(&mut queue), [n]);
             queue.mark_acknowledged(id(n));
         }
+        // The next decision lies outside the window. It starts only once decision 0 is acknowledged.
         assert_eq!(queue.start_next(), None);
         queue.mark_acknowledged(id(0));
         assert_eq!(start_all(&mut queue), [WINDOW]);

@@ -58,6 +58,8 @@ impl<S: TwoPhaseSink> Instance<S> {
                 Ok(backlogs) => {
                     for (client, ids) in detector.stalled(backlogs, Instant::now(), timeout) {
                         let instance = self.clone();
+                        // The pool runs at most one takeover per sender, so this does nothing while an earlier one
+                        // runs.
                         self.takeover_pool.try_spawn(&client.clone(), async move {
                             if let Err(error) = instance.take_over(&client, ids).await {
                                 instance.fail(error);
@@ -72,7 +74,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         }
     }
 
-    /// Returns the backlogs of the other instances, as far as the first page of decisions has them.
+    /// Returns the backlogs of the other instances. It reads only the first page of the service's unacknowledged
+    /// decisions, so it finds any others in a later round, once these are acknowledged.
     async fn fetch_backlogs(&self) -> Result<Backlogs, ApiError> {
         let mut backlogs = Backlogs::new();
         for decision in self.coordinator.decisions(&self.group, None, None).await?.decisions {
@@ -83,8 +86,8 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(backlogs)
     }
 
-    /// Applies a backlog in order. Stops at a sign that another instance is applying it too, because the two would
-    /// only fence each other.
+    /// Applies a backlog in order. Stops at a sign that another instance is applying it too, because the two would only
+    /// repeat each other's work and could fence each other in the sink.
     async fn take_over(&self, client: &ClientName, ids: Vec<TxnId>) -> Result<(), HalfError> {
         tracing::info!(%client, decisions = ids.len(), "taking over the decided messages of a stalled instance");
         let mut has_published = false;
@@ -124,6 +127,7 @@ mod tests {
         let start = Instant::now();
         let mut is_stalled = |seconds, oldest: u32| {
             let ids = (oldest..9).map(|n| format!("0190f2c4-7a61-7c3e-9d0a-{n:012x}").parse().unwrap());
+            // `g~a` is the client name of instance `a` in group `g`.
             let backlogs = [("g~a".parse().unwrap(), ids.collect())].into();
             !detector.stalled(backlogs, start + Duration::from_secs(seconds), Duration::from_secs(5)).is_empty()
         };

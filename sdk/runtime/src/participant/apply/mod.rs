@@ -70,6 +70,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         };
         (self.observer)(ParticipantPoint::Decided);
         let mut state = joined.state.lock().await;
+        // A commit needs flushed records. `Decided` is accepted too, because this call may be a retry.
         if outcome == Outcome::Committed && !matches!(state.phase, Phase::Flushed | Phase::Decided) {
             return Err(self.not_flushed_error(&joined.txn));
         }
@@ -116,14 +117,16 @@ impl<S: TwoPhaseSink> Shared<S> {
     async fn acknowledge(&self, txn: &TxnContext, outcome: Outcome) -> Result<(), ParticipantError> {
         match self.coordinator.ack(&txn.client, txn.txn_id, &self.name, outcome).await {
             Ok(_) => Ok(()),
-            // Only finished transactions expire, so this participant has already acknowledged or was retired.
+            // The coordinator drops the outcome only of a finished transaction. This participant has therefore already
+            // acknowledged, or an operator has retired it so that the transaction could finish without it.
             Err(error) if error.code() == Some(Code::OutcomeExpired) => Ok(()),
             Err(error) => Err(to_participant_error(&self.name, txn, error)),
         }
     }
 
-    /// Fetches the context of a transaction that this participant has no record of. Returns `None` if the coordinator
-    /// expects no acknowledgement. That happens if a poll reports a decision while its acknowledgement is in flight.
+    /// Fetches the ids and the epoch of a transaction that this participant has no record of. Returns `None` if the
+    /// coordinator expects no acknowledgement. For example, a poll can report a decision again while its
+    /// acknowledgement is in flight, and the participant has dropped its record by the time it handles that response.
     async fn fetch_unacknowledged(
         &self,
         client: &ClientName,

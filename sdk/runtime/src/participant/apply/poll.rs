@@ -7,8 +7,10 @@
 //! client has at most one batch in progress. Its decisions are therefore applied in order, and a client whose commit is
 //! slow delays no other.
 //!
-//! If a poll returns no decisions, the batches *reconcile* instead: they look up each joined transaction at the
-//! coordinator, which finds those that no poll would report.
+//! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It misses a
+//! transaction if the participant crashed before it registered, if an operator retired the participant, or if the
+//! coordinator no longer knows the transaction. When a poll returns no decisions, the batches therefore *reconcile*:
+//! they look up each unfinished transaction at the coordinator (`reconcile.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,6 +67,7 @@ impl<S: TwoPhaseSink> Shared<S> {
                 Ok(()) => {}
                 Err(ParticipantError::Coordinator(error @ ApiError::Unanswered { .. })) => {
                     tracing::warn!(participant = %self.name, %error, "coordinator request failed; retrying");
+                    // The failed request may have been part of a batch, whose decisions must then be fetched again.
                     cursor = None;
                 }
                 Err(error) => {
@@ -136,7 +139,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    /// Starts a batch for each idle client that looks up its joined transactions at the coordinator (`reconcile.rs`).
+    /// Starts a batch for each idle client. The batch looks up the client's unfinished transactions at the coordinator.
     fn start_reconciling<'a>(&'a self, batches: &mut Batches<'a>) {
         for (client, txns) in self.joined_by_client() {
             if !batches.busy.contains(&client) {
