@@ -32,4 +32,4 @@ pub mod sample;
 pub mod session;
 pub mod strace;
 pub use ratified_crash::from_environment;
-pub use ratified_servers::{around, clock, proxy, tally};
+pub use ratified_servers::{clock, process_wrapper, proxy, tally};

@@ -401,7 +401,7 @@ async fn a_new_start_needs_no_pending_commit() {
     (0..2).for_each(|_| shop.letters.fail("commit", ratified::SinkError::lost("the spool is missing")));
     shop.job().run().await.unwrap_err();
     shop.execute(Command::Seek(SeekTarget::Start)).await;
-    shop.letters.forgive();
+    shop.letters.clear_failures();
     shop.job().run().await.unwrap();
     assert_eq!(shop.database.rows(), [sums(20), sums(INPUTS)].concat());
 }

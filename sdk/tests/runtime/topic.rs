@@ -133,7 +133,7 @@ async fn commits_of_killed_writers_are_read_once_and_completely() {
         let Some((last, ..)) = frames.last() else { break };
         from = last.next();
         for (at, lane, frame) in frames {
-            invariants.take(at, &lane, &Frame::decode(&frame).unwrap()).unwrap();
+            invariants.check_frame(at, &lane, &Frame::decode(&frame).unwrap()).unwrap();
         }
     }
 }

@@ -67,7 +67,7 @@ fn the_plan_commits_oldest_first_across_clients_and_then_aborts_newest_first() {
         owned(1, &[(2, Committing, 1), (6, Prepared, 3)]),
     ]);
     let plan = plan(&engine([key(4, 0), key(3, 9)]), &found).unwrap();
-    use Command::{Abort, Apply, Commit, Remove};
+    use RecoveryStep::{Abort, Apply, Commit, Remove};
     assert_eq!(
         plan,
         [
@@ -89,7 +89,7 @@ fn the_only_worker_applies_the_policy_to_transactions_that_no_snapshot_lists() {
     let failed = plan(&engine([key(1, 0)]), &found).unwrap_err();
     assert!(matches!(&failed, RuntimeError::Unnamed { txns, .. } if *txns == [(client(0), id(2))]), "{failed}");
     let with_policy = |policy| plan(&modified(engine([]), |unnamed, _| *unnamed = policy), &found).unwrap();
-    use Command::{Abort, Commit, LeaveAlone};
+    use RecoveryStep::{Abort, Commit, LeaveAlone};
     assert_eq!(with_policy(UnnamedPolicy::Commit), [Commit(key(1, 0)), Commit(key(2, 0)), Abort(key(3, 0))]);
     let left_alone = [Abort(key(3, 0)), LeaveAlone(key(2, 0)), LeaveAlone(key(1, 0))];
     assert_eq!(with_policy(UnnamedPolicy::LeaveAlone), left_alone);
