@@ -2,15 +2,12 @@
 //!
 //! The coordinator's state consists of *records*: keys with values, such as one for each transaction. Changes to
 //! records are appended to the partition's log in atomic *batches*. Compaction copies the latest value of each changed
-//! record to a separate range of etcd keys, the *map*, so that the log can be truncated.
+//! record to a separate range of etcd keys, the *map*, and then deletes the log entries that it has copied.
 //!
-//! 1. Most records have their own key in the map, but some records of a client share one etcd value, called a *cell*.
-//!    Read the affected cells, and merge the changes into them.
-//! 2. Write the changed keys of the map, as many as fit in a transaction. Repeat both steps until none are left.
-//! 3. Delete the log entries before the newest compacted batch.
-//!
-//! A crash can leave a partly updated map. The log is then still whole, and replaying it over that map gives the
-//! correct state. This is why truncation comes last, and why only acknowledged batches are compacted.
+//! The copying can take many etcd transactions, so a crash can leave the map partly updated. That is harmless, because
+//! the log is truncated last. The next owner replays the log over the map, which sets every changed record to its
+//! latest value again. For the same reason, only batches that etcd has acknowledged are compacted: the map must never
+//! hold a change that the log might lack.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -35,31 +32,35 @@ const COMPACTION_STATE_READ: usize = 1;
 ///
 /// Each write is conditional on two values in etcd:
 ///
-/// - The partition's *claim*, which names its owner. etcd therefore rejects the writes of a former owner.
-/// - The count of compaction writes, which is the field `done` of [`CompactionState`]. Without this condition, a
-///   delayed write of an earlier compaction could revert a record after the log entries with its newer value were
-///   deleted.
+/// - The partition's *claim*, the value that names its owner. A new owner replaces it, so etcd rejects the writes of a
+///   former owner.
+/// - A counter that every compaction write increments. This rejects a delayed duplicate from the same owner. Suppose
+///   that one compaction writes `a = 1`, and the next writes `a = 2` and deletes that change from the log. Without the
+///   counter, a late copy of the first write would lose `a = 2` permanently.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CompactLog {
     /// The partition, and this owner's claim on it.
     token: FencingToken,
-    /// The compaction state in etcd after the last acknowledged write.
+    /// The write counter (`done`) and the log's first position (`log_from`), as of the last acknowledged write.
     state: CompactionState,
     /// The changes that have not yet been turned into etcd operations, by map key.
     pending: BTreeMap<Bytes, MapChange>,
     /// The etcd operations to write next.
     ready: VecDeque<Op>,
     stage: Stage,
-    /// The log position at which the newest batch starts. That whole batch stays in the log, because an append requires
-    /// the previous entry to exist.
+    /// The position of the newest compacted batch's first entry. The truncation stops there, because the next append is
+    /// conditional on the previous entry still existing (see `log/append.rs`).
     keep_from: Seq,
     /// The number of the newest batch that this compaction covers.
     last_batch: u64,
-    /// How many cells to read at once.
+    /// The number of keys per read in `Stage::ReadCells`.
     cell_page: PageSize,
 }
 
 /// The change to one key of the map. A value of `None` deletes the record.
+///
+/// Most records have their own key. To save keys, some small records of one client (a named writer) share a single etcd
+/// value, called a *cell*. Changing one of them means reading the cell, updating it, and writing it back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum MapChange {
     /// The new value of a record that has its own key.
@@ -89,6 +90,7 @@ pub struct FinishedCompaction {
 
 impl CompactLog {
     /// Creates a compaction. `changes` has the key and latest value of each record, with `None` for a deleted record.
+    /// `layout` determines which records are stored in cells.
     pub(crate) fn new(
         token: FencingToken,
         layout: Layout,
@@ -124,9 +126,10 @@ impl CompactLog {
         compaction
     }
 
-    /// Creates a compaction that fills the empty map of a new partition with `map`, and deletes no log entries.
+    /// Reuses the compaction's writes to import data: fills the empty map of a new partition with `map`.
     ///
-    /// There are no stored cells to merge with, so the cells in `map` are already encoded and are written as they are.
+    /// There are no stored cells to merge with. The caller has already encoded each cell, so it is written like a plain
+    /// record. The final truncation stops at position 0, and so deletes nothing.
     pub(crate) fn for_import(token: FencingToken, map: BTreeMap<Bytes, Bytes>) -> Self {
         let mut compaction = Self {
             token,
@@ -238,10 +241,12 @@ impl CompactLog {
         } else if !self.token.is_same_claim(claim) {
             Err(self.token.fenced_error(claim, WriteApplied::Unknown))
         } else if stored_state == Some(&self.next_state().encode()) {
-            // An earlier attempt was applied, and its response was lost.
+            // The counter already has the value that this write stores. An earlier attempt was therefore applied, and
+            // its response was lost.
             Ok(())
         } else {
-            // The claim is unchanged, so no other node can have changed the counter.
+            // The counter has neither the old value nor the new one. The claim is unchanged, so no other node can have
+            // written it. The only explanation left is that etcd was restored from a snapshot.
             Err(MachineError::Restored("the log compaction counter differs from the owner's"))
         }
     }

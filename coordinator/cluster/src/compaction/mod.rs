@@ -10,10 +10,8 @@
 //!
 //! If the partition's owner crashes before step 3, the log is still whole, and the next owner replays it over the map.
 //!
-//! Each write has two conditions. The etcd value that names the owner must be unchanged, which fences a former owner. A
-//! count of compaction writes must be unchanged too, which rejects a delayed duplicate from the same owner.
-//!
-//! This is separate from etcd's own compaction of old revisions. Stored keys and settings call it `fold`.
+//! This is separate from etcd's own compaction of old revisions. In etcd keys and in settings, log compaction has the
+//! name `fold`.
 
 mod compact;
 mod map_keys;

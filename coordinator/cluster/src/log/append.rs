@@ -1,13 +1,14 @@
-//! Appends a batch of changes to a partition's log, with one etcd transaction for each log entry. A batch takes several
-//! entries only if it is too large for one. An entry's position is a `Seq`, like an offset in Kafka.
+//! Appends an atomic batch of changes to a partition's log. Each log entry is an etcd key, numbered by its position
+//! (`Seq`) like an offset in Kafka. A batch takes one entry, or several if it is too large for one.
 //!
-//! Each transaction is a conditional append with three conditions, which etcd calls *compares*:
+//! Each entry is written by one etcd transaction with three conditions, which etcd calls *compares*:
 //!
 //! 1. The partition's *claim*, the etcd value that names its owner, still equals the copy in the writer's
-//!    `FencingToken`. This fences earlier owners.
+//!    `FencingToken`. A new owner replaces the claim, which fences this writer.
 //! 2. The entry's position is free, so a retry cannot overwrite an entry.
-//! 3. The previous entry exists. Otherwise a delayed duplicate could be applied again after compaction has deleted the
-//!    original.
+//! 3. The previous entry exists. Log compaction deletes old entries, which frees their positions again. A delayed
+//!    duplicate of an old append would then pass condition 2. It fails this one, because compaction deletes from the
+//!    front of the log, and so has deleted the previous entry too.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -24,7 +25,7 @@ use crate::{
     schema::{Batch, EntryError, Seq, encode_batch},
 };
 
-// The indexes of the reads that run if a compare fails.
+// If a compare fails, etcd runs reads instead of the write. These are their indexes in the response.
 const CLAIM_READ: usize = 0;
 const ENTRY_READ: usize = 1;
 const PREVIOUS_ENTRY_READ: usize = 2;
@@ -55,7 +56,7 @@ impl AppendBatch {
         batch: Batch,
         max_entry_bytes: usize,
     ) -> Result<Self, EntryError> {
-        // Each entry carries the claim's `loads`, a number that grows with each owner like a leader epoch in Kafka.
+        // Each entry carries the owner's epoch, `loads`, which lets a later replay check the order of the writers.
         let entries = encode_batch(token.partition(), first_seq, token.claim().loads, &batch, max_entry_bytes)?;
         Ok(Self { token, logged: LoggedBatch { first_seq, batch }, seq: first_seq, entries: entries.into() })
     }
@@ -70,10 +71,11 @@ impl AppendBatch {
         let is_position_taken = response.value(ENTRY_READ).is_some();
         let has_previous_entry = response.value(PREVIOUS_ENTRY_READ).is_some();
         if !self.token.is_same_claim(claim) {
-            // This node was fenced. Determine whether an earlier attempt may have been applied before that. Compaction
-            // deletes entries only from the front of the log. If this position or the previous one has an entry, ours
-            // cannot have been deleted, so it was never written. If neither has, the new owner may have compacted it
-            // away.
+            // This node was fenced. An earlier attempt may have written the entry before that, and the new owner may
+            // have compacted it away since. Compaction deletes only from the front of the log, so there are two cases:
+            // - This position or the previous one has an entry. Compaction has then not passed this position, so our
+            //   entry would still be here if it had been written. It was not.
+            // - Neither has an entry. Compaction may have deleted ours, so the result is unknown.
             let applied =
                 if is_position_taken || has_previous_entry { WriteApplied::No } else { WriteApplied::Unknown };
             return self.token.fenced_error(claim, applied);

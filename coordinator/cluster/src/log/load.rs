@@ -1,19 +1,9 @@
-//! Loads a partition from etcd after a node has become its owner.
+//! Loads a partition from etcd after a coordinator process, or *node*, has become its owner.
 //!
 //! The partition's state consists of *records*: keys with values, such as one for each transaction. Recent changes to
-//! them are in the partition's log. Older values have been compacted into a range of etcd keys called the *map*.
-//!
-//! Before it loads, the node writes a unique value, its *claim*, to the etcd key that names the owner. Every write is
-//! conditional on that value, so this fences the previous owner. The order matters: a load before the claim could miss
-//! writes that the previous owner acknowledges later. Once etcd has committed the claim, it has also committed every
-//! earlier write, so no loaded data can disappear.
-//!
-//! The load has three steps:
-//!
-//! 1. One transaction reads the claim, the position at which the log starts, and the first pages of the map and the
-//!    log. For most partitions that is all the data.
-//! 2. Any remaining pages are read at the same revision: first those of the map, then those of the log.
-//! 3. The log is replayed over the map's records.
+//! them are in the partition's log. Log compaction has moved older values to a range of etcd keys called the *map*. A
+//! load reads the map, and then replays the log over it. Both are read in pages, all at one etcd revision. For most
+//! partitions, the first transaction returns everything.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it. `Progress::Goes` means that another transaction follows.
@@ -35,8 +25,12 @@ use crate::{
 
 /// Reads all records of a partition.
 ///
-/// The caller must rebuild its state from them, and append a first batch of changes that records the change of owner.
-/// Only then may it serve requests, run its periodic check for timeouts, or expire or list anything.
+/// The node must first have written its *claim*, the etcd value that names the owner, of which `token` has a copy.
+/// Every write to the partition is conditional on the claim, so from then on the previous owner can add nothing that
+/// the load would miss. etcd commits writes in order, so everything written before the claim is durable too.
+///
+/// Afterwards, the caller must rebuild its state from the records, and append a first batch of changes that records the
+/// change of owner. Only then may it serve requests, check for timeouts, or expire or list anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LoadPartition {
     token: FencingToken,
@@ -58,7 +52,8 @@ pub struct LoadPartition {
 /// The next read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Stage {
-    /// Read the claim, the compaction state, and the first pages of the map and the log.
+    /// Read the claim, the compaction state (which says where the log starts), and the first pages of the map and the
+    /// log.
     Begin,
     /// Read the next page of this range of the map, at the revision of the first read.
     Map(KeyRange, Revision),
@@ -82,8 +77,10 @@ pub struct Loaded {
 }
 
 impl LoadPartition {
-    /// Creates a load of the token's partition. `partitions` and `layout` are used to check that each record belongs to
-    /// that partition.
+    /// Creates a load of the token's partition.
+    ///
+    /// `layout` derives from a record's key which client, a named writer, it belongs to. `partitions` maps that client
+    /// to a partition. The load uses both to detect a record that is stored in the wrong partition.
     pub fn new(token: FencingToken, partitions: Partitions, layout: Layout) -> Self {
         let replay = Replay::new(token.partition(), CompactionState::default());
         Self {
@@ -115,7 +112,8 @@ impl LoadPartition {
             .value(COMPACTION_STATE_READ)
             .ok_or_else(|| CorruptRecord::at_key(&state_key, "the record is missing"))?;
 
-        // The load may be starting over (see `compacted`), so discard anything that was read before.
+        // If etcd discarded the revision that an earlier attempt was reading, the load is starting over (see the method
+        // `compacted`). Drop anything that the earlier attempt read.
         self.replay = Replay::new(partition, CompactionState::decode(&state_key, state_bytes)?);
         self.records.clear();
         self.map_keys = MapKeys::new(self.layout);
@@ -141,7 +139,7 @@ impl LoadPartition {
                 return Err(CorruptRecord::at_key(etcd_key, "the key does not belong to this partition").into());
             };
             if Cell::is_cell_key(&map_key) {
-                // A cell packs several records of one client into one value.
+                // This value is a *cell*: it packs several records of one client, to save etcd keys. Unpack them.
                 for (record_key, value) in Cell::decode(etcd_key, value)?.0 {
                     self.apply_change(etcd_key, record_key, Some(value))?;
                 }
@@ -261,7 +259,8 @@ impl Machine for LoadPartition {
         }
     }
 
-    /// Starts the load over at the current revision, because etcd has compacted the revision of the first read.
+    /// Starts the load over at the current revision, because etcd has discarded the revision of the first read. That is
+    /// etcd's own compaction of its history, which is unrelated to log compaction.
     fn compacted(&mut self) -> Result<(), MachineError> {
         self.stage = Stage::Begin;
         Ok(())

@@ -1,14 +1,13 @@
 //! A partition's write-ahead log in etcd.
 //!
 //! The log holds changes to *records*, the keys and values of the coordinator's state. The changes are grouped into
-//! *batches*, which take effect atomically. Only the partition's owner writes to the log. A node becomes the owner by
-//! writing a unique value to etcd, its *claim*.
+//! *batches*, which take effect atomically. Only the coordinator that owns the partition writes to the log.
 //!
-//! 1. Load. The new owner reads the compacted records and the log at one etcd revision (`load.rs`). That read returns
-//!    everything that was acknowledged.
-//! 2. Replay. It validates the entries and applies each complete batch (`replay.rs`).
-//! 3. Append. Each write requires an unchanged claim, a free position and the previous entry (`append.rs`). After a
-//!    timeout, the same bytes can therefore be sent to another etcd member, and are applied only once.
+//! 1. Load. A new owner reads the compacted records and the log at one etcd revision (`load.rs`).
+//! 2. Replay. It validates the log entries, and applies each complete batch to those records (`replay.rs`).
+//! 3. Append. It writes each new entry on condition that it is still the owner, and that the entry's position directly
+//!    follows the end of the log (`append.rs`). A duplicate fails the second condition, so a write that has timed out
+//!    can safely be sent again.
 //! 4. Compact. [`Log`] tracks the next position and the batches that await [`compaction`](crate::compaction)
 //!    (`state.rs`).
 

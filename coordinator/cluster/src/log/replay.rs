@@ -1,14 +1,16 @@
 //! Validates a partition's log entries while a new owner reads them from etcd, and reassembles them into batches.
 //!
 //! A *batch* is a set of changes that take effect atomically. Batches are numbered consecutively. A large batch is
-//! split into *parts*, one for each entry, and takes effect only if all parts are present. If an owner crashes between
-//! two parts, the next owner appends after the incomplete batch, and replay discards that batch.
+//! split into *parts*, one for each entry, and takes effect only if all parts are present.
 //!
-//! Each entry has a header of the type `Part`, with these fields:
+//! Each entry's header, a `Part`, has the writer's epoch (`loads`, which grows with each change of owner), the batch
+//! number, the part's index, and whether the part is the last. This log is valid:
 //!
-//! - `loads`: the writer's *load number*, which grows with each change of owner like a leader epoch in Kafka.
-//! - `batch`: the batch number.
-//! - `index` and `is_last`: the part's position within its batch.
+//! | `loads` | `batch` | `index` | `is_last` | Effect |
+//! |---|---|---|---|---|
+//! | 1 | 7 | 0 | true | Batch 7 is applied. |
+//! | 1 | 8 | 0 | false | None yet. The owner crashes before it writes part 1. |
+//! | 2 | 8 | 0 | true | The incomplete batch is discarded, and the next owner's batch 8 is applied. |
 
 use std::collections::VecDeque;
 
@@ -25,10 +27,11 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Replay {
     partition: Partition,
+    /// The progress of log compaction. Its `log_from` is the position of the log's first entry.
     compaction_state: CompactionState,
     /// The position that the next entry must have.
     next_seq: Seq,
-    /// The load number and the batch number of the newest complete batch.
+    /// The writer's epoch and the batch number of the newest complete batch.
     newest_complete: Option<(u64, u64)>,
     /// The batch that still lacks parts, if any: the header of its latest part, and its changes so far.
     incomplete: Option<(Part, LoggedBatch)>,
@@ -90,12 +93,13 @@ impl Replay {
             });
             return if continues_batch { Ok(()) } else { Err("the first part of the batch is missing") };
         }
-        // Only a later owner may start a batch after an incomplete one.
+        // This entry starts a batch. An owner finishes each batch before it starts the next, so only a later owner may
+        // start one after an incomplete batch.
         if previous_part.is_some_and(|previous| previous.loads >= part.loads) {
             return Err("the previous batch is incomplete");
         }
-        // Compared with the newest complete batch, the load number must not decrease, and the batch number must be the
-        // next one.
+        // Compared with the newest complete batch, the epoch must not decrease, and the batch number must be the next
+        // one.
         match self.newest_complete {
             Some((loads, _)) if loads > part.loads => Err("the entry was written by a fenced owner"),
             Some((_, batch)) if batch + 1 != part.batch => Err("the batch number is out of sequence"),
@@ -103,9 +107,13 @@ impl Replay {
         }
     }
 
-    /// Returns the state of the log after its last entry. `log_prefix` is only used in the error message.
+    /// Returns the state of the log after its last entry.
+    ///
+    /// `log_prefix` is only used in the error message. `map_keys`, the keys of the records that are already compacted,
+    /// is only passed on to the `Log`.
     pub(crate) fn finish(self, log_prefix: &[u8], map_keys: MapKeys) -> Result<Log, CorruptRecord> {
-        // A valid log is never empty: the first claim writes a batch, and compaction keeps the newest one.
+        // A valid log is never empty: the partition's first owner creates it with an empty batch, and compaction always
+        // keeps the newest batch.
         if self.batches.is_empty() {
             return Err(CorruptRecord::at_key(log_prefix, "the log is missing"));
         }

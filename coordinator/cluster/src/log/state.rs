@@ -24,6 +24,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Log {
     next_seq: Seq,
+    /// The progress of compaction as stored in etcd. The next compaction is conditional on this value.
     compaction_state: CompactionState,
     /// The complete, durable batches that are not yet compacted, oldest first.
     batches: VecDeque<LoggedBatch>,
@@ -100,6 +101,7 @@ impl Log {
     /// to [`Log::finish_compaction`].
     pub fn start_compaction(&self, token: FencingToken) -> Option<CompactLog> {
         let newest = self.batches.back()?;
+        // The batches are in order, so a later change to a key replaces an earlier one. `None` is a deletion.
         let mut latest_values: BTreeMap<&Bytes, Option<&Bytes>> = BTreeMap::new();
         for change in self.batches.iter().flat_map(|logged| &logged.batch.changes) {
             latest_values.insert(&change.key, change.value.as_ref());
@@ -109,6 +111,7 @@ impl Log {
             .into_iter()
             .filter(|(key, value)| value.is_some() || self.map_keys.may_contain(key))
             .map(|(key, value)| (key.clone(), value.cloned()));
+        // The compaction covers the batches up to `newest`, and deletes the log entries before that batch.
         Some(CompactLog::new(
             token,
             self.map_keys.layout(),
@@ -122,6 +125,8 @@ impl Log {
     /// Records a successful compaction, and drops the batches that it covered.
     pub fn finish_compaction(&mut self, finished: FinishedCompaction) {
         self.compaction_state = finished.state;
+        // Batches that were appended during the compaction have higher numbers, and stay. The changes of the others are
+        // now in the map, so update the set of its keys.
         let compacted_count = self.batches.partition_point(|logged| logged.batch.number <= finished.last_batch);
         for logged in self.batches.drain(..compacted_count) {
             for change in &logged.batch.changes {

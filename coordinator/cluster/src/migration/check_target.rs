@@ -1,8 +1,8 @@
-//! Checks that an import would overwrite no data that is still needed.
+//! Checks that an import into etcd would overwrite no data that is still needed.
 //!
-//! A *store* is all of a coordinator's data. A migration *imports* a store into etcd under a key prefix, or *exports*
-//! it from there. An export leaves the data in etcd, in the state `Moved`. The store keeps its id, `cluster_id`,
-//! wherever it goes.
+//! A *store* is all of a coordinator's data, and keeps its id, `cluster_id`, wherever it is moved. A migration
+//! *imports* a store into etcd under a key prefix, or *exports* it from there. The prefix may hold leftovers: an
+//! interrupted import leaves data in the state `Importing`, and an export leaves data in the state `Moved`.
 
 use thiserror::Error;
 use uuid::Uuid;
@@ -28,21 +28,22 @@ pub enum Occupied {
     Newer,
 }
 
-/// Checks that the store `cluster_id` may be imported under the prefix that `view` describes.
+/// Checks that the store `cluster_id` may be imported under an etcd prefix. `view` is a snapshot of that prefix's
+/// metadata and partition owners.
 ///
-/// `loads` is the store's highest load number, which grows each time that a coordinator takes the store over, like a
-/// leader epoch in Kafka.
+/// `loads` is the highest owner epoch in the copy to be imported. The epoch grows each time that a coordinator or a
+/// migration takes the store over, so of two copies of a store, the one with the lower epoch is older.
 ///
 /// # Errors
 /// See [`Occupied`].
 pub fn check_vacant(view: &View, cluster_id: Uuid, loads: u64) -> Result<(), Occupied> {
     let Meta { cluster_id: existing_id, state, .. } = view.meta.record;
-    // Each partition's claim, the record of its last owner, has the load number that the partition reached.
+    // Find the highest epoch under the prefix. Each partition's claim has the epoch of its last owner.
     let existing_loads = view.claims.values().map(|claim| claim.record.loads).max().unwrap_or_default();
     match state {
         // The data of a different store must stay.
         ClusterState::Importing | ClusterState::Moved if existing_id != cluster_id => Err(Occupied::Other(existing_id)),
-        // The store had a higher load number when it was exported, so the copy to import predates that export.
+        // For example, the store was exported at epoch 9, and the copy to import is a backup from epoch 5.
         ClusterState::Moved if existing_loads > loads => Err(Occupied::Newer),
         // This store's own interrupted import, or its obsolete export, may be overwritten.
         ClusterState::Importing | ClusterState::Moved => Ok(()),

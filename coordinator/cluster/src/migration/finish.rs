@@ -1,9 +1,9 @@
-//! Ends a *migration*, which copies a coordinator's data into etcd or out of it, by updating the cluster's metadata.
+//! Ends a *migration*, which copies a coordinator's data into etcd or out of it. This last step sets the cluster's
+//! state in its metadata: to `Ready` after an import, or to `Moved` after an export.
 //!
-//! The migration has earlier taken ownership of every partition. To do so it wrote each partition's *claim*, the etcd
-//! value that names the owner, and kept a copy in a `FencingToken`. A coordinator or another migration must replace a
-//! claim before it writes to that partition. The update is therefore conditional on all claims: if they are unchanged,
-//! the data has not changed since this migration read or wrote it.
+//! The step is only correct if nobody else has changed the data during the copy. The migration therefore began by
+//! writing each partition's *claim*, the etcd value that names its owner, and kept a copy in a `FencingToken`. Any
+//! other writer must replace a claim first. If all claims are unchanged, so is the data.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -19,7 +19,8 @@ use crate::{
     schema::{ClusterState, Keys, Meta, Record, Stored},
 };
 
-// The indexes of the reads that run if a compare fails.
+// If a condition (*compare*) fails, etcd runs two reads instead: the metadata, and the claim of partition 0. These are
+// their indexes in the response.
 const META_READ: usize = 0;
 const FIRST_CLAIM_READ: usize = 1;
 
@@ -52,12 +53,13 @@ impl Machine for FinishMigration {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<bool>, MachineError> {
-        // A failed compare can mean that an earlier attempt was applied, and its response was lost. The stored metadata
-        // then equals `wanted`.
+        // If a compare failed, an earlier attempt may have been applied and its response lost. Two things show that:
+        // 1. The stored metadata equals `wanted`.
+        // 2. Partition 0 still has this migration's claim. A rival migration could have written the same metadata, but
+        //    would have replaced every claim first, so checking one is enough.
         //
-        // Another migration could have written the same metadata, so partition 0 must also still have this migration's
-        // claim. The exception is the state `Ready`, which ends an import: coordinators may claim partitions from that
-        // moment, so a changed claim proves nothing.
+        // The second check is skipped for `Ready`. Coordinators claim partitions as soon as the cluster is ready, so
+        // the claim may have changed although this migration succeeded.
         let has_wanted_meta = response.value(META_READ) == Some(&self.wanted.bytes);
         let is_ready = self.wanted.record.state == ClusterState::Ready;
         let first_claim = response.value(FIRST_CLAIM_READ);

@@ -3,8 +3,9 @@
 //! The data consists of *records*, which are keys with values. They bypass the partition's log, and go straight to the
 //! *map*: the range of etcd keys where log compaction would put them.
 //!
-//! Most records get their own key in the map. The exception concerns a *client*, which is a named writer like a
-//! `transactional.id` in Kafka. Its own record and its transaction outcomes are packed into one value, a [`Cell`].
+//! Most records get their own key in the map. To save keys, the small records of each *client* (a named writer, like a
+//! `transactional.id` in Kafka) are packed into one value, a [`Cell`]. These are the record that describes the client,
+//! and the outcomes of its finished transactions.
 
 use std::collections::BTreeMap;
 

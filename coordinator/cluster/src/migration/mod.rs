@@ -6,10 +6,12 @@
 //! 2. Delete what an earlier migration left there (`reset.rs`).
 //! 3. Take ownership of every partition by writing its *claim*, the etcd value that names the owner. Then write the
 //!    partition's data (`import.rs`). Each write is conditional on the claim.
-//! 4. Update the cluster's metadata, on condition that all claims are unchanged (`finish.rs`). This fails if a
-//!    coordinator or another migration has taken a partition in the meantime.
+//! 4. Mark the cluster as ready, on condition that all claims are unchanged (`finish.rs`). This fails if another
+//!    process has taken a partition in the meantime.
 //!
-//! An export claims and reads every partition, and then takes step 4.
+//! An export claims and reads every partition, and then marks the cluster as moved, on the same condition.
+//!
+//! This module has only the individual steps. The coordinator's own `migration` module runs them in order.
 
 mod check_target;
 mod finish;

@@ -18,7 +18,8 @@ use crate::{
     schema::{Keys, Meta, Record, Stored},
 };
 
-// The indexes of the reads that run if a compare fails.
+// If a condition (*compare*) fails, etcd runs two reads instead: the metadata, and the claim of partition 0. These are
+// their indexes in the response.
 const META_READ: usize = 0;
 const FIRST_CLAIM_READ: usize = 1;
 
@@ -31,7 +32,7 @@ pub struct ResetCluster {
     keys: Keys,
     expected_meta: Stored<Meta>,
     /// The claim of partition 0 when the cluster was last read, if it had one. Every migration claims that partition
-    /// first, so without this claim no migration has written any data.
+    /// first, so this one claim shows whether another migration has taken over since.
     expected_first_claim: Option<Bytes>,
     wanted: Stored<Meta>,
     /// Whether step 1 is done.
@@ -39,7 +40,8 @@ pub struct ResetCluster {
 }
 
 impl ResetCluster {
-    /// Creates a reset of the cluster in `view`, which writes `wanted` as its metadata.
+    /// Creates a reset that writes `wanted` as the cluster's metadata. `view` is the caller's latest snapshot of the
+    /// metadata and the claims.
     pub fn new(keys: Keys, view: &View, wanted: Meta) -> Self {
         Self {
             keys,
@@ -59,8 +61,8 @@ impl Machine for ResetCluster {
         let claim_key = self.keys.claim(Partition::FIRST);
         let otherwise = vec![Op::get(meta_key.clone()), Op::get(claim_key.clone())];
         if self.has_replaced_meta {
-            // Step 2. It requires partition 0 to have no claim. An import claims that partition before it writes, so a
-            // delayed duplicate of this step cannot delete newly imported data.
+            // Step 2. It requires partition 0 to have no claim. The import that follows claims that partition before it
+            // writes. A delayed duplicate of this step then fails, instead of deleting the newly imported data.
             let compares = vec![Compare::Equals(meta_key, self.wanted.bytes.clone()), Compare::Absent(claim_key)];
             let then = self.keys.data_ranges().map(Op::Delete).into();
             return Txn { compares, then, otherwise };

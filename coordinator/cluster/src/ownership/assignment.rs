@@ -1,14 +1,17 @@
 //! Decides which partitions a coordinator process, or *node*, takes or gives up.
 //!
-//! A node is a *member* of the cluster while its etcd lease is alive. It *claims* a partition by writing the etcd value
-//! that names the owner, and then *loads* the partition's data from etcd.
+//! A node is a *member* of the cluster while its etcd lease is alive. It takes a partition by writing the partition's
+//! *claim*, the etcd value that names the owner.
 //!
-//! The cluster has no leader. Each node polls etcd for a [`View`], a snapshot of the members and the claims, and runs
-//! the same deterministic function on it. Nodes with equal views therefore agree. If their views differ, the
-//! compare-and-swap on the partition's claim decides.
+//! The cluster has no leader. Each node polls etcd for a [`View`], a snapshot of the members and the claims, and
+//! applies the same two rules to it:
 //!
 //! 1. Each free partition goes to the member that owns the fewest.
-//! 2. If no partition is free and the membership is stable, the member that owns the most releases one to rebalance.
+//! 2. If no partition is free and the membership is stable, the member that owns the most releases one, if that
+//!    improves the balance. Rule 1 then reassigns it.
+//!
+//! Nodes with equal views reach the same result. Nodes with different views may both try to take a partition, but the
+//! claim is written with a compare-and-swap, so only one succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +27,7 @@ use crate::{
 pub struct LocalNode<'a> {
     /// The node's id.
     pub node: NodeId,
-    /// Every partition that the node is claiming, loading, serving or releasing.
+    /// Every partition that the node is claiming, loading from etcd, serving or releasing.
     pub busy: &'a BTreeSet<Partition>,
     /// How many of those it is claiming or loading.
     pub loading: usize,
@@ -37,8 +40,9 @@ pub struct LocalNode<'a> {
 pub enum OwnershipChange {
     /// Claim this partition with [`ClaimPartition`](super::ClaimPartition).
     Claim(Partition),
-    /// Finish this partition's current batch, then free it with [`ReleasePartition`](super::ReleasePartition). If the
-    /// partition is not in [`LocalNode::busy`], release it using the claim in the view.
+    /// Finish the write to this partition that is in progress, then free it with
+    /// [`ReleasePartition`](super::ReleasePartition). If the partition is not in [`LocalNode::busy`], the node has no
+    /// copy of its claim any more, and must use the one in the view.
     Release(Partition),
 }
 
@@ -48,6 +52,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         return Vec::new();
     }
     let Some(member) = view.members.get(&local.node) else { return Vec::new() };
+    // A node that is shutting down releases everything, and claims nothing.
     if member.is_leaving {
         return local.busy.iter().copied().map(OwnershipChange::Release).collect();
     }
@@ -70,7 +75,8 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
         return changes;
     }
 
-    // Otherwise claim this node's share of the free partitions, a few at a time.
+    // Otherwise compute the assignment for all members, and claim this node's share. Each claim is followed by a load
+    // of the partition's data, so only a few may run at once.
     let max_new_claims = MAX_LOADS_AT_ONCE.saturating_sub(local.loading);
     let claims = distribution
         .assign_free_partitions(view)
@@ -86,7 +92,7 @@ pub fn assign(view: &View, local: &LocalNode<'_>) -> Vec<OwnershipChange> {
 /// Returns `None` if the partition is free: it was never claimed, it was released, or its owner is no longer a member.
 pub fn owner_of(view: &View, partition: Partition) -> Option<NodeId> {
     let claim = &view.claims.get(&partition)?.record;
-    // `tenure` is `Held` until the owner releases the partition.
+    // A released claim still names its last owner, but its `tenure` is `Free` instead of `Held`.
     let is_owned = claim.tenure == ClaimState::Held && view.members.contains_key(&claim.node);
     is_owned.then_some(claim.node)
 }
@@ -143,8 +149,10 @@ impl Distribution {
         assignments
     }
 
-    /// Returns a partition that `node` should release because it would go to a member with at least two fewer. With a
-    /// difference of one, the move would only swap the two counts.
+    /// Returns a partition that `node` should release to improve the balance, if any.
+    ///
+    /// The member that would get it must own at least two fewer. A move turns the counts 5 and 3 into 4 and 4, but
+    /// would turn 5 and 4 into 4 and 5, and the partition would move back.
     ///
     /// Of the members with the most partitions, only the one with the lowest id releases one, so that one partition
     /// moves at a time.

@@ -50,9 +50,9 @@ impl ClaimPartition {
     /// Creates a claim for `node`, which is reachable at `url`. `nonce` must be a new random value, which makes the
     /// claim unique.
     pub fn new(keys: Keys, view: &View, partition: Partition, node: NodeId, url: String, nonce: LoadNonce) -> Self {
-        // `loads` is the *load number*, an owner epoch like a Raft term. It starts from etcd's revision, and
-        // `if_unchanged` raises it above that of the previous claim. `tenure` stays `Held` until the owner releases the
-        // partition.
+        // `loads` is the owner's epoch, like a Raft term. It is at least etcd's revision, so that the numbering does
+        // not start over in a restored etcd. `if_unchanged` also raises it above the previous claim's epoch. `tenure`
+        // stays `Held` until the owner releases the partition.
         let claim = Claim { loads: view.revision.0, node, url, tenure: ClaimState::Held, nonce };
         // Require that this node is still a member.
         let mut compares = vec![Compare::Present(keys.member(node))];
@@ -69,8 +69,9 @@ impl ClaimPartition {
     /// Creates a claim for a command that migrates or repairs the whole cluster. The command is not a member, and takes
     /// the partition from any owner.
     ///
-    /// `claim` must be [`ClaimState::Free`], so that any member can take the partition as soon as the cluster is ready.
-    /// If necessary, its load number is raised above that of the previous claim.
+    /// `claim` must be [`ClaimState::Free`]. It fences the previous owner all the same, because it replaces that
+    /// owner's claim. It needs no release: any member can take the partition as soon as the cluster is ready. If
+    /// necessary, its epoch (`loads`) is raised above that of the previous claim.
     pub fn for_maintenance(keys: Keys, view: &View, partition: Partition, claim: Claim) -> Self {
         Self::if_unchanged(keys, view, partition, claim, Vec::new())
     }
@@ -103,8 +104,8 @@ impl ClaimPartition {
     }
 }
 
-/// Returns the empty batch that starts a new log. A log is never empty, so an owner that finds no entries knows that
-/// the log was lost.
+/// Returns the first entry of a new log: batch 0, with no changes, written at the epoch `loads`. It ensures that a log
+/// is never empty, so an owner that finds no entries knows that the log was lost.
 fn first_entry(loads: u64) -> Entry {
     Entry { part: Part { loads, batch: 0, index: 0, is_last: true }, changes: Vec::new() }
 }
@@ -116,6 +117,7 @@ impl Machine for ClaimPartition {
         let keys = self.token.keys();
         let partition = self.token.partition();
         let mut then = vec![Op::put(self.token.claim_key(), self.token.claim_bytes())];
+        // The first claim also creates the partition's log, and the key that tracks the log's compaction.
         if self.is_first_claim {
             let entry = first_entry(self.token.claim().loads).encode(partition, Seq(0));
             then.push(Op::put(keys.entry(partition, Seq(0)), entry));
@@ -125,7 +127,8 @@ impl Machine for ClaimPartition {
     }
 
     fn answer(&mut self, response: TxnResponse) -> Result<Progress<ClaimResult>, MachineError> {
-        // If the stored claim is this one, an earlier attempt was applied and its response was lost.
+        // If a condition failed, etcd read the stored claim instead (result 0). If that is this claim, an earlier
+        // attempt was applied and its response was lost.
         let is_ours = response.succeeded || self.token.is_same_claim(response.value(0));
         let result = if is_ours { ClaimResult::Ours(Box::new(self.token.clone())) } else { ClaimResult::Missed };
         Ok(Progress::Done(result))

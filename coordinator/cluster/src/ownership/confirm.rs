@@ -1,8 +1,9 @@
-//! Confirms that this node still owns a partition, before it responds from its in-memory state.
+//! Confirms that this coordinator process, or *node*, still owns a partition, before it responds from memory.
 //!
-//! The partition's *claim* is the etcd value that names its owner, and the owner keeps a copy in its `FencingToken`.
-//! Another node can replace the claim without this node knowing, and this node's state is then stale. If the claim in
-//! etcd is unchanged, every response that this node computed before the check began was current, and may be sent.
+//! Another node can take the partition without this node knowing, and this node's state is then stale. To do so, the
+//! other node replaces the partition's *claim*, the etcd value that names the owner. The owner therefore computes its
+//! responses, holds them back, and compares the claim in etcd with the copy in its `FencingToken`. A replaced claim
+//! never returns, so a match proves that the node was still the owner when it computed them.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -13,12 +14,11 @@ use crate::{
     machine::{Machine, MachineError, Progress, WriteApplied},
 };
 
-/// Reads the partition's claim linearizably. One read covers all responses that are waiting.
+/// Reads the partition's claim linearizably. One read covers all responses that were computed before it was sent.
 ///
-/// A successful append to the partition's log proves ownership too, because it is conditional on the claim. It covers
-/// only the responses that were computed before the append was sent. For example, etcd applies an append, another node
-/// then takes the partition, and this node computes a response before it learns of the append's success. That response
-/// may be stale.
+/// A successful append to the partition's log can replace this read, because it is conditional on the claim. It too
+/// covers only the responses computed before it was sent: the partition may change owner between etcd applying the
+/// append and this node learning of that.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ConfirmOwnership(FencingToken);
 
@@ -41,6 +41,7 @@ impl Machine for ConfirmOwnership {
         if self.0.is_same_claim(stored_claim) {
             Ok(Progress::Done(()))
         } else {
+            // This node was fenced. The error also reports whether a write was applied, and this check has none.
             Err(self.0.fenced_error(stored_claim, WriteApplied::No))
         }
     }

@@ -6,9 +6,9 @@
 //!    (`assignment.rs`).
 //! 2. Claim. A compare-and-swap succeeds only if the partition is free or its owner's lease has expired (`claim.rs`).
 //! 3. Fence. Every write is conditional on the claim, so etcd rejects the writes of an earlier owner (`fencing.rs`).
-//! 4. Confirm. Before the owner returns state that a newer owner could have changed, it checks that it still owns the
-//!    partition (`confirm.rs`). A later append or a linearizable read of the claim proves that. A transaction's final
-//!    outcome cannot change, so it needs no check.
+//! 4. Confirm. Reads are served from memory, which is stale if another node has taken over. Before it responds, the
+//!    owner therefore checks that its claim is still in etcd (`confirm.rs`). A response with a transaction's final
+//!    outcome needs no check, because no owner can change that outcome.
 //! 5. Release. The owner marks the claim as free, so that others need not wait for its lease to expire (`release.rs`).
 
 mod assignment;

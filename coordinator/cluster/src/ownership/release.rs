@@ -1,8 +1,7 @@
 //! Releases a partition by marking its *claim*, the etcd value that names its owner, as free.
 //!
-//! Another node can then take the partition at once, instead of waiting for this node's lease to expire.
-//!
-//! A *nonce* is a random value in a claim. The released claim gets a new one, so that no two claims are equal.
+//! Another coordinator process, or *node*, can then take the partition at once, instead of waiting for this node's etcd
+//! lease to expire.
 //!
 //! The operation is a state machine without I/O. `command` returns the next etcd transaction to send, and `answer`
 //! handles etcd's response to it.
@@ -20,9 +19,9 @@ use crate::{
 
 /// Frees a partition, if this node's claim is still current.
 ///
-/// The caller must have stopped writing to the partition. Before a release, the owner appends a last log entry that
-/// saves the partition's clock, so that the next owner can continue it. The caller must wait until that append is
-/// durable, or give up on it.
+/// The caller must have stopped writing to the partition, because the release replaces the claim on which those writes
+/// are conditional. This includes the owner's last log entry, which saves the partition's current time for the next
+/// owner. The caller must wait until that entry is durable, or give up on it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ReleasePartition {
     token: FencingToken,
@@ -31,14 +30,16 @@ pub struct ReleasePartition {
 }
 
 impl ReleasePartition {
-    /// Creates a release of the token's partition. `nonce` must be a new random value.
+    /// Creates a release of the token's partition. `nonce` must be a new random value, which keeps the free claim
+    /// different from every other claim.
     pub fn new(token: FencingToken, nonce: LoadNonce) -> Self {
         let free = Claim { tenure: ClaimState::Free, nonce, ..token.claim().clone() };
         Self { token, free_claim: free.encode() }
     }
 
-    /// Creates a release for a node that has no token, although its latest snapshot of the cluster names it as the
-    /// owner. `claim` comes from that snapshot. See [`OwnershipChange::Release`](super::OwnershipChange::Release).
+    /// Creates a release for a node that has stopped serving the partition and dropped its token, but that etcd still
+    /// names as the owner. This happens if its first release never reached etcd. `claim` comes from the node's latest
+    /// snapshot of the cluster. See [`OwnershipChange::Release`](super::OwnershipChange::Release).
     pub fn from_view(keys: Keys, partition: Partition, claim: Stored<Claim>, nonce: LoadNonce) -> Self {
         Self::new(FencingToken::new(keys, partition, claim), nonce)
     }

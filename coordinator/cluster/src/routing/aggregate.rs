@@ -1,21 +1,21 @@
 //! Combines the responses of several partitions or coordinator nodes to the same request into one response.
 //!
-//! This covers operator actions on a participant, and the *overview*: a node's status for `ratify status` and the
-//! dashboard. An overview has totals, the ages of the oldest transactions, and a time series of `Point`s.
+//! Two kinds of request need this: an operator's action on a participant, and the status overview that `ratify status`
+//! and the dashboard show.
 
 use std::collections::BTreeMap;
 
 use ratified_protocol::{Oldest, OverviewAnswer, ParticipantAnswer, Point, Totals};
 
-/// Merges the partitions' responses to an operator action on a participant, such as retiring it. Returns `None` if
-/// there are no responses.
+/// Merges the partitions' responses to an operator action on a participant. Returns `None` if there are no responses.
 ///
-/// A participant is a system that applies the commits and aborts of transactions, and can have transactions in every
-/// partition. To *retire* it is to stop waiting for its acknowledgements.
+/// A *participant* is a system that applies the commits and aborts of transactions. It can have transactions in every
+/// partition, so an action on it goes to all of them. For example, an operator can *retire* it, which stops the wait
+/// for its acknowledgements.
 ///
-/// A dry run changes nothing, and each partition returns a *preview* of the action's effect. The previews can differ,
-/// because an interrupted action may have reached only some partitions. The merged preview comes from a partition that
-/// the action would still change, if there is one.
+/// In a dry run, each partition only returns a preview of the action's effect. The previews can differ: if an earlier
+/// attempt was interrupted, some partitions have already retired the participant and report no change. The operator
+/// must see that work remains, so the merge prefers a preview that reports a change.
 pub fn merge_participant_responses(
     responses: impl IntoIterator<Item = ParticipantAnswer>,
 ) -> Option<ParticipantAnswer> {
@@ -23,8 +23,8 @@ pub fn merge_participant_responses(
         merged.retired |= response.retired;
         merged.reason = merged.reason.or(response.reason);
         if let (Some(merged_preview), Some(preview)) = (&mut merged.dry_run, response.dry_run) {
-            // Keep a preview whose `changes()` is true, which means that the action would change the participant's
-            // state in that partition. The count of affected transactions is summed over all partitions.
+            // Sum the affected transactions over all partitions. Take the rest of the preview from a partition in which
+            // the action would change the participant's state (`changes()`).
             let affected = merged_preview.affected + preview.affected;
             if preview.changes() && !merged_preview.changes() {
                 *merged_preview = preview;
@@ -37,8 +37,8 @@ pub fn merge_participant_responses(
 
 /// Merges the nodes' overviews into one for the whole cluster. Returns `None` if there are no responses.
 ///
-/// Each node samples its time series at its own moments, so the series are aligned at their newest points and not by
-/// timestamp.
+/// Counts are summed, and of two ages the greater is kept. An overview also has a time series, `points`. Each node
+/// samples it at its own moments, so the series are aligned at their newest points and not by timestamp.
 pub fn merge_overviews(responses: impl IntoIterator<Item = OverviewAnswer>) -> Option<OverviewAnswer> {
     responses.into_iter().reduce(|mut merged, response| {
         merged.ready &= response.ready;
@@ -123,15 +123,15 @@ mod tests {
         for order in [[SubjectState::Retired, SubjectState::Active], [SubjectState::Active, SubjectState::Retired]] {
             let merged = merge_participant_responses(order.map(|before| dry_run_response(before, 3))).unwrap();
             let preview = merged.dry_run.unwrap();
-            // In either order, the merge keeps the preview of the partition where it is still active, and sums the
-            // counts.
+            // In either order, the merged preview reports a change, counts 3 + 3 transactions, and comes from the
+            // partition in which the participant is still active.
             assert_eq!((preview.changes(), preview.affected, preview.means.as_str()), (true, 6, "Active"));
         }
         assert_eq!(merge_participant_responses([]), None);
     }
 
     /// Returns the overview of a node with one client and `open` OPEN transactions, of which the oldest is `oldest` ms
-    /// old. Its time series has a point for each count in `begun`.
+    /// old. `begun` is its time series, oldest first: the number of transactions begun at each point.
     fn overview(begun: &[u64], open: u64, oldest: u64) -> OverviewAnswer {
         let mut response = OverviewAnswer::new("1".to_owned(), 10_000);
         response.totals.clients = 1;
@@ -152,7 +152,7 @@ mod tests {
         let mut not_ready = overview(&[5], 2, 70);
         not_ready.ready = false;
         not_ready.warnings = vec!["its disk".to_owned()];
-        // The only point of `not_ready` is its newest, so its 5 is added to the last point of `[1, 2, 3]`.
+        // Merge it with a node that has three points and an idle node that has none.
         let merged = merge_overviews([overview(&[1, 2, 3], 4, 30), not_ready, overview(&[], 0, 0)]).unwrap();
         // One node is not ready and has a warning, each node has one client, and the oldest transaction is 70 ms old.
         assert_eq!(
@@ -161,6 +161,7 @@ mod tests {
         );
         // The open transactions add up: 4 + 2 + 0.
         assert_eq!(merged.totals.transactions.into_values().collect::<Vec<_>>(), [6]);
+        // The only point of `not_ready` is its newest, so its 5 is added to the last point of `[1, 2, 3]`.
         assert_eq!(merged.points.iter().map(|point| point.begun).collect::<Vec<_>>(), [1, 2, 8]);
         assert_eq!(merge_overviews([]), None);
     }

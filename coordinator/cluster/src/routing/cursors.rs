@@ -1,8 +1,8 @@
-//! Merges polls that span all partitions. One example is the poll of a *participant*, a system that stages data for
-//! transactions, for the *decisions* (commit or abort) that it must apply. The poll for events is another.
+//! Tracks a caller's position in a poll that spans all partitions, and merges the partitions' responses.
 //!
-//! Each partition has its own cursor, like a consumer's offset in Kafka. The caller receives them as one opaque string,
-//! and passes that string to its next poll.
+//! For example, a system that stages data for transactions polls for the *decisions* (commit or abort) that it must
+//! apply. Its transactions can be in any partition. Each partition has its own cursor, like a consumer's offset in
+//! Kafka. The caller receives all cursors as one opaque string, and passes it as `after` to its next poll.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -14,10 +14,10 @@ use crate::partition::{Partition, Partitions};
 /// The maximum number of decisions in one response. The next poll returns the rest.
 pub const MAX_DECISIONS: usize = 1000;
 
-/// A caller's position in each partition. Its text form is `<partition>:<cursor>`, joined by commas.
+/// A caller's position in each partition. Its text form is `<partition>:<cursor>`, joined by commas: `0:17,3:9`.
 ///
-/// A partition that did not respond keeps its cursor, and a partition without a cursor is read from the beginning. Each
-/// partition decides how to treat a cursor that an earlier owner issued.
+/// A partition that did not respond keeps its cursor, and a partition without a cursor is read from the beginning. This
+/// type only checks a cursor's syntax. The partition interprets it, even if an earlier owner issued it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Cursors(BTreeMap<Partition, String>);
 
@@ -29,8 +29,9 @@ pub struct CursorsError;
 impl Cursors {
     /// Parses the cursor of an earlier response.
     ///
-    /// After a migration, a caller may still hold a cursor from an *unpartitioned store*, that is, from a standalone
-    /// coordinator. Such a cursor is accepted but has no meaning here, so every partition starts from the beginning.
+    /// A standalone coordinator has no partitions, and issues a single cursor such as `17`. A caller may still hold one
+    /// after the data was migrated to a cluster. It is accepted but has no meaning here, so every partition starts from
+    /// the beginning.
     ///
     /// # Errors
     /// The text is malformed, repeats a partition, or names one that the cluster does not have.
@@ -65,7 +66,8 @@ impl Cursors {
     /// Merges the responses of some partitions into one, within the limits on decisions and payload bytes.
     ///
     /// A response that does not fit is dropped and its partition keeps its cursor, so a later poll returns those
-    /// decisions. `turn` must grow with each call. It rotates the order of the partitions, so that none is starved.
+    /// decisions. In a fixed order, a busy partition could fill every response and starve the later ones. `turn`
+    /// therefore selects the partition that goes first, and must grow with each call.
     #[must_use]
     pub fn merge_decisions(
         mut self,
@@ -98,11 +100,11 @@ fn payload_bytes(decision: &Decision) -> usize {
     decision.payload.as_ref().map_or(0, Payload::len)
 }
 
-/// Returns whether `text` is the cursor of a single partition or of an unpartitioned store.
+/// Returns whether `text` is the cursor of a single partition or of a standalone coordinator.
 ///
-/// A cursor is the sequence number of an item, in one of two forms. A plain `<number>` is used if the numbering
-/// continues across owners of the partition. If each owner numbers the items anew, the form is `<load
-/// number>.<number>`, where the load number identifies the owner like a leader epoch in Kafka.
+/// A cursor is the sequence number of an item. It is a plain number, such as `17`, if the numbering continues across
+/// owners of the partition. If each owner numbers the items anew, the owner's epoch (`loads`) comes first: `5.7` is
+/// item 7 of epoch 5.
 fn is_single_cursor(text: &str) -> bool {
     let is_canonical_number = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);
     match text.split_once('.') {
@@ -168,6 +170,7 @@ mod tests {
 
     #[test]
     fn response_that_does_not_fit_is_deferred_and_the_order_rotates() {
+        // Partitions 0 and 1 each return the cursor `1.9`. The merged cursor shows whose response was included.
         let responses = |payload, count| {
             let entry = |number| (partition(number), response(["a", "b"][usize::from(number)], count, payload, "1.9"));
             BTreeMap::from([entry(0), entry(1)])

@@ -42,7 +42,7 @@ pub enum PartitionLocation {
 pub struct Owner {
     /// The owner's URL.
     pub url: String,
-    /// The owner's *load number*, which grows with each change of owner like a leader epoch in Kafka.
+    /// The owner's epoch, which grows with each change of owner like a leader epoch in Kafka.
     pub loads: u64,
 }
 
@@ -89,7 +89,7 @@ pub struct RequestRouter {
     was_forwarded: bool,
     /// How many times the request was forwarded to a node that was not the owner.
     not_owner_responses: u8,
-    /// The poll count when the request was last forwarded, or `None` if it has not been forwarded.
+    /// How many times this node had polled etcd when it last forwarded the request. `None` if it has not forwarded it.
     forwarded_at_poll: Option<u64>,
 }
 
@@ -113,7 +113,8 @@ impl RequestRouter {
             }
             // The time to find an owner is over. `RoutingError::Loading` covers every reason for having none.
             _ if is_past_deadline => RoutingStep::Refuse(RoutingError::Loading),
-            // After a failed forward, wait for a newer poll, which may show a different owner.
+            // Forward the request, but at most once per poll. After a failure, only a newer view can show a different
+            // owner, so until then the request waits in the arm below.
             PartitionLocation::There(owner) if self.forwarded_at_poll.is_none_or(|last| poll_count > last) => {
                 self.forwarded_at_poll = Some(poll_count);
                 RoutingStep::Forward(owner.clone())
@@ -131,6 +132,7 @@ impl RequestRouter {
             // The request was sent and its response was lost, so only the caller can decide to retry.
             ForwardFailure::Cut => Some(RoutingError::Unknown),
             ForwardFailure::NotOwner => {
+                // This node's view was outdated. Retry once, and then report that the partition has no owner yet.
                 self.not_owner_responses += 1;
                 (self.not_owner_responses >= MAX_NOT_OWNER_RESPONSES).then_some(RoutingError::Loading)
             }
@@ -174,11 +176,11 @@ impl View {
     }
 }
 
-/// Returns the target that a forwarded request carries: the cluster id, the partition and the owner's load number.
+/// Returns the address that a forwarded request carries: the cluster id, the partition and the owner's epoch.
 ///
-/// The target reuses the type `StoreId`, which is a cluster id with a load number for each of some partitions. Here it
-/// has exactly one partition. The cluster id is included because a node of another cluster may have taken over the
-/// owner's URL.
+/// The receiver checks it with `target_partition`. The cluster id is included because a node of another cluster may
+/// have taken over the owner's URL. The address reuses the type `StoreId`, which is a cluster id with a list of
+/// partitions and their epochs. Here the list has exactly one partition.
 pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> Option<StoreId> {
     StoreId::partitioned(cluster, BTreeMap::from([(partition.number(), owner.loads)])).ok()
 }
@@ -188,7 +190,8 @@ pub fn forwarding_target(cluster: Uuid, partition: Partition, owner: &Owner) -> 
 /// # Errors
 /// The target names another cluster, or does not name exactly one of this cluster's partitions.
 pub fn target_partition(cluster: Uuid, partitions: Partitions, target: &StoreId) -> Result<Partition, RoutingError> {
-    // Each part is a partition number and a load number. An unpartitioned store has no partition number.
+    // Each part is `(partition number, epoch)`. The number is `None` in the id of a standalone coordinator. Require
+    // exactly one part, with a number. The epoch is not checked.
     let mut parts = target.parts();
     match (parts.next(), parts.next()) {
         (Some((Some(number), _)), None) if target.cluster_id() == cluster => {
@@ -202,7 +205,7 @@ pub fn target_partition(cluster: Uuid, partitions: Partitions, target: &StoreId)
 mod tests {
     use super::*;
 
-    /// Returns the location of a remote owner with this load number.
+    /// Returns the location of a remote owner with this epoch.
     fn there(loads: u64) -> PartitionLocation {
         PartitionLocation::There(owner(loads))
     }
@@ -215,6 +218,8 @@ mod tests {
     fn request_is_served_by_the_owner_or_forwarded_to_it() {
         // In these tests, `new` takes `was_forwarded`, and `next` takes the location, `poll_count` and
         // `is_past_deadline`.
+        //
+        // The owner serves a request, forwarded or not, even past the deadline. Any other node forwards it.
         assert_eq!(RequestRouter::new(false).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(true).next(&PartitionLocation::Here, 1, true), RoutingStep::Serve);
         assert_eq!(RequestRouter::new(false).next(&there(5), 1, false), RoutingStep::Forward(owner(5)));
@@ -222,9 +227,11 @@ mod tests {
 
     #[test]
     fn forwarded_request_is_never_forwarded_again() {
+        // A node that is not the owner rejects a forwarded request, whether or not it knows the owner.
         for location in [there(5), PartitionLocation::Nowhere] {
             assert_eq!(RequestRouter::new(true).next(&location, 1, false), RoutingStep::Refuse(RoutingError::NotOwner));
         }
+        // An owner that is still loading holds the request until the deadline, and then rejects it.
         assert_eq!(
             RequestRouter::new(true).next(&PartitionLocation::Loading, 1, false),
             RoutingStep::Wait,
@@ -258,6 +265,7 @@ mod tests {
         }
         // The deadline ends the retries.
         assert_eq!(router.next(&there(5), 6, true), RoutingStep::Refuse(RoutingError::Loading));
+        // In contrast, a connection that breaks after the request was sent (`Cut`) ends the routing at once.
         assert_eq!(
             router.on_forward_failure(ForwardFailure::Cut),
             Some(RoutingError::Unknown),
@@ -284,7 +292,7 @@ mod tests {
         let four = Partitions::new(4).unwrap();
         let three = four.get(3).unwrap();
         let valid = forwarding_target(cluster_id, three, &owner(7)).unwrap();
-        // The text form is `<cluster id>.<partition>:<load number>`.
+        // The text form is `<cluster id>.<partition>:<owner epoch>`.
         assert_eq!(valid.to_string(), "00000000-0000-0000-0000-000000000001.3:7");
         assert_eq!(target_partition(cluster_id, four, &valid), Ok(three));
         // The receiver belongs to another cluster, or has only the partitions 0 to 2.

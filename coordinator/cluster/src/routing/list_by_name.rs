@@ -113,7 +113,8 @@ impl FromStr for ListPosition {
 /// page size and page token.
 ///
 /// A partition has scanned only as far as the token that it returned. Items after the smallest such token are left for
-/// the next page, because that partition may have items that sort before them.
+/// the next page. For example, one partition stops at `c`, and another returns `e`. The first may still have `d`, which
+/// a next page that started after `e` would skip.
 ///
 /// # Errors
 /// A partition returned a malformed token.
@@ -122,19 +123,19 @@ pub fn merge_by_name<T: Listed>(pages: Vec<List<T>>, size: usize) -> Result<List
     let page_ends = tokens.map(str::parse::<ListPosition>).collect::<Result<Vec<_>, _>>()?;
     // `None` if every partition has reached the end of its list.
     let scanned_up_to = page_ends.into_iter().min();
-    // `visible` has the name patterns that the caller may read, and is set if they may have hidden items. If any
-    // partition's page has it, so does the merged page.
+    // A partition sets `visible` to warn that the caller's permissions may have hidden some items. Its value is the
+    // name patterns that the caller may read. Keep that warning if any page has it.
     let visible = pages.iter().find_map(|page| page.visible.clone());
 
+    // Pair each item with its position (`mark`), and keep those that every partition has scanned past or up to.
     let mut items: Vec<_> = pages
         .into_iter()
         .flat_map(|page| page.items)
         .map(|item| (item.mark(), item))
         .filter(|(position, _)| scanned_up_to.as_ref().is_none_or(|end| position <= end))
         .collect();
-    // Sort by position, which is the result of `mark`.
     items.sort_by(|(left, _), (right, _)| left.cmp(right));
-    // Items at the same position are merged into the first of them.
+    // A participant appears once for each partition that knows it. Merge those items into the first (`join`).
     items.dedup_by(|(position, item), (kept_position, kept_item)| {
         let is_duplicate = position == kept_position;
         if is_duplicate {
@@ -203,7 +204,8 @@ mod tests {
     #[test]
     fn full_page_resumes_after_its_last_item() {
         let pages = || vec![page(&["a", "c"], Some("c")), page(&["b", "d"], Some("x"))];
-        // "a", "b" and "c" are ready. If the page holds only two of them, the next page starts after "b".
+        // Both partitions have scanned up to "c", so "a", "b" and "c" can be returned. If the page holds only two of
+        // them, the next page starts after "b".
         assert_eq!(merged(pages(), 2), expected(&["a", "b"], Some("b")));
         assert_eq!(merged(pages(), 3), expected(&["a", "b", "c"], Some("c")));
         // The page size defaults to 50, and is clamped to between 1 and 1000.
@@ -215,9 +217,9 @@ mod tests {
 
     #[test]
     fn merged_page_reports_the_permission_filter_of_any_partition() {
-        // Only one of the two pages is filtered by permissions.
+        // One of the two pages warns that the caller may only read names that match `a*`. The merged page must carry
+        // that warning too.
         let mut filtered = page(&["a"], None);
-        // `visible` has the name patterns that the caller may read, and is set if they may have hidden items.
         filtered.visible = Some(vec!["a*".to_owned()]);
         let merged = merge_by_name(vec![page(&["b"], None), filtered], 50).unwrap();
         assert_eq!(merged.visible, Some(vec!["a*".to_owned()]));
@@ -233,6 +235,8 @@ mod tests {
             item.last_poll_ms = last_poll_ms;
             item
         };
+        // Participant `a` is in all three partitions. The first has scanned only up to `b`, so `c` is left for the next
+        // page.
         let pages = vec![
             List::new(vec![item("a", 2, Some(30), None), item("b", 1, None, Some(7))], Some("b".to_owned())),
             List::new(vec![item("a", 3, Some(40), Some(5)), item("c", 1, None, None)], None),
@@ -257,6 +261,7 @@ mod tests {
             txn.payload = Some(Payload::new(vec![0; MAX_RESPONSE_PAYLOAD_BYTES / 2]));
             txn
         };
+        // Each payload takes half of the budget. The first partition has scanned up to transaction 3 of client `a`.
         let pages = vec![
             List::new(vec![txn("a", 2), txn("a", 3)], Some(format!("a,{}", id(3)))),
             List::new(vec![txn("a-b", 1)], None),

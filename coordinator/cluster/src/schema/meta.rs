@@ -2,7 +2,8 @@
 //!
 //! The state determines whether the *nodes*, which are the coordinator processes, may take ownership of partitions.
 //! They must wait during a migration, which copies all data into etcd or out of it. They must also wait after etcd was
-//! restored from a snapshot. A restore can lose commits, so an operator must first *accept* that loss.
+//! restored from a snapshot, because that can lose commits. An operator then *accepts* the loss by running `ratifyd
+//! accept-restore`, which takes the cluster from `Halted` through `Accepting` to `Ready`.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -10,8 +11,10 @@ use uuid::Uuid;
 use super::codec::PostcardRecord;
 use crate::partition::Partitions;
 
-/// The cluster's metadata. The first node writes it, and a node can take a partition only if the metadata is unchanged
-/// since the node read it.
+/// The cluster's metadata, which the first node to start creates.
+///
+/// A node can take a partition only if the metadata is unchanged since the node read it. A change of state therefore
+/// also stops a node that has not yet seen the change from taking one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Meta {
     /// A random id, generated when the cluster is created and again when an operator accepts a restore of etcd.

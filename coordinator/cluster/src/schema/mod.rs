@@ -2,19 +2,19 @@
 //!
 //! The coordinator's state consists of *records*: keys with values, such as one for each transaction. This crate treats
 //! them as bytes. Changes to records are appended to a partition's log in atomic *batches*. Log compaction later copies
-//! the latest value of each record to the partition's *map*.
+//! the latest value of each record to a separate key range, the partition's *map*.
 //!
-//! All keys are under `etcd_prefix`. `keys.rs` builds and parses them, and `codec.rs` has the encoding that all values
-//! share.
+//! All keys are under the setting `etcd_prefix`. `keys.rs` builds and parses them, and `codec.rs` has the encoding that
+//! all values share.
 //!
 //! | Key | Value | File |
 //! |---|---|---|
 //! | `meta` | Cluster id, partition count, whether the cluster may serve requests | `meta.rs` |
-//! | `members/<node>` | A live coordinator, attached to its lease | `member.rs` |
-//! | `claims/<partition>` | The owner, its epoch, and a random value that makes the claim unique | `claim.rs` |
+//! | `members/<node>` | A live coordinator. etcd deletes the key when its lease expires | `member.rs` |
+//! | `claims/<partition>` | The partition's owner, its epoch, and a unique random value | `claim.rs` |
 //! | `log/<partition>/<seq>` | A batch, or one part of a large batch | `entry.rs` |
-//! | `map/<partition>/<key>` | A compacted record, or a *cell*: a client together with its outcomes | `cell.rs` |
-//! | `fold/<partition>` | The count of compaction writes, and the start of the log | `compaction_state.rs` |
+//! | `map/<partition>/<key>` | A compacted record, or several small ones packed into a *cell* | `cell.rs` |
+//! | `fold/<partition>` | Log compaction's count of writes, and the log's first position | `compaction_state.rs` |
 
 mod cell;
 mod claim;

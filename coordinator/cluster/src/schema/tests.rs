@@ -39,6 +39,7 @@ fn version_1_values_match_their_golden_bytes() {
     let meta = Meta { cluster_id: ID, partitions, state: ClusterState::Halted };
     // `01` version, `10` length of the id, the id, `10` 16 partitions, `04` `Halted`.
     check_encoding(&meta, &format!("0110{ID_HEX}1004"));
+    // A member is a live coordinator. `refuses` lists the partitions that it recently failed to serve.
     let member = Member {
         url: "http://a".to_owned(),
         version: "1.2.3".to_owned(),
@@ -63,7 +64,8 @@ fn version_1_values_match_their_golden_bytes() {
 
 #[test]
 fn entry_and_cell_match_their_golden_bytes() {
-    // An `Entry` is a log entry, and a `Part` is its header.
+    // A log entry holds one part of an atomic batch of changes. Its header, a `Part`, has the writer's epoch (`loads`),
+    // the batch number, and the part's index. This entry is at position 9 of partition 3.
     let part = Part { loads: 2, batch: 300, index: 1, is_last: true };
     let entry = Entry { part, changes: vec![change("ab", Some("x")), change("c", None)] };
     let bytes = entry.encode(partition(3), Seq(9));
@@ -74,9 +76,10 @@ fn entry_and_cell_match_their_golden_bytes() {
     // - `01 63` key "c", `00` `None`.
     assert_eq!(hex(&bytes[5..]), "02ac020101020261620101780163".to_owned() + "00");
     assert_eq!(Entry::decode(partition(3), Seq(9), b"k", &bytes), Ok(entry));
-    // A `Cell` packs several keys and values into one value. After the version `01`, its records are:
-    // - `00` bytes shared with the previous key, `03 616162` "aab", `01 78` value "x".
-    // - `02` bytes shared with the previous key, `01 63` "c", `02 797a` value "yz".
+    // A `Cell` packs several keys and values into one value, and omits the prefix that a key shares with the previous
+    // key. After the version `01` come:
+    // - `00` nothing shared, `03 616162` "aab", `01 78` value "x".
+    // - `02` two bytes shared ("aa"), `01 63` "c", `02 797a` value "yz".
     let cell = Cell([("aab".into(), "x".into()), ("aac".into(), "yz".into())].into());
     assert_eq!(hex(&cell.encode()), "0100036161620178020163".to_owned() + "02797a");
     assert_eq!(Cell::decode(b"k", &cell.encode()), Ok(cell));
@@ -113,10 +116,12 @@ fn large_batch_is_split_into_parts_within_the_limit() {
     let entries = encode_batch(partition(0), Seq(5), 2, &batch, 400).unwrap();
     let parts: Vec<_> =
         (5..).zip(&entries).map(|(seq, bytes)| Entry::decode(partition(0), Seq(seq), b"k", bytes).unwrap()).collect();
+    // Each entry respects the limit.
     assert!(entries.iter().all(|entry| entry.len() <= 400));
     let headers: Vec<_> = parts.iter().map(|entry| (entry.part.index, entry.part.is_last)).collect();
     // The ten changes take four parts, and only the final one is marked as last.
     assert_eq!(headers, [(0, false), (1, false), (2, false), (3, true)]);
+    // Every part names the same epoch and batch, and together they hold all changes in order.
     assert!(parts.iter().all(|entry| (entry.part.loads, entry.part.batch) == (2, 8)));
     assert_eq!(parts.into_iter().flat_map(|entry| entry.changes).collect::<Vec<_>>(), batch.changes);
 }
@@ -155,6 +160,7 @@ fn unknown_versions_and_malformed_values_are_rejected() {
 proptest::proptest! {
     #[test]
     fn decoders_never_panic(bytes: Vec<u8>) {
+        // Start with a valid version byte, so that the random bytes get past the version check.
         let mut versioned = vec![VERSION];
         versioned.extend(&bytes);
         let versioned = Bytes::from(versioned);

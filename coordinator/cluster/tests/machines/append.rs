@@ -1,11 +1,7 @@
 //! Appends to a partition's log: retries, fencing, delayed duplicates, split batches and a restored etcd.
 //!
-//! The tests run against an in-memory etcd. `owned_partition` returns that etcd, the owner's fencing token, and a new
-//! log with one empty entry at position `Seq(0)`. `take_over(etcd, 2)` makes node 2 the owner, which fences node 1.
-//!
-//! `batch(2, &["ma=2", "mb"])` is batch number 2, which sets the key `ma` to 2 and deletes the key `mb`. `load` reads
-//! the partition back, and returns its log and its records as `key=value`. The last argument of `Log::append` is the
-//! maximum size of a log entry.
+//! The tests run against an in-memory etcd. `owned_partition` returns that etcd, the fencing token of the owner (node
+//! 1), and a new log with one empty entry at position `Seq(0)`.
 
 use ratified_cluster::{
     Seq,
@@ -18,8 +14,10 @@ use crate::support::{append, batch, compact, keys, load, owned_partition, partit
 #[test]
 fn load_returns_the_appended_changes() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Batch 1 sets the keys `ma` and `mb`. Batch 2 changes `ma`, and deletes `mb` (a key without `=`).
     append(&mut etcd, &token, &mut log, batch(1, &["ma=1", "mb=1"]));
     append(&mut etcd, &token, &mut log, batch(2, &["ma=2", "mb"]));
+    // `load` reads the partition back, and returns its log and its records as `key=value`.
     let (loaded_log, records) = load(&mut etcd, &token).unwrap();
     assert_eq!(records, ["ma=2"]);
     // Positions 0 to 2 are used, and the writer and a fresh load agree on the next one.
@@ -29,13 +27,15 @@ fn load_returns_the_appended_changes() {
 #[test]
 fn retried_append_succeeds_without_writing_twice() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Build the append without running it. 4096 is the maximum entry size, and `command` is its etcd transaction.
     let machine = log.append(token.clone(), batch(1, &["ma=1"]), 4096).unwrap();
     // etcd applies the first attempt, but its response is lost.
     etcd.txn(&machine.command()).unwrap();
     let revision = etcd.revision();
+    // The retry finds its own entry and succeeds. etcd's revision stays the same, so nothing was written.
     log.finish_append(etcd.run(machine.clone()).unwrap());
     assert_eq!((log.next(), etcd.revision()), (Seq(2), revision), "the retry must not write again");
-    // The entry is durable, so the retry succeeds even after the partition has a new owner.
+    // The entry is durable, so a retry succeeds even after node 2 has taken the partition.
     take_over(&mut etcd, 2);
     assert!(etcd.run(machine).is_ok());
 }
@@ -51,12 +51,15 @@ fn append_of_a_fenced_owner_is_rejected() {
         panic!("the old owner must be fenced")
     };
     assert_eq!((found.as_deref(), landed), (Some(new_token.claim()), WriteApplied::No));
+    // The new owner sees nothing of that append.
     let (mut log, records) = load(&mut etcd, &new_token).unwrap();
     assert_eq!(records, Vec::<String>::new());
-    // While the new owner's entry is at that position, the old owner can still see that its write was not applied.
+    // The new owner writes to the same position. A retry by node 1 finds that entry instead of its own, which proves
+    // that its write was not applied.
     append(&mut etcd, &new_token, &mut log, batch(1, &["ma=new"]));
     assert!(matches!(etcd.run(machine.clone()), Err(MachineError::Lost { landed: WriteApplied::No, .. })));
-    // Once compaction has truncated the log, that evidence is gone.
+    // Compaction then deletes that position and the one before it. Node 1 can no longer rule out that its entry was
+    // written and compacted away, so a retry reports `Unknown`. It still writes nothing.
     append(&mut etcd, &new_token, &mut log, batch(2, &["ma=newer"]));
     append(&mut etcd, &new_token, &mut log, batch(3, &["ma=newest"]));
     compact(&mut etcd, &new_token, &mut log);

@@ -1,9 +1,9 @@
-//! Which partitions each coordinator process, or *node*, claims or releases. The cluster has no leader: every node
-//! calls `assign` on its own *view*, a snapshot of the live nodes and the owners.
+//! Which partitions each coordinator process, or *node*, takes or releases. A node takes a partition by writing its
+//! *claim*, the etcd value that names the owner. The cluster has no leader: every node calls `assign` on its own
+//! *view*, a snapshot of the live nodes and the claims.
 //!
 //! The tests run against an in-memory etcd. `bootstrapped_etcd(16)` creates a cluster with 16 partitions, and
-//! `join(etcd, 1, ..)` registers node 1. The `LocalNode` passed to `assign` has the partitions that the node is working
-//! on (`busy`), and how many of those it is still `loading`.
+//! `join(etcd, 1, ..)` registers node 1 as a member of it.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,9 @@ use ratified_etcd_model::Etcd;
 
 use crate::support::{bootstrapped_etcd, claim, expire_lease, join, keys, member, node, nonce, partition, read_view};
 
-/// Returns the claims and releases of a node that serves every partition whose claim names it.
+/// Returns the claims and releases that a node would start now, without applying them.
 ///
+/// The node is assumed to be serving (`busy` with) every partition whose claim names it, and to be loading none.
 /// `is_calm` is whether the membership has been stable for long enough to rebalance.
 fn changes_of(etcd: &mut Etcd, node_number: u128, is_calm: bool) -> Vec<OwnershipChange> {
     let view = read_view(etcd);
@@ -73,10 +74,13 @@ fn free_partitions_are_spread_evenly_and_a_node_claims_at_most_four_at_once() {
     };
     // Each node's share is five or six partitions, but it starts only four claims at once.
     assert_eq!([1, 2, 3].map(|number| claims_of(number, 0).len()), [4, 4, 4]);
-    // Each partition that the node is still loading counts against its limit of four.
+    // Each partition whose data the node is still loading counts against that limit: with three loading, it starts one
+    // claim, and with four or more, none.
     assert_eq!([0, 3, 4, 9].map(|loading| claims_of(1, loading).len()), [4, 1, 0, 0]);
+    // The nodes decide independently, yet their 3 * 4 claims are all for different partitions.
     let distinct: BTreeSet<_> = [1, 2, 3].into_iter().flat_map(|number| claims_of(number, 0)).collect();
     assert_eq!(distinct.len(), 12, "two nodes must not claim the same partition");
+    // Once all claims are applied, the 16 partitions are spread as evenly as possible.
     let (_, mut owned_counts) = converge(&mut etcd, &[1, 2, 3]);
     owned_counts.sort_unstable();
     assert_eq!(owned_counts, [5, 5, 6]);
@@ -137,7 +141,8 @@ fn leaving_node_releases_all_its_partitions_and_claims_none() {
         changes_of(&mut etcd, 1, false),
         [OwnershipChange::Release(partition(0)), OwnershipChange::Release(partition(1))]
     );
-    // Those releases were only computed, and never sent to etcd. Node 2 must therefore claim nothing.
+    // Those releases were only computed, and never sent to etcd. The partitions are not free yet, so a new node gets
+    // none of them.
     join(&mut etcd, 2, &member(2));
     assert_eq!(converge(&mut etcd, &[2]).1, [0], "node 1 keeps its unreleased partitions while it is a member");
 }
@@ -160,6 +165,7 @@ fn node_releases_a_partition_that_it_owns_but_does_not_serve() {
 fn no_partition_is_claimed_while_the_cluster_is_halted() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
+    // Halt the cluster, as a node does when it detects that etcd was restored. The free partition must stay free.
     let meta = read_view(&mut etcd).meta;
     etcd.run(SetState::new(keys(), meta, ClusterState::Halted)).unwrap();
     assert_eq!(changes_of(&mut etcd, 1, true), []);

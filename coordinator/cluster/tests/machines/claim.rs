@@ -1,13 +1,11 @@
-//! Claiming, confirming and releasing a partition, and the checks when a node starts.
+//! Claiming, confirming and releasing a partition, and the checks when a coordinator process, or *node*, starts.
 //!
-//! A partition's *claim* is the etcd value that names its owner. It contains a unique *nonce*, and a *load number*
-//! (`loads`), which grows with each claim like a leader epoch in Kafka. A node bases its claim on a *view*: its
-//! snapshot of the live nodes and the claims.
+//! A partition's *claim* is the etcd value that names its owner. A *nonce* makes each claim unique. A node bases its
+//! claim on a *view*: its snapshot of the live nodes and the claims.
 //!
 //! The tests run against an in-memory etcd. `bootstrapped_etcd(2)` creates a cluster with two partitions, and
 //! `join(etcd, 1, ..)` registers node 1. `claim(etcd, 0, 1, 10)` claims partition 0 for node 1 with the nonce 10, and
-//! returns the owner's fencing token. `claim_machine` takes the same numbers, but only builds the operation, which
-//! `etcd.run` then runs.
+//! returns the owner's fencing token.
 
 use ratified_cluster::{
     Seq,
@@ -43,7 +41,7 @@ fn load_number_exceeds_the_previous_one_and_is_at_least_the_revision_of_the_view
     join(&mut etcd, 1, &member(1));
     let view_revision = read_view(&mut etcd).revision;
     let first = claim(&mut etcd, 0, 1, 10);
-    // Without a previous claim, the load number is the view's etcd revision.
+    // The load number, `loads`, is the owner's epoch. Without a previous claim, it is the view's etcd revision.
     assert_eq!(first.claim().loads, view_revision.0);
     etcd.run(ReleasePartition::new(first, nonce(11))).unwrap();
     // The stored load number can be far above etcd's revision, for example after a restore. Imitate that with a
@@ -59,7 +57,8 @@ fn only_one_of_two_claims_from_the_same_view_succeeds() {
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
     let view = read_view(&mut etcd);
-    // Both nodes saw the partition as free. Node 1 wins it (`Ours`), so the claim of node 2 fails (`Missed`).
+    // `claim_machine` builds a claim from a given view, and takes the same numbers as `claim`. Both nodes saw the
+    // partition as free. Node 1 wins it (`Ours`), so the claim of node 2 fails (`Missed`).
     assert!(matches!(etcd.run(claim_machine(&view, 0, 1, 10)), Ok(ClaimResult::Ours(..))));
     assert_eq!(etcd.run(claim_machine(&view, 0, 2, 20)), Ok(ClaimResult::Missed));
 }
@@ -74,7 +73,7 @@ fn owner_that_rejoins_before_a_takeover_keeps_its_partition() {
     expire_lease(&mut etcd, 1);
     let view_without_owner = read_view(&mut etcd);
     join(&mut etcd, 1, &member(1));
-    // The claim of node 2 fails, and node 1 is still the owner.
+    // The claim of node 2 is conditional on node 1 not being a member, so it fails. Node 1 is still the owner.
     assert_eq!(etcd.run(claim_machine(&view_without_owner, 0, 2, 20)), Ok(ClaimResult::Missed));
     assert_eq!(etcd.run(ConfirmOwnership::new(token)), Ok(()));
     // Once the owner's lease has expired again, a claim from the same view succeeds.
@@ -106,6 +105,7 @@ fn retried_claim_succeeds_if_the_first_attempt_was_applied() {
     // etcd applies the first attempt, but its response is lost.
     etcd.txn(&machine.command()).unwrap();
     let Ok(ClaimResult::Ours(token)) = etcd.run(machine) else { panic!("the retry must recognize its own claim") };
+    // The token from the retry matches the claim in etcd.
     assert_eq!(etcd.run(ConfirmOwnership::new(*token)), Ok(()));
 }
 
@@ -114,6 +114,7 @@ fn fenced_owner_can_neither_confirm_ownership_nor_release_the_new_claim() {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
     join(&mut etcd, 2, &member(2));
+    // Node 1 owns the partition until its lease expires and node 2 takes over.
     let old_token = claim(&mut etcd, 0, 1, 10);
     expire_lease(&mut etcd, 1);
     let new_token = claim(&mut etcd, 0, 2, 20);
@@ -162,5 +163,6 @@ fn probe_rejects_an_etcd_that_ignores_compares() {
     unconditional.compares.clear();
     unconditional.then = std::mem::take(&mut unconditional.otherwise);
     let response = etcd.txn(&unconditional).unwrap();
+    // Fencing depends on conditions, so the probe must report a permanent error (`Refused`) for such an etcd.
     assert!(matches!(machine.answer(response), Err(MachineError::Refused(_))));
 }

@@ -1,15 +1,15 @@
 //! Log compaction: it copies the latest value of each record from a partition's log to a range of etcd keys, the *map*,
 //! and then truncates the log.
 //!
-//! `batch(2, &["ma=2", "ca/1"])` is batch number 2, which sets the record `ma` to 2 and deletes the record `ca/1`. The
-//! first letter of a record's key determines where partition 0's map stores it:
+//! `batch(2, &["ma=2", "ca/1"])` is batch number 2, which sets the record `ma` to 2 and deletes the record `ca/1`.
+//! `load` reads the partition back, and returns its log and its records.
+//!
+//! A record can belong to a client, which is a named writer. In these tests, the first letter of a record's key
+//! determines where the map stores it. `r` is the cluster's key prefix, and `00` is the partition.
 //!
 //! - `ma` belongs to no client, and has its own etcd key, `r/map/00/ma`.
 //! - `pa/1` belongs to client `a`, and has its own etcd key, `r/map/00/pa/1`.
 //! - `ca/1` and `ca/2` belong to client `a`, and share one etcd value, the client's *cell*, at `r/map/00/\0a`.
-//!
-//! The etcd key `r/fold/00` counts the compaction writes. `load` reads the partition back, and returns its log and its
-//! records. `take_over(etcd, 2)` makes node 2 the owner.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +47,7 @@ fn compaction_writes_the_latest_values_to_the_map_and_keeps_the_newest_batch() {
     // Only the entry of batch 2 remains in the log. The map has the cells of clients `a` and `b`, and two other keys.
     assert_eq!(log_positions(&etcd), [Seq(2)]);
     assert_eq!(map_keys(&etcd), ["r/map/00/\0a", "r/map/00/\0b", "r/map/00/ma", "r/map/00/pa/1"]);
+    // A load returns the latest values, without the deleted `ca/1`.
     let expected = ["ca/2=x", "ca/3=y", "cb/1=x", "ma=2", "pa/1=x"];
     assert_eq!(load(&mut etcd, &token).unwrap().1, expected);
     assert!(log.start_compaction(token.clone()).is_none(), "every batch is already compacted");
@@ -63,7 +64,7 @@ fn compaction_deletes_a_record_only_if_it_reached_the_map() {
     append(&mut etcd, &token, &mut log, batch(1, &["pa/1=x", "pa/2=x", "pa/3=x"]));
     append(&mut etcd, &token, &mut log, batch(2, &["pa/1"]));
     // `pa/1` was deleted before any compaction, so the first write must not mention it. It only puts the other two
-    // records, and the count of compaction writes.
+    // records, and `r/fold/00`, a counter that every compaction write increments.
     let put_key = |op: &Op| match op {
         Op::Put { key, .. } => key.clone(),
         other => panic!("the compaction must only put keys: {other:?}"),
@@ -71,10 +72,11 @@ fn compaction_deletes_a_record_only_if_it_reached_the_map() {
     let Txn { then, .. } = log.start_compaction(token.clone()).unwrap().command();
     assert_eq!(then.iter().map(put_key).collect::<Vec<_>>(), ["r/map/00/pa/2", "r/map/00/pa/3", "r/fold/00"]);
     compact(&mut etcd, &token, &mut log);
+    // Delete a record that is now in the map, and compact again.
     append(&mut etcd, &token, &mut log, batch(3, &["pa/2"]));
     compact(&mut etcd, &token, &mut log);
     assert_eq!(map_keys(&etcd), ["r/map/00/pa/3"], "`pa/2` was in the map, so it must be deleted");
-    // Delete the last record, and leave its compaction to a new owner.
+    // Delete the last record, and leave its compaction to node 2, which takes the partition over.
     append(&mut etcd, &token, &mut log, batch(4, &["pa/3"]));
     let new_token = take_over(&mut etcd, 2);
     let mut log = load(&mut etcd, &new_token).unwrap().0;
@@ -94,6 +96,7 @@ proptest! {
         let mut owner = 1;
         let mut expected = BTreeMap::new();
         for (action, key, value) in steps {
+            // This is `None` if the action needs no compaction, or if there is nothing to compact.
             let compaction = log.start_compaction(token.clone()).filter(|_| action > 5);
             match (action, compaction) {
                 (0..=5, _) => {
@@ -137,6 +140,7 @@ fn batch_appended_during_a_compaction_stays_in_the_log() {
     let (mut etcd, token, mut log) = owned_partition();
     append(&mut etcd, &token, &mut log, batch(1, &["ma=1"]));
     append(&mut etcd, &token, &mut log, batch(2, &["mb=1"]));
+    // The compaction covers batches 1 and 2. Batch 3 is appended after it starts, and before it finishes.
     let compaction = log.start_compaction(token.clone()).unwrap();
     append(&mut etcd, &token, &mut log, batch(3, &["ma=3", "mb"]));
     log.finish_compaction(etcd.run(compaction).unwrap());
@@ -186,7 +190,8 @@ fn compaction_can_be_interrupted_at_any_step() {
     }
     assert_eq!(sent.len(), 5, "expected two reads of cells, two writes and the truncation");
     assert_eq!(load(&mut etcd, &token).unwrap().1, expected);
-    // A delayed write is also rejected after a later compaction by the same owner. Only reads have no compares.
+    // Delayed writes must also fail if the owner has not changed. Each is conditional on the counter of compaction
+    // writes, which has moved on. The transactions without conditions (`compares`) are reads, and are skipped.
     append(&mut etcd, &token, &mut log, batch(61, &["ma=new", "ca1/1=new"]));
     compact(&mut etcd, &token, &mut log);
     let after = load(&mut etcd, &token).unwrap().1;
@@ -204,7 +209,8 @@ fn retried_compaction_write_succeeds_if_the_first_attempt_was_applied() {
     let mut writes = 0;
     loop {
         let txn = compaction.command();
-        // Send each transaction twice, and use only the second response. The two differ only for a write.
+        // Imitate a lost response: send each transaction twice, and use only the second response. The second attempt of
+        // a write fails its condition, so differing responses identify a write.
         let first = etcd.txn(&txn).unwrap();
         let second = etcd.txn(&txn).unwrap();
         if first != second {
@@ -215,7 +221,7 @@ fn retried_compaction_write_succeeds_if_the_first_attempt_was_applied() {
             break;
         }
     }
-    // One write updates the map, and one truncates the log.
+    // The compaction finished although both its writes, to the map and the truncation, were retried.
     assert_eq!((writes, log.uncompacted_bytes()), (2, 0));
 }
 
@@ -274,7 +280,7 @@ fn compaction_starts_at_a_threshold_and_appends_wait_at_four_times_that() {
     let (mut etcd, token, mut log) = owned_partition();
     let by_bytes = CompactionThresholds { bytes: 10, entries: 1000 };
     let by_entries = CompactionThresholds { bytes: 1000, entries: 3 };
-    // The four conditions after each append.
+    // After each append, record for both thresholds whether a compaction is due, and whether appends must wait.
     let mut conditions = Vec::new();
     for n in 1..=12 {
         append(&mut etcd, &token, &mut log, batch(n, &["m=123"]));

@@ -1,11 +1,12 @@
 //! Tests `Driver`, which runs an operation on etcd: retries, backoff, timeouts, and the detection of a restored etcd.
 //!
-//! `command(now, known_revision)` returns the transaction to send, given the highest etcd revision seen so far.
-//! `handle_response(now, result)` returns the next action: `Ask` means to send the next transaction at once, and
-//! `AskAnother(delay)` means to retry on another endpoint after that delay.
+//! The driver does no I/O. `command(now, known_revision)` returns the transaction to send, given the highest etcd
+//! revision seen so far. `handle_response(now, result)` returns the next action: `Ask` means to send the next
+//! transaction at once, and `AskAnother(delay)` means to retry on another endpoint after that delay.
 //!
-//! A response with an old revision means either a stale etcd member or a restore. The driver distinguishes them with a
-//! *barrier*: a no-op that passes through etcd's Raft log.
+//! A read can return a revision below the known one for two reasons: the etcd member lags, or etcd was restored from a
+//! snapshot and has lost data. To find out which, the driver sends a *barrier*: a no-op that passes through etcd's Raft
+//! log, and so returns the true current revision.
 
 use std::time::Duration;
 
@@ -84,9 +85,11 @@ fn stale_read_is_retried_after_a_barrier_shows_no_data_loss() {
         assert_eq!(driver.handle_response(millis(0), suspicious), Ok(NextAction::Ask));
         let barrier = driver.command(millis(0), known_revision);
         assert!(driver.is_confirming() && !barrier.is_read_only());
-        // The barrier returns the current revision, so the original read is retried on another endpoint.
+        // The barrier returns the known revision, so nothing was lost. The original read is retried on another
+        // endpoint.
         assert!(matches!(driver.handle_response(millis(0), etcd.txn(&barrier)), Ok(NextAction::AskAnother(_))));
-        // The barrier writes nothing. A write would raise the revision of a restored etcd toward the known one.
+        // The barrier must not raise the revision. Otherwise barriers could bring a restored etcd back up to the known
+        // revision, and the restore would go unnoticed.
         assert_eq!(etcd.revision(), known_revision, "the barrier must not hide a loss");
         assert_eq!(driver.command(millis(0), known_revision), read);
     }
@@ -114,7 +117,7 @@ fn write_that_reuses_a_known_revision_means_etcd_was_restored() {
     let (mut etcd, token, log) = owned_partition();
     let mut driver = Driver::new(log.append(token, batch(1, &["ma=1"]), 4096).unwrap(), TIMEOUT);
     // The process has already seen the revision that this write will get. A write always creates a new revision, so
-    // this proves a restore without a barrier.
+    // etcd must have gone back in time. Writes pass through the Raft log, so no barrier is needed to prove it.
     let write = driver.command(millis(0), Revision(etcd.revision().0 + 1));
     assert_eq!(driver.handle_response(millis(0), etcd.txn(&write)), Err(MachineError::REVISION_DECREASED));
 }

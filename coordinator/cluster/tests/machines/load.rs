@@ -4,8 +4,7 @@
 //! replaying its log over them. One page has at most 500 records of the map, or 256 log entries.
 //!
 //! `batch(1, &["ma=1"])` is batch number 1, which sets the record `ma` to 1. `take_over(etcd, 2)` makes node 2 the
-//! owner. `Progress::Goes` means that the load needs another request. `etcd.compact` is etcd's own compaction, which
-//! discards old revisions.
+//! owner, by replacing the partition's *claim*: the etcd value that names the owner.
 
 use std::time::Duration;
 
@@ -25,8 +24,10 @@ use crate::support::{
     take_over,
 };
 
-/// Creates a partition with `records` compacted records and `entries` batches. The first batch writes those records,
-/// and each later batch adds one.
+/// Creates a partition with `records` records in its map, and `entries` entries in its log.
+///
+/// The first entry writes those records (`m0000=0`, ...), and stays in the log after their compaction. Each later entry
+/// adds one more record (`n002=2`, ...).
 fn partition_with(records: usize, entries: u64) -> (Etcd, FencingToken, Log) {
     let (mut etcd, token, mut log) = owned_partition();
     let records: Vec<_> = (0..records).map(|n| format!("m{n:04}={n}")).collect();
@@ -47,7 +48,8 @@ fn load_while_history_is_compacted(mut etcd: Etcd, token: FencingToken) -> Optio
     for request_count in 1..=20 {
         let txn = driver.command(Duration::ZERO, etcd.revision());
         let result = etcd.txn(&txn);
-        // Advance the revision with an unrelated write, and discard all earlier revisions.
+        // Advance the revision with an unrelated write, and discard all earlier revisions. `etcd.compact` is etcd's own
+        // compaction of its history, and is unrelated to log compaction.
         etcd.set("other".into(), Some("1".into()));
         etcd.compact(etcd.revision());
         if let NextAction::Done(loaded) = driver.handle_response(Duration::ZERO, result).unwrap() {
@@ -59,6 +61,7 @@ fn load_while_history_is_compacted(mut etcd: Etcd, token: FencingToken) -> Optio
 
 #[test]
 fn paged_load_returns_everything_acknowledged_before_the_claim() {
+    // The map takes three pages, and the log takes two.
     let (mut etcd, _, _) = partition_with(1200, 300);
     let new_token = take_over(&mut etcd, 2);
     let loaded = load(&mut etcd, &new_token).unwrap().1;
@@ -68,7 +71,7 @@ fn paged_load_returns_everything_acknowledged_before_the_claim() {
 
 #[test]
 fn load_ignores_writes_made_after_its_first_page() {
-    // 501 records need two pages. Read the first one.
+    // 501 records need two pages. Read the first one. `Progress::Goes` means that another request must follow.
     let (mut etcd, token, _) = partition_with(501, 1);
     let mut machine = LoadPartition::new(token, Partitions::ONE, LAYOUT);
     let response = etcd.txn(&machine.command()).unwrap();
@@ -122,6 +125,7 @@ fn load_error_after(etcd: &mut Etcd, damage: impl FnOnce(&mut Etcd)) -> String {
 #[test]
 fn load_reports_damage_with_the_affected_key() {
     let (mut etcd, token, mut log) = owned_partition();
+    // Build a valid log, with the batches 0 to 3 at the positions 0 to 3. Each case then damages a copy of it.
     for n in 1..=3 {
         append(&mut etcd, &token, &mut log, batch(n, &["ma=1"]));
     }
@@ -182,7 +186,8 @@ fn client_of_another_partition_is_reported_as_damage() {
     let (mut log, _) = load(&mut etcd, &token).unwrap();
     let partition_of = |name: &str| Partitions::new(2).unwrap().of(&name.parse().unwrap()).number();
     let foreign_client = ["a", "b", "c", "d"].into_iter().find(|name| partition_of(name) == 1).unwrap();
-    // A record whose key is `p<client>` belongs to that client. This one is written to partition 0.
+    // Clients are hashed to partitions, and a record whose key is `p<client>` belongs to that client. Write a record of
+    // a client of partition 1 to partition 0. The append does not check that, but the next load must.
     append(&mut etcd, &token, &mut log, batch(1, &[&format!("p{foreign_client}=1")]));
     let error = load(&mut etcd, &token).unwrap_err().to_string();
     assert!(error.ends_with(&format!("client {foreign_client} belongs to partition 1")), "{error}");
@@ -192,7 +197,7 @@ fn client_of_another_partition_is_reported_as_damage() {
 fn load_reads_the_claim_and_fails_if_it_has_changed() {
     let (mut etcd, token, _) = owned_partition();
     let reads = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT).command();
-    // The *claim* is the etcd value that names the owner. The load has no conditions, and reads that value instead.
+    // The load's transaction has no conditions (`compares`). It checks ownership by reading the claim instead.
     assert!(reads.compares.is_empty() && reads.then.contains(&Op::get(keys().claim(partition(0)))));
     // Once another node owns the partition, a load with the old token fails as fenced (`Lost`).
     take_over(&mut etcd, 2);

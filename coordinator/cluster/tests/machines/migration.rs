@@ -1,12 +1,8 @@
 //! Migrating a *store*, which is all of a coordinator's data, into etcd or out of it.
 //!
 //! A migration first takes ownership of every partition by writing its *claim*, the etcd value that names the owner. It
-//! then reads or writes the records, and finally sets the cluster's state: `Moved` after an export, and `Ready` after
-//! an import. A claim's *load number* (`loads`) grows with each owner, like a leader epoch, and must keep growing
-//! across a migration. Its *nonce* identifies the migration or node that wrote it.
-//!
-//! `claim(etcd, 0, 1, 10)` claims partition 0 for node 1 with the nonce 10. `batch(1, &["ma=old"])` is a log batch that
-//! sets the record `ma`. Records named `c<client>/...` stand for a client's outcomes, and share one etcd value.
+//! then reads or writes the data, and finally sets the cluster's state: `Moved` after an export, and `Ready` after an
+//! import.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +27,10 @@ fn meta_with_state(etcd: &mut Etcd, state: ClusterState) -> Meta {
     Meta { state, ..read_view(etcd).meta.record }
 }
 
-/// Claims every partition, as a migration does, with this nonce and with a load number of at least `loads`.
+/// Claims every partition, as a migration does, and returns the fencing tokens.
+///
+/// The *nonce* is a unique value that identifies the migration in its claims. `loads` is the minimum for their *load
+/// number*, an owner epoch that must keep growing across a migration.
 fn claim_all(etcd: &mut Etcd, nonce_number: u128, loads: u64) -> Vec<FencingToken> {
     let view = read_view(etcd);
     let mut claim_one = |partition| {
@@ -60,6 +59,7 @@ fn records(pairs: &[(&str, &str)]) -> BTreeMap<Bytes, Bytes> {
 fn exported_cluster() -> Etcd {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
+    // Node 1 claims partition 0 with the nonce 10, and writes the records `ma` and `pa/1`.
     let token = claim(&mut etcd, 0, 1, 10);
     let mut log = load(&mut etcd, &token).unwrap().0;
     append(&mut etcd, &token, &mut log, batch(1, &["ma=old", "pa/1=old"]));
@@ -83,6 +83,7 @@ fn import_replaces_an_exported_cluster_and_load_numbers_keep_growing() {
     assert!(reset(&mut etcd, &view));
     let tokens = claim_all(&mut etcd, 60, 700);
     assert_eq!(tokens[0].claim().loads, 700);
+    // Import four records. Those named `c<client>/...` stand for a client's outcomes, and share one etcd value.
     let expected = records(&[("ca/1", "x"), ("ca/2", "y"), ("ma", "new"), ("pa/2", "z")]);
     let import = import_records(tokens[0].clone(), LAYOUT, &expected).unwrap();
     assert_eq!(import.remaining_keys(), 3, "the records `ca/1` and `ca/2` share one etcd value");
@@ -110,6 +111,8 @@ fn export_finishes_only_if_all_its_claims_are_unchanged() {
     let first = claim_all(&mut etcd, 51, 0);
     let second = claim_all(&mut etcd, 52, 0);
     assert!(!finish(&mut etcd, ClusterState::Moved, &first), "another migration has replaced the claims");
+    // Node 1 reads the cluster just before the export finishes. A claim based on that snapshot must fail (`Missed`),
+    // because the cluster's state has changed since.
     let view_before_export = read_view(&mut etcd);
     assert!(finish(&mut etcd, ClusterState::Moved, &second));
     assert_eq!(
@@ -135,6 +138,7 @@ fn delayed_writes_of_a_crashed_import_do_not_affect_the_next_import() {
     crashed_reset.answer(etcd.txn(&sent[0]).unwrap()).unwrap();
     sent.push(crashed_reset.command());
     crashed_reset.answer(etcd.txn(&sent[1]).unwrap()).unwrap();
+    // The import claims the partition, with the nonce 60 and the load number 5.
     let old_tokens = claim_all(&mut etcd, 60, 5);
     sent.push(import_records(old_tokens[0].clone(), LAYOUT, &records(&[("ma", "dead")])).unwrap().command());
     sent.push(
@@ -147,7 +151,8 @@ fn delayed_writes_of_a_crashed_import_do_not_affect_the_next_import() {
         .command(),
     );
 
-    // A second import starts. Then all those transactions reach etcd.
+    // A second import replaces the claim and writes its record. Then all four transactions of the first reach etcd, the
+    // reset's two as duplicates. Each must fail and change nothing, so that the second import can finish.
     let view = read_view(&mut etcd);
     assert!(reset(&mut etcd, &view));
     let tokens = claim_all(&mut etcd, 61, 5);
@@ -166,7 +171,7 @@ fn retried_reset_and_finish_succeed_if_the_first_attempt_was_applied() {
     let view = read_view(&mut etcd);
     let wanted = meta_with_state(&mut etcd, ClusterState::Importing);
     let reset_machine = ResetCluster::new(keys(), &view, wanted);
-    // etcd applies the first attempt of each machine, but its response is lost.
+    // etcd applies the first attempt of the reset, but its response is lost. The retry must report success.
     etcd.txn(&reset_machine.command()).unwrap();
     assert_eq!(etcd.run(reset_machine), Ok(true));
     let tokens = claim_all(&mut etcd, 60, 5);
@@ -176,6 +181,7 @@ fn retried_reset_and_finish_succeed_if_the_first_attempt_was_applied() {
         meta_with_state(&mut etcd, ClusterState::Ready),
         tokens,
     );
+    // The same holds for the final update of the state.
     etcd.txn(&finish_machine.command()).unwrap();
     assert_eq!(etcd.run(finish_machine), Ok(true));
 }

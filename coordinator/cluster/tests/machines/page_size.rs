@@ -16,7 +16,8 @@ use crate::support::{LAYOUT, batch, owned_partition};
 
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Runs a machine, and rejects each response above `limit` bytes. Returns its result and the number of rejections.
+/// Runs an etcd operation, and replaces each response above `limit` bytes with the gateway's error. Returns the
+/// operation's result and the number of responses that were rejected.
 fn run_with_limit<M: Machine>(etcd: &mut Etcd, machine: M, limit: usize) -> Result<(M::Done, usize), MachineError> {
     let mut driver = Driver::new(machine, Duration::ZERO);
     let mut rejected = 0;
@@ -52,17 +53,19 @@ fn large_log_entries_records_and_cells_are_read_in_smaller_pages() {
             let batch = batch(batch_numbers.next().unwrap(), &[&changes[0], &changes[1]]);
             log.finish_append(etcd.run(log.append(token.clone(), batch, MAX_ENTRY_BYTES).unwrap()).unwrap());
         }
-        // A load succeeds after a few rejected pages.
+        // A load succeeds after a few rejected pages, and returns the 24 records of each round so far.
         let load = LoadPartition::new(token.clone(), Partitions::ONE, LAYOUT);
         let (before, rejected) = run_with_limit(&mut etcd, load.clone(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(before.records.len(), 24 * round);
         // Each rejection quarters the page, so even the largest page, 500 keys, shrinks to one key within five.
         assert!((1..=5).contains(&rejected), "{rejected}");
-        // So does a compaction, and a load after it returns the same records.
+        // A compaction succeeds too. In round 1 no cells exist yet, so its reads are empty. In round 2 it reads 12
+        // cells of 400 kB, which exceed the limit.
         let (finished, rejected) =
             run_with_limit(&mut etcd, log.start_compaction(token.clone()).unwrap(), MAX_RESPONSE_BYTES).unwrap();
         assert_eq!(rejected > 0, round == 2, "only the second compaction reads existing cells");
         log.finish_compaction(finished);
+        // A load of the compacted partition returns the same records.
         assert!(run_with_limit(&mut etcd, load, MAX_RESPONSE_BYTES).unwrap().0.records == before.records);
     }
 }

@@ -88,8 +88,8 @@ pub(crate) fn claim(etcd: &mut Etcd, partition_number: u16, node_number: u128, n
     }
 }
 
-/// A *record* is one key and value of the coordinator's state. This function determines from the key which client the
-/// record belongs to, and how log compaction stores it:
+/// The tests' key scheme for *records*, the keys and values of the coordinator's state. A record's key determines which
+/// client (a named writer) it belongs to, and how log compaction stores it:
 ///
 /// - `p<client>/...` belongs to a client, and has its own etcd key after compaction.
 /// - `c<client>/...` belongs to a client, and is compacted into its *cell*: one etcd value that holds many records.
@@ -134,7 +134,9 @@ pub(crate) fn compact(etcd: &mut Etcd, token: &FencingToken, log: &mut Log) {
     log.finish_compaction(finished);
 }
 
-/// Creates a cluster with one partition, which node 1 owns. Returns etcd, the owner's token and its empty log.
+/// Creates a cluster with one partition, which node 1 owns. Returns etcd, the owner's token and its log.
+///
+/// The log has only the entry that the first claim writes, which contains no changes.
 pub(crate) fn owned_partition() -> (Etcd, FencingToken, Log) {
     let mut etcd = bootstrapped_etcd(1);
     join(&mut etcd, 1, &member(1));
