@@ -4,20 +4,7 @@
 //! A writer appends *frames* (atomic batches of items), which form its *lane*. Applying the lane's items in order gives
 //! this state. A *snapshot* item stores the state, so that recovery need not replay the whole lane.
 //!
-//! The state has four parts:
-//!
-//! - The *ongoing* transactions, as in Pulsar's transaction buffer (Pulsar PR 8719). A transaction becomes ongoing with
-//!   its first chunk of messages. A *prepare record* then lists its frames, and a commit or abort *marker* ends it.
-//! - The *fence*, which works like a Kafka producer epoch. The client's newest process, its *owner*, stores its epoch
-//!   here, and processes with a lower epoch are rejected.
-//! - The *trim point*. A trim deletes the oldest frames, and may have deleted those before this position.
-//! - For a named consumer, how far it has read.
-//!
-//! If a client moves to another coordinator, its epochs start again at 1, so the fence must be *reset*. But the stored
-//! fence may only increase. It therefore packs two numbers into one `u64`: `resets << 52 | epoch`. For example, epoch 1
-//! after one reset is greater than epoch 7 before it.
-//!
-//! This *packed fence* also has the type `Epoch`. Each use below says whether it is a packed fence or a plain epoch.
+//! The tracking of ongoing transactions follows Pulsar's transaction buffer (Pulsar PR 8719).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::frame::{Frame, Item, Place, Position};
 
-/// The low 52 bits of a packed fence, which hold the owner's epoch. The high 12 bits count the resets.
+/// The low 52 bits of a *packed fence*, which hold an epoch.
+///
+/// A lane stores the epoch of the client's newest process, its *owner*, and rejects processes with a lower epoch, as
+/// Kafka fences producers. If the client moves to another coordinator, its epochs start again at 1, so this fence must
+/// be reset. But the stored value may only increase. It therefore packs two numbers: `resets << 52 | epoch`. For
+/// example, epoch 1 after one reset is greater than epoch 7 before it.
+///
+/// A packed fence also has the type `Epoch`, so each use below says whether it is a packed fence or a plain epoch.
 const EPOCH_MASK: u64 = (1 << 52) - 1;
 
 /// A transaction that has messages in the lane, and no commit or abort marker yet.
@@ -34,9 +28,10 @@ const EPOCH_MASK: u64 = (1 << 52) - 1;
 pub struct Ongoing {
     /// The plain epoch of the process that wrote the transaction.
     pub epoch: Epoch,
-    /// The position of the transaction's first frame. A trim must keep the log from there on.
+    /// The position of the transaction's first frame. A *trim*, which deletes the oldest frames, must keep the log from
+    /// there on.
     pub first: Position,
-    /// The location of its prepare record, or `None` if it is not prepared yet.
+    /// The location of its *prepare record*, the item that lists its frames. `None` if it is not prepared yet.
     pub prepared: Option<Place>,
 }
 
@@ -58,7 +53,7 @@ pub struct LaneState {
     ongoing: BTreeMap<TxnId, Ongoing>,
     /// The packed fence: `resets << 52 | epoch`.
     fence: u64,
-    /// The trim point.
+    /// The *trim point*: frames before this position may have been deleted.
     trimmed_below: Position,
     consumed: Consumed,
 }

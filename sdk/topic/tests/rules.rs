@@ -1,12 +1,8 @@
 //! Tests each rule of the transaction buffer and of the committed reader, on an in-memory log.
 //!
-//! The log has one lane (the frames of one client), and a frame is a batch of items that is appended atomically. Each
-//! [`Buffer`] stands for one process that writes to that lane.
-//!
-//! A transaction is written as *chunks* of messages, a *prepare record* that lists their frames, and a commit or abort
-//! *marker*. A commit carries a `StagedAt`, the location of the prepare record. A reader in *commit order* delivers a
-//! whole transaction at its marker. A reader in *log order* (`Order::Position`) delivers each message at its own
-//! position.
+//! The log holds the *frames* (atomic batches of items) of one client, which are called its *lane*. Each [`Buffer`]
+//! stands for one process that writes to that lane. It writes a transaction as chunks of messages, a *prepare record*
+//! that lists their frames, and a commit or abort marker.
 //!
 //! Every request has the id 0, because the tests match responses by their order.
 #![allow(
@@ -103,7 +99,7 @@ fn submit_prepare(buffer: &mut Buffer, txn_id: TxnId, chunks: &Chunks) {
     buffer.submit(0, request);
 }
 
-/// Returns the location in the last response, which must be that of a successful prepare.
+/// Returns the location of the prepare record, which a commit needs. The last response must be a successful prepare's.
 fn staged_at(responses: &[LaneResponse]) -> StagedAt {
     match responses.last() {
         Some(LaneResponse::Prepared(Some(staged))) => *staged,
@@ -178,11 +174,11 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
     let mut log = Log::default();
     let mut writer = buffer(1);
     submit_txn(&mut writer, id(1), &["x"]);
-    // Prepare two transactions. Transaction 1 will be committed, and 2 aborted. Transaction 3 is never written. The
-    // first commit is rejected because it names the location of transaction 2.
+    // Transaction 1 will be committed, and 2 aborted. Transaction 3 is never written.
     let committed = staged_at(&log.run_until_idle(&mut writer));
     submit_txn(&mut writer, id(2), &["y"]);
     let aborted = staged_at(&log.run_until_idle(&mut writer));
+    // A commit of transaction 1 that names the location of transaction 2 must be rejected.
     assert_eq!(
         log.request(&mut writer, LaneRequest::Commit(id(1), aborted)),
         LaneResponse::Refused(Rejection::StagedElsewhere)
@@ -190,8 +186,8 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
     assert_eq!(log.request(&mut writer, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedNow);
     assert_eq!(log.request(&mut writer, LaneRequest::Abort(id(2))), LaneResponse::Done);
     // A new buffer must recover each outcome from the log. `number` is that buffer's writer id. The first new buffer
-    // replays the whole lane, and appends a snapshot of the lane's state. The second starts from that snapshot, so it
-    // has to search for the markers.
+    // replays the whole lane, and so sees both markers. Its last request appends a *snapshot* of the lane's state. The
+    // second buffer starts from that snapshot, which holds no outcomes, so it has to search the log for the markers.
     for number in 2..=3 {
         let mut other = buffer(number);
         assert_eq!(log.request(&mut other, LaneRequest::Commit(id(1), committed)), LaneResponse::CommittedBefore);
@@ -199,8 +195,8 @@ fn commit_distinguishes_prepared_committed_aborted_and_lost_transactions() {
             log.request(&mut other, LaneRequest::Commit(id(2), aborted)),
             LaneResponse::Refused(Rejection::Aborted)
         );
-        // Transaction 3 is lost. A stale read could also hide it, so the buffer first proves by a conditional append
-        // that it has seen the whole lane.
+        // Transaction 3 is not in the log, so its commit must report a loss. But the buffer might have read a lagging
+        // replica. It therefore first appends a snapshot, which succeeds only if it has seen the lane's last frame.
         let frames = log.frames.len();
         assert_eq!(
             log.request(&mut other, LaneRequest::Commit(id(3), committed)),
@@ -336,8 +332,9 @@ fn commit_order_delivers_at_the_marker_and_resumes_within_a_transaction() {
     let of_first = |text: &str| (text.to_owned(), Some(id(1)));
 
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(1)));
-    // The frames are: transaction 1, the undecided transaction 2, "plain", and transaction 1's commit marker. Here and
-    // below, a limit of 9 messages is more than any read returns.
+    // A reader in *commit order* delivers a whole transaction at its marker. The four frames are transaction 1, the
+    // undecided transaction 2, "plain" (which has no transaction), and transaction 1's commit marker. So "plain" comes
+    // first. Here and below, a limit of 9 messages is more than any read returns.
     assert_eq!(read(&log, &mut reader, 9), [("plain".to_owned(), None)]);
     assert_eq!(read(&log, &mut reader, 2), [of_first("a"), of_first("b")]);
     // The cursor is at the marker, after two of its messages. A new reader resumes there.
@@ -351,8 +348,8 @@ fn commit_order_delivers_at_the_marker_and_resumes_within_a_transaction() {
 #[test]
 fn reader_fails_if_its_position_was_trimmed() {
     let mut reader = Reader::new(Order::Commit, Cursor::before(Position::new(4)));
-    // The first argument is the start of the log. A start at the reader's position is fine, but a later start means
-    // that unread frames were deleted.
+    // `read` feeds the reader frames (none here), and its first argument is the start of the log. A start at the
+    // reader's position is fine, but a later start means that unread frames were deleted.
     reader.read(Position::new(4), Vec::new()).unwrap();
     let at = Position::new(4);
     let first = Position::new(5);
@@ -408,8 +405,9 @@ fn read_all(log: &Log, reader: &mut Reader) -> Vec<String> {
 fn log_order_delivers_up_to_the_first_ongoing_transaction() {
     let mut log = Log::default();
     let mut writer = buffer(1);
-    // Write this log, in which all four transactions are prepared. Transaction 1 has the "a" messages, 2 has the "b"
-    // messages, 3 has "never" and 4 has "last": a 1, a 2, a 3, b 1, a 4, plain, b 2, never, last.
+    // A reader in *log order* (`Order::Position`) delivers each message at its own position. Write these messages: a 1,
+    // a 2, a 3, b 1, a 4, plain, b 2, never, last. Transaction 1 has the "a" messages, 2 has the "b" messages, 3 has
+    // "never" and 4 has "last". All four are prepared.
     let [mut first, mut second] = [id(1), id(2)].map(|txn_id| Chunks::new(txn_id, EPOCH, limits()));
     writer.submit(0, LaneRequest::Begin(id(1), EPOCH));
     writer.submit(0, LaneRequest::Begin(id(2), EPOCH));
@@ -429,10 +427,12 @@ fn log_order_delivers_up_to_the_first_ongoing_transaction() {
 
     let start = Cursor::before(Position::new(1));
     let mut reader = Reader::new(Order::Position, start);
+    // Commit transactions 2 and 4. Their messages come after "a 1", whose outcome is still unknown.
     log.request(&mut writer, LaneRequest::Commit(id(2), second));
     log.request(&mut writer, LaneRequest::Commit(id(4), last));
     assert_eq!(read_all(&log, &mut reader), [""; 0], "the ongoing first transaction must block the reader");
-    // The reader has not moved. It has delivered all that it can up to the log's end, but knows nothing beyond that.
+    // The reader has not moved. `has_delivered_until` is true up to the log's end, because the reader has searched that
+    // far for transaction 1's marker. It is false beyond the end, where the marker may yet appear.
     let end = Position::new(log.frames.len() as u64 + 1);
     assert_eq!(
         (reader.cursor(), reader.has_delivered_until(end), reader.has_delivered_until(end.next())),
@@ -470,12 +470,13 @@ fn log_order_reads_frames_again_beyond_the_read_ahead_limit() {
     let batch = Batch::cut([Message::new("plain")], &limits()).unwrap().pop().unwrap();
     log.request(&mut writer, LaneRequest::Plain(batch));
     log.request(&mut writer, LaneRequest::Commit(id(1), staged));
-    // The log is: 1 the transaction, 2 "plain", and 3 the commit marker. While the reader looks for the marker, it
-    // queues frames up to a byte limit, and must read the others again.
+    // The log is: 1 the transaction, 2 "plain", and 3 the commit marker. The reader must read ahead to frame 3 before
+    // it can deliver frame 1. It queues the frames on the way only while it holds fewer bytes than its limit, and must
+    // read the others again.
     //
     // Each read returns one frame, and `expected` lists the positions that the reader requests. If the limit is the
-    // size of frame 1, it reads 2 and 3 again. With one more byte, it queues 2 and reads only 3 again. It then polls
-    // the end of the log at 4.
+    // size of frame 1, that frame fills the queue, so 2 and 3 are read again. With one more byte, 2 is queued too, and
+    // only 3 is read again. The reader then polls the end of the log at 4.
     for (extra_bytes, expected) in [(0, [1, 2, 3, 2, 3, 4]), (1, [1, 2, 3, 3, 4, 4])] {
         let start = Cursor::before(Position::new(1));
         let mut reader = Reader::new(Order::Position, start).read_ahead_limits(9, log.frames[0].len() + extra_bytes);

@@ -1,11 +1,10 @@
 //! Runs the tasks that append to a topic's log.
 //!
 //! The log consists of *frames* (atomic batches), and the frames of one client or consumer form its *lane*. For each
-//! lane that this process writes, a *transaction buffer* tracks the ongoing transactions, and packs requests such as
-//! writes and commits into frames. Other processes may append to the same lane, so the buffer also *loads* the lane by
-//! reading its frames.
+//! lane that this process writes, a [`Buffer`] packs requests such as writes and commits into frames. Other processes
+//! may append to the same lane, so the buffer also reads the lane's frames, to keep its state current.
 //!
-//! [`Buffer`] is that state machine, without I/O. One task owns it, and repeats these steps:
+//! The buffer does no I/O. One task owns it, and repeats these steps:
 //!
 //! 1. Pass the requests that have arrived through a [`BufferHandle`] to the buffer.
 //! 2. Execute the buffer's next command on the log: fetch the lane's last frame, read frames, or append a frame.
@@ -36,8 +35,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The capacity of the buffer's queue, and also of the channel in front of it.
 const MAX_QUEUED_REQUESTS: usize = 1024;
 const READ_BYTES: usize = 1024 * 1024;
-/// A lane that cannot be loaded within this time has lost frames. A lagging replica or a concurrent removal of old
-/// frames causes only shorter stalls.
+/// How long the buffer may keep finding the same frames missing from its lane, before they count as lost. A lagging
+/// replica or a concurrent removal of old frames also makes frames appear missing, but only briefly.
 const MAX_STALL: Duration = Duration::from_secs(10);
 const MIN_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -127,8 +126,8 @@ impl PendingResponse {
     }
 }
 
-/// Classifies a rejection. A determinate error is a temporary failure that changed nothing, whereas an indeterminate
-/// one may have taken effect.
+/// Converts a rejection into an error that says whether to retry. `determinate` is temporary and changed nothing, and
+/// `indeterminate` is temporary but may have taken effect. The other three are permanent.
 fn rejection_error(rejection: Rejection) -> SinkError {
     match rejection {
         Rejection::Full(_) => SinkError::determinate(rejection),
@@ -145,8 +144,8 @@ fn timeout_error(last_error: &LastError) -> SinkError {
     SinkError::indeterminate(format!("the topic operation timed out after {} s: {reason}", REQUEST_TIMEOUT.as_secs()))
 }
 
-/// A failure to load the lane that keeps repeating: each read begins with the same frame, and finds that an earlier
-/// frame of the lane is missing.
+/// Repeated reads of the lane that make no progress. Each frame points to the lane's previous frame. If that one is
+/// missing, the buffer backs off and reads again, and gets the same frames.
 #[derive(Clone, Copy)]
 struct Stall {
     /// The position of the first frame that those reads return.
@@ -175,7 +174,7 @@ impl BufferTask {
                 self.enqueue(submission);
             }
             let command = self.buffer.command();
-            // Choosing the command has completed the requests that need no I/O.
+            // `command` also validates the queued requests, and completes those that need no I/O, such as a begin.
             self.send_responses(None);
             // The buffer appends or goes idle only when it has finished reading, so any stall is over.
             if matches!(command, None | Some(Command::Append { .. })) {
@@ -272,6 +271,7 @@ impl BufferTask {
                     self.record_error(&error);
                     Ok(LogResponse::Unknown)
                 }
+                // `Rejected` is a permanent failure.
                 Err(AppendError::Failed(error @ SinkError::Rejected(_))) => Err(error),
                 Err(AppendError::Failed(error)) => {
                     self.record_error(&error);

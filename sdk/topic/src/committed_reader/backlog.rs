@@ -1,14 +1,11 @@
 //! Counts the committed messages that a reader has not delivered yet, without delivering them. This count is the
 //! consumer's lag.
 //!
-//! The log consists of *frames*, each a batch of items. The reader's *cursor* names the frame (`at`) and the item in it
-//! (`item`) that come next, and how many of that item's messages were already delivered (`skip`). The caller supplies
-//! frames from the cursor on. It may stop early if the backlog is long, and the rest is then extrapolated.
+//! The log consists of *frames*, each a batch of items. A transaction's items are chunks of messages (`Item::Data`),
+//! then a *prepare record* with its total message count, then a commit or abort *marker* (`Item::End`).
 //!
-//! A transaction is stored as chunks of messages (`Item::Data`), then a *prepare record* with its total message count,
-//! then a commit or abort *marker* (`Item::End`). A reader in commit order delivers the whole transaction at its
-//! marker, even if some chunks lie before the cursor. The count then comes from the prepare record. A reader in log
-//! order delivers each message at its own position.
+//! The caller supplies the frames from the reader's position, its *cursor*, on. It may stop early if the backlog is
+//! long, and the rest is then extrapolated.
 
 use std::collections::BTreeMap;
 
@@ -48,6 +45,7 @@ impl Backlog {
     /// Returns the committed transactions that may have messages before the cursor, each with the location of its
     /// prepare record. Fetch those frames, and pass them to [`count_prepared`](Self::count_prepared).
     pub fn count_frame(&mut self, at: Position, frame: &Frame) -> Vec<(TxnId, Place)> {
+        // The cursor may be within a frame: it is at item `cursor.item` of the frame at `cursor.at`.
         let delivered_items = if at == self.cursor.at { self.cursor.item as usize } else { 0 };
         let mut prepare_records = Vec::new();
         for item in frame.items.iter().skip(delivered_items) {
@@ -80,8 +78,10 @@ impl Backlog {
         if marker.outcome != Outcome::Committed {
             return None;
         }
-        // In commit order the whole transaction is delivered at its marker, including messages before the cursor. If
-        // its first frame (`marker.first`) is not after the cursor, this count may have missed some of them.
+        // A reader in commit order delivers the whole transaction at its marker. For example, with a chunk at 5, the
+        // cursor at 7 and the marker at 9, the chunk is still unread, but was not among the supplied frames. So if the
+        // transaction's first frame (`marker.first`) is not after the cursor, use the prepare record's count. A reader
+        // in log order delivers each chunk at its own position, and has passed that chunk.
         if self.order == Order::Commit && marker.first.is_some_and(|first| first <= self.cursor.at) {
             return marker.prepared;
         }
@@ -104,6 +104,7 @@ impl Backlog {
     /// If the supplied frames stop short of `end`, the result is an estimate. It assumes that ongoing transactions
     /// commit, and that the remaining positions hold messages at the same density.
     pub fn messages_before(&self, end: Position) -> u64 {
+        // The item at the cursor was counted whole, but `cursor.skip` of its messages were already delivered.
         let counted = self.readable.saturating_sub(self.cursor.skip);
         if self.next >= end {
             return counted;

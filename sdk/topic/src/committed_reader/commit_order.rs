@@ -1,18 +1,13 @@
 //! Collects the messages of one committed transaction, for a reader that delivers each transaction whole when it
 //! reaches the commit marker.
 //!
-//! The log consists of *frames*, each a batch of items. A transaction's messages are in numbered *chunks*
-//! (`Item::Data`), earlier in the log than its marker. They are followed by a *prepare record* (`Item::Prepared`),
-//! which lists their frames. The marker has the record's `Place`: the position of its frame, and its index in that
-//! frame.
-//!
-//! When the reader reaches the marker:
+//! The log consists of *frames*, each a batch of items. A transaction is stored as numbered *chunks* of messages
+//! (`Item::Data`), then a *prepare record* that lists their frames (`Item::Prepared`), and then the marker. The marker
+//! points to the prepare record, so the reader works backwards from it:
 //!
 //! 1. It fetches the frame with the prepare record.
 //! 2. It fetches each listed frame, and extracts the transaction's messages. An unlisted frame is never delivered.
 //! 3. It checks the totals against the prepare record. A missing chunk or message is an error.
-//!
-//! The error messages call a chunk a part, and a prepare record a list.
 
 use std::collections::VecDeque;
 
@@ -25,6 +20,7 @@ use crate::frame::{Damaged, Frame, Item, Message, Place, Position, Prepared, Txn
 pub(crate) struct TxnDelivery {
     pub(crate) client: ClientName,
     pub(crate) txn_id: TxnId,
+    /// The position of the prepare record's frame, and the record's index in that frame.
     prepare_record: Place,
     /// `None` until the prepare record has been read.
     progress: Option<Progress>,
@@ -79,6 +75,7 @@ impl TxnDelivery {
         let Some(at) = progress.remaining_frames.pop_front() else { return Ok(Vec::new()) };
 
         // Take this transaction's chunks from the frame, which may also hold others. Their indexes must be consecutive.
+        // The error message calls a chunk a part.
         let mut messages = Vec::new();
         for item in frame.items {
             let Item::Data(data) = item else { continue };
@@ -132,10 +129,12 @@ pub(crate) fn read_prepare_record(
 ) -> Result<(&Prepared, Vec<Position>), Damaged> {
     let item = usize::try_from(place.item).ok().and_then(|index| frame.items.get(index));
     match item {
+        // `frames` decodes the listed positions, and adds that of the record's own frame. It fails unless they ascend.
         Some(Item::Prepared(prepared)) if prepared.txn_id == txn_id => match prepared.frames(place.at) {
             Some(frames) => Ok((prepared, frames)),
             None => Err(Damaged::new("its list of frames is wrong").at(place.at)),
         },
+        // The error message calls the prepare record a list.
         _ => Err(Damaged::new(format!("the list of {txn_id} is not there")).at(place.at)),
     }
 }

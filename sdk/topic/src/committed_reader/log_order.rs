@@ -1,20 +1,16 @@
 //! Decides which messages a reader in *log order* may deliver. Like a `read_committed` Kafka consumer, such a reader
-//! delivers each committed message at its own position, so it must know the outcome before it reaches the marker.
+//! delivers each committed message at its own position, so it must read ahead to learn the message's outcome.
 //!
 //! The log consists of *frames*, each a batch of items. A transaction's items are numbered *chunks* of messages
-//! (`Data`), then a *prepare record* that lists their frames (`Prepared`), then a commit or abort *marker*
-//! (`Item::End`). An item's `Place` is the position of its frame and its index in that frame.
+//! (`Data`), then a *prepare record* that lists their frames (`Prepared`), then a commit or abort marker (`Item::End`).
 //!
 //! For each chunk that the reader reaches:
 //!
-//! 1. Find the transaction's first marker after the chunk. If none is known, request the following frames
-//!    (`Next::Read`) and scan them. The reader is blocked until the marker appears, as at Kafka's last stable offset or
-//!    Pulsar's max read position.
+//! 1. Find the transaction's first marker after the chunk. If none is known, scan the following frames. The reader is
+//!    blocked until the marker appears, as at Kafka's last stable offset or Pulsar's max read position.
 //! 2. If the transaction was aborted, skip the chunk.
-//! 3. If it was committed, fetch its prepare record (`Next::Get`). Deliver the chunk only if the record lists the
-//!    chunk's frame.
-//! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end. The error
-//!    messages call a chunk a part.
+//! 3. If it was committed, fetch its prepare record. Deliver the chunk only if the record lists the chunk's frame.
+//! 4. Check that the chunks are consecutive and, at the prepare record, that none is missing from the end.
 //!
 //! The markers and prepare records in memory are limited. Those that were dropped are read again when needed.
 
@@ -34,20 +30,22 @@ const DEFAULT_MAX_MARKERS: usize = 100_000;
 /// The limit on the total [weight](CachedRecord::weight) of the prepare records in memory.
 const MAX_RECORDS_WEIGHT: usize = 500_000;
 
-/// The markers and prepare records that a reader in log order has found ahead of its cursor.
+/// The markers and prepare records that a reader in log order has found ahead of its position, the *cursor*.
 #[derive(Debug)]
 pub(crate) struct ReadAhead {
     pub(crate) max_markers: usize,
     /// The lost ranges of the log. A transaction that has lost frames to these gaps is skipped as if it were aborted.
     pub(crate) gaps: Gaps,
-    /// The key includes the marker's location, because only the first marker after a chunk applies to that chunk.
+    /// The key includes the marker's `Place`, which is the position of its frame and its index in that frame. A
+    /// transaction can have several markers, and only the first after a chunk applies to that chunk.
     markers: BTreeMap<(TxnId, Place), Marker>,
     /// The position at which the scan for markers continues.
     scanned_to: Position,
-    /// The scan position at which `markers` became full. From then on, the scan keeps only the markers of transactions
-    /// that began before this position. This bounds memory, and still finds every marker that the chunks before the
-    /// cutoff need. When the reader reaches a later chunk whose marker is unknown, the scan starts again from that
-    /// chunk.
+    /// The scan position at which `markers` became full, or `None` while there is space.
+    ///
+    /// One slow transaction can make the scan pass the markers of millions of others. To bound memory, the scan keeps
+    /// only the markers of transactions that began before the cutoff. Those are all that the chunks before the cutoff
+    /// need. When the reader reaches a later chunk whose marker is unknown, the scan starts again from that chunk.
     cutoff: Option<Position>,
     /// The ongoing transaction that blocks the reader, and the position before which it has no marker.
     blocked: Option<(TxnId, Position)>,
@@ -66,7 +64,8 @@ enum Marker {
 pub(crate) enum Visibility {
     Deliver,
     Skip,
-    /// The reader must execute this read, and then check the chunk again.
+    /// The reader must fetch frames, and then check the chunk again. `Next::Read` requests consecutive frames to scan
+    /// for the marker, and `Next::Get` requests the frame with the prepare record.
     Needs(Next),
 }
 
@@ -150,7 +149,8 @@ impl ReadAhead {
         Ok(())
     }
 
-    /// At the limit, drops the markers that the reader has passed. Sets the cutoff if more than half the limit remains.
+    /// At the limit, drops the markers that the reader has passed. If that frees less than half of the space, also sets
+    /// the cutoff, so that the scan stops collecting the markers of new transactions.
     fn enforce_marker_limit(&mut self, cursor_at: Position) {
         if self.cutoff.is_some() || self.markers.len() < self.max_markers {
             return;
@@ -202,7 +202,7 @@ impl ReadAhead {
     }
 
     /// Handles the prepare record at `place`, which the reader reaches after all of its transaction's chunks. If those
-    /// were delivered, checks that none is missing from the end.
+    /// were delivered, checks that none is missing from the end. The error messages call a chunk a part.
     pub(crate) fn check_complete(&mut self, place: Place, prepared: &Prepared) -> Result<(), Damaged> {
         let record = self.records.remove(place);
         match record.and_then(|record| record.next_chunk) {
@@ -221,8 +221,9 @@ impl ReadAhead {
 struct PrepareRecords {
     by_place: BTreeMap<Place, CachedRecord>,
     total_weight: usize,
-    /// A transaction that begins at or after this position is checked from chunk 0 on. One that began earlier may have
-    /// had chunks delivered uncounted: before this reader started, or before the cached records were dropped.
+    /// The reader has counted every chunk from this position on. So if a transaction begins here or later, its first
+    /// chunk must have index 0. An earlier transaction may rightly continue at a higher index: its first chunks were
+    /// delivered before this reader started, or their count was dropped with the cached records.
     complete_from: Position,
 }
 
@@ -328,7 +329,8 @@ mod tests {
     fn at_the_limit_only_markers_of_transactions_before_the_cutoff_are_kept() {
         let first = Position::new(1);
         let mut ahead = ReadAhead::new(Place { at: first, item: 0 });
-        // The 100,000th marker, in frame 6, reaches the limit. The cutoff is the position after that frame.
+        // The reader stays at position 1, so no marker can be dropped. The 100,000th marker, in frame 6, reaches the
+        // limit. The cutoff is the position after that frame.
         ahead.scan_for_markers(first, &[abort_markers(5, 0..99_999, 1)]).unwrap();
         assert_eq!((ahead.markers.len(), ahead.cutoff), (99_999, None));
         ahead.scan_for_markers(first, &[abort_markers(6, 99_999..100_000, 2)]).unwrap();
@@ -342,7 +344,7 @@ mod tests {
         assert_eq!(visibility(&mut ahead, 6, 200_000), Visibility::Skip);
         // An unknown transaction before the cutoff makes the scan continue after frame 10.
         assert_eq!(visibility(&mut ahead, 6, 300_000), Visibility::Needs(Next::Read(Position::new(11))));
-        // This marker was scanned but not kept, so the scan starts again when the reader reaches its chunk.
+        // Transaction 100,000's marker, in frame 9, was not kept. So at its chunk the scan is reset, and starts again.
         assert_eq!(visibility(&mut ahead, 7, 100_000), Visibility::Needs(Next::Read(Position::new(7))));
         assert_eq!((ahead.markers.len(), ahead.cutoff), (0, None));
     }
@@ -363,6 +365,7 @@ mod tests {
         let place = |at, item| Place { at: Position::new(at), item };
         let data = |index| Data { txn_id: id(1), epoch: ratified_protocol::Epoch::FIRST, index, messages: Vec::new() };
         let mut ahead = ReadAhead::new(place(1, 0));
+        // The log has chunk 0 in frame 1, chunk 1 and the prepare record in frame 5, and the commit marker in frame 6.
         let mut cache = FrameCache::default();
         // The record lists frame 1 and, implicitly, its own frame 5. It does not list frame 3.
         let record = Prepared { txn_id: id(1), chunks: 2, messages: 2, frames: vec![1] };

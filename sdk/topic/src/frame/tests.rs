@@ -32,9 +32,9 @@ fn place(at: u64, item: u32) -> Place {
 
 /// Returns an item of each kind with its stored bytes in hex. These bytes must never change.
 fn golden_items() -> Vec<(Item, &'static str)> {
-    // Build the state for the snapshot item (`Item::Checkpoint`): one prepared transaction, a fence at epoch 3, and a
-    // log that is trimmed below position 7.
-    // `place(300, 1)` is item 1 of the frame at position 300.
+    // A snapshot item (`Item::Checkpoint`) stores a writer's state. Build one in which a transaction of epoch 2 is
+    // prepared, epochs below 3 are fenced, and the log before position 7 was deleted. `place(300, 1)` is item 1 of the
+    // frame at position 300.
     let mut state = LaneState::default();
     state.apply_change(place(300, 1), StateChange::Data(txn_id(), Epoch::new(2)));
     state.apply_change(place(301, 0), StateChange::Prepared(txn_id()));
@@ -50,26 +50,28 @@ fn golden_items() -> Vec<(Item, &'static str)> {
             // Kind, id, epoch, index, message count, and the message: key "k", one header "h" = "v", payload "b".
             concat!("01", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "01", "01", "01016b", "0101680176", "0162"),
         ),
-        // Kind, id, chunk count, message count, and the list `[300, 1]`.
+        // Kind, id, chunk count, message count, and the transaction's frames. Each frame is given as the distance from
+        // the previous one, so `[300, 1]` means positions 300 and 301.
         (Item::Prepared(prepared), concat!("02", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "05", "02ac0201")),
         (
             Item::End(marker(Outcome::Committed, Some(place(301, 1)), Some(Position::new(300)))),
-            // Kind, id, committed, prepare record at `Some((301, 1))`, first frame at `Some(300)`.
+            // A commit marker: kind, id, 00 for committed, the `Prepared` item at `Some((301, 1))`, and the
+            // transaction's first frame at `Some(300)`.
             concat!("03", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "00", "01ad0201", "01ac02"),
         ),
-        // Kind and id, then 01 for aborted, and 00 for each `None`.
+        // An abort marker: kind and id, then 01 for aborted, and 00 for each `None`.
         (Item::End(marker(Outcome::Aborted, None, None)), "030190f2c47a617c3e9d0a0d0f6b1c2e3f010000"),
-        // Kind, message count, a message with only the payload "b", and the message from above.
+        // Messages without a transaction: kind, count, a message with only the payload "b", and the message from above.
         (Item::Plain(vec![Message::new("b"), message]), concat!("04", "02", "00000162", "01016b01016801760162")),
         // Kind, and the epoch 300.
         (Item::Fence(Epoch::new(300)), "05ac02"),
         (
             Item::Checkpoint(state),
-            // Kind, one ongoing transaction (id, epoch, first frame 300, prepare record at `Some((301, 0))`), the
-            // fence, the trim point, and no consumer progress.
+            // Kind, one transaction (id, epoch, first frame 300, `Prepared` item at `Some((301, 0))`), the fence at
+            // epoch 3, the deletion before position 7, and no consumer progress.
             concat!("06", "01", "0190f2c47a617c3e9d0a0d0f6b1c2e3f", "02", "ac02", "01ad0200", "03", "07", "00"),
         ),
-        // A consumer's progress, and then the item that unregisters a consumer.
+        // A consumer has read up to position 300 (`Seen`), and a consumer is unregistered (`Gone`).
         (Item::Seen(Position::new(300)), "07ac02"),
         (Item::Gone, "08"),
     ]
@@ -96,7 +98,9 @@ fn frame_encodes_to_its_golden_bytes_and_round_trips() {
     };
     let bytes = frame.encode();
     let golden: String = golden_items().into_iter().map(|(_, golden)| golden).collect();
-    // The version, the writer's id, the counter (258), `after` (78), `checkpoint` (77) and the item count (9).
+    // The version (1 byte), the writer's id (16), and 8 bytes each for the counter (258), the position of the writer's
+    // previous frame (`after`, 78) and that of its newest snapshot (`checkpoint`, 77). Last is the item count (9), in
+    // 4.
     let header = "010102030405060708090a0b0c0d0e0f100000000000000102000000000000004e000000000000004d00000009";
     let text = hex(&bytes);
     // The frame is the header, the items, and 4 bytes (8 hex digits) with the CRC-32 of all that precedes them.
@@ -118,7 +122,8 @@ fn truncated_corrupted_or_newer_frame_is_rejected() {
         changed[offset] ^= 1;
         assert!(Frame::decode(&changed).is_err(), "{offset}");
     }
-    // Sets one byte and recomputes the checksum. Byte 0 is the version, 44 ends the item count, and 45 is an item kind.
+    // Sets one byte and recomputes the checksum, so that decoding reaches that byte. Byte 0 is the version, 44 is the
+    // low byte of the item count, and 45 is the item's kind.
     let error_with_byte = |offset: usize, byte: u8| {
         let mut changed = bytes[..bytes.len() - 4].to_vec();
         changed[offset] = byte;

@@ -12,7 +12,7 @@ use crate::frame::{Data, EncodedItem, Item, Message};
 
 /// The maximum size of an item without its messages: its kind, transaction id, epoch, index and message count.
 pub(crate) const ITEM_OVERHEAD_BYTES: usize = 64;
-/// The maximum size of the length prefix of any value that fits in a frame.
+/// The maximum size of a length prefix. It is a varint, and 5 bytes cover every length that fits in a frame.
 const LENGTH_BYTES: usize = 5;
 
 /// A message exceeds the size limit and was not written.
@@ -149,6 +149,7 @@ impl PendingMessages {
         if bytes > max_bytes {
             return Err(TooLarge { max_bytes, bytes });
         }
+        // An item is full when it reaches the limit on its bytes or on its number of messages.
         let is_full = self.bytes + bytes > max_bytes || self.messages.len() >= limits.max_item_messages;
         let full = if is_full { self.take() } else { None };
         self.messages.push(message);
@@ -186,7 +187,8 @@ mod tests {
         Chunks::new(txn_id, Epoch::FIRST, limits())
     }
 
-    /// Returns the largest payload of a message without key and headers. Such a message has 11 bytes of overhead.
+    /// Returns the largest payload of a message without key and headers. `max_encoded_bytes` adds 11 bytes to such a
+    /// payload: 1 to say that there is no key, 5 for the number of headers, and 5 for the payload's length.
     fn max_payload_bytes() -> usize {
         limits().max_item_bytes - ITEM_OVERHEAD_BYTES - 11
     }
@@ -214,6 +216,7 @@ mod tests {
         for _ in 0..4096 {
             assert_eq!(chunks.push(Message::new("")), Ok(None));
         }
+        // Message 4097 does not fit, so `push` returns the full chunk. That message starts the next chunk.
         assert_eq!(chunks.push(Message::new("")).unwrap().map(|chunk| chunk.message_count), Some(4096));
         assert_eq!(chunks.take().map(|chunk| chunk.message_count), Some(1));
     }

@@ -38,11 +38,13 @@ pub(crate) struct LaneView {
     /// The newest frame with a *snapshot*: an item that stores `state` in the log, for recovery. The fields of `Frame`
     /// and `Limits` call a snapshot a checkpoint.
     pub(crate) last_snapshot: Option<Position>,
+    /// This count and the next determine when another snapshot is due.
     items_since_snapshot: u64,
     bytes_since_snapshot: u64,
     recent_outcomes: RecentOutcomes,
-    /// Transactions whose marker ended nothing, typically because the abort came before the first chunk. Their writer
-    /// may still send a late `Begin`, which must be rejected. Only the ids in this map are used, not the outcomes.
+    /// Transactions that got a marker while they were not ongoing. Typically another process aborted one before its
+    /// first chunk. Its slow writer may still send `Begin`, which must be rejected: the transaction would otherwise
+    /// become ongoing after its abort. Only the ids in this map are used, not the outcomes.
     aborted_before_data: RecentOutcomes,
     open_txns: BTreeMap<TxnId, OpenTxn>,
 }
@@ -52,7 +54,7 @@ pub(crate) struct LaneView {
 pub(crate) struct OpenTxn {
     pub(crate) chunks: u32,
     pub(crate) messages: u64,
-    /// The positions of its frames, each as the distance from the previous one.
+    /// The positions of its frames, each as the distance from the previous one. Frames at 300 and 301 are `[300, 1]`.
     pub(crate) frame_distances: Vec<u64>,
     last_frame: Position,
     /// The encoded size of `frame_distances`.
@@ -75,6 +77,7 @@ impl OpenTxn {
 
     /// Returns whether the prepare record can list one more frame without exceeding the size limit of an item.
     pub(crate) const fn has_capacity_for_frame(&self, limits: &Limits) -> bool {
+        // Leave space for two more entries of the maximum size, and for the record's other fields.
         self.listed_bytes + 2 * MAX_DISTANCE_BYTES + ITEM_OVERHEAD_BYTES <= limits.max_item_bytes
     }
 }
@@ -88,6 +91,7 @@ impl LaneView {
     pub(crate) fn apply_frame(&mut self, at: Position, frame: &Frame, frame_bytes: usize) {
         if self.head.is_none() {
             self.state = frame.leading_snapshot().cloned().unwrap_or_default();
+            // Every frame stores the position of the lane's newest snapshot in `checkpoint`.
             self.last_snapshot = frame.checkpoint;
         }
         let changes: Vec<StateChange> = frame.items.iter().map(StateChange::from).collect();
@@ -100,6 +104,7 @@ impl LaneView {
         self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(frame_bytes as u64);
         for (change, index) in changes.iter().zip(0..) {
             self.items_since_snapshot = self.items_since_snapshot.saturating_add(1);
+            // `ended` is `Some` only for a marker that ends an ongoing transaction.
             let ended = self.state.apply_change(Place { at, item: index }, *change);
             match change {
                 StateChange::Snapshot(_) => {
@@ -167,6 +172,7 @@ impl LaneView {
     pub(crate) fn finish_prepare(&mut self, txn_id: &TxnId) -> LaneResponse {
         self.open_txns.remove(txn_id);
         let txn = self.state.ongoing().get(txn_id);
+        // `StagedAt` locates the first frame and the prepare record, so that any process can commit the transaction.
         LaneResponse::Prepared(txn.and_then(|txn| Some(StagedAt { first: txn.first, prepared: txn.prepared? })))
     }
 }
@@ -207,7 +213,8 @@ mod tests {
     fn oldest_outcome_is_evicted_at_the_limit() {
         let mut lane = LaneView::default();
         let frame = crate::frame::tests::frame_id(1);
-        // Commit one transaction more than the limit. Only the oldest, number 0, must be forgotten.
+        // Commit one transaction more than the limit. Each gets a frame with one chunk and a commit marker, whose size
+        // is given as 1 byte. Only the outcome of the oldest, number 0, must be forgotten.
         for number in 0..=MAX_RECENT_OUTCOMES {
             let at = Position::new(number as u64 + 1);
             lane.apply_changes(

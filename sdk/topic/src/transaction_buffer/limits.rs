@@ -1,24 +1,22 @@
-//! The size limits for one writer of a topic, derived from the largest *frame* that the log accepts. A frame is a batch
-//! of items that is appended atomically, and one writer's frames form its *lane*.
+//! The size limits for one writer of a topic.
 //!
-//! Every item must fit in a frame, which gives two limits:
-//!
-//! - The size of a chunk of messages, and of a *prepare record*, the item that lists a transaction's frames.
-//! - The number of *ongoing* transactions, which have messages but no commit or abort marker yet. A single item, the
-//!   periodic *snapshot* of the lane's state, lists them all. The field names call a snapshot a checkpoint.
+//! A writer appends *frames*, which are atomic batches of items, and its frames form its *lane*. The log limits the
+//! size of a frame. An item cannot span frames, so the other limits follow from that size.
 
 /// The size limits of a lane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum size of a frame, in bytes.
     pub max_frame_bytes: usize,
-    /// The maximum size of a chunk of messages or of a prepare record, in bytes.
+    /// The maximum size of a chunk of messages, in bytes. It also limits a *prepare record*, the item that lists the
+    /// frames of a transaction.
     pub max_item_bytes: usize,
     /// The maximum number of messages in one item.
     pub max_item_messages: usize,
-    /// The maximum number of ongoing transactions. One snapshot must hold them all.
+    /// The maximum number of *ongoing* transactions, which have messages but no commit or abort marker yet. The writer
+    /// periodically stores its state in a *snapshot* item. That item lists them all, and must fit in a frame.
     pub max_ongoing: usize,
-    /// A snapshot is due after this many items.
+    /// A snapshot (here called a checkpoint) is due after this many items.
     pub checkpoint_items: u64,
     /// A snapshot is due after this many bytes of frames.
     pub checkpoint_bytes: u64,

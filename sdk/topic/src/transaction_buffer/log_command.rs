@@ -4,7 +4,8 @@
 //! appends atomically. These frames form the writer's *lane*. The buffer does no I/O, so its caller executes each
 //! command on that lane.
 //!
-//! Reads may come from a lagging replica, so each append is conditional on the last frame that the buffer has seen.
+//! The buffer may not have seen the whole lane: other processes append to it too, and a read may come from a lagging
+//! replica. Each append therefore names the last frame that the buffer has seen, and fails if the lane has a newer one.
 
 use bytes::Bytes;
 
@@ -13,7 +14,8 @@ use crate::frame::Position;
 /// A request to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Read the bounds of the log, and then the last frame of the lane.
+    /// Read the positions at which the log starts and ends, and then the last frame of the lane. From these the buffer
+    /// learns whether it has missed any frames.
     Look,
     /// Read consecutive frames of the lane from this position on.
     Read(Position),

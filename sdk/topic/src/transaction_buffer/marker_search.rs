@@ -1,12 +1,14 @@
 //! Finds out whether a repeated commit has already been applied, by searching the log for the transaction's marker.
 //!
-//! A commit is repeated if its sender crashed or lost the response. The transaction buffer remembers only recent
-//! outcomes. For an older transaction, it reads its client's *frames* (atomic batches of items) and looks for the
-//! commit or abort marker, `Item::End`.
+//! A client appends *frames* (atomic batches of items) to the log, and its frames form its *lane*. A commit or abort
+//! appends a *marker* item, `Item::End`. A commit is repeated if its sender crashed or lost the response, and must not
+//! append a second marker. The transaction buffer remembers only recent outcomes, so for an older transaction it must
+//! look for the marker in the lane.
 //!
-//! `validate.rs` starts the search at the transaction's prepare record, because the marker can only come after that.
-//! The commit request stays at the front of the queue meanwhile. If the search reaches the client's last frame (the
-//! *head* of its *lane*) without finding a marker, `validate.rs` handles the request again.
+//! `validate.rs` starts the search at the frame that prepared the transaction, because the marker cannot come before
+//! it. The commit request stays at the front of the buffer's queue meanwhile. If the search reaches the lane's last
+//! frame without finding a marker, `validate.rs` handles the request again, and decides whether the transaction is
+//! lost.
 
 use bytes::Bytes;
 use ratified_protocol::{Outcome, TxnId};
@@ -30,8 +32,9 @@ impl Buffer {
         };
         let txn_id = *txn_id;
         let Some(&(last_read, _)) = frames.last() else {
-            // The replica lags, or these frames were removed from the beginning of the log. In `Phase::Stale` the
-            // buffer reads the log's bounds again, which detects a removal.
+            // The read returned nothing. Either it came from a lagging replica, or the frames were deleted with the
+            // oldest part of the log. `Phase::Stale` makes the buffer read the log's start again, which shows whether
+            // they were deleted. `Resume::Later` makes the caller back off first.
             self.phase = Phase::Stale;
             return Ok(Resume::Later);
         };

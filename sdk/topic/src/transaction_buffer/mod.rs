@@ -1,17 +1,15 @@
-//! The transaction buffer of one lane: it validates requests and batches them into conditional appends.
+//! The transaction buffer: it validates one writer's requests, and batches them into conditional appends to the log.
 //!
-//! A *frame* is a batch of items that is appended atomically. A *lane* is the frames of one named consumer, or of one
-//! client (like a `transactional.id` in Kafka). A transaction's items are its *chunks* of messages, a *prepare record*
-//! that lists their frames, and a commit or abort *marker*.
+//! Each append is a *frame*, an atomic batch of items such as messages and commit markers. The frames of one client
+//! (like a `transactional.id` in Kafka) or of one named consumer form its *lane*. Several processes may append to a
+//! lane, so the buffer's cached state of the lane, its *view*, may be stale.
 //!
 //! The path of one request:
 //!
 //! 1. Queue. The caller submits it (`request.rs`). Messages arrive already encoded, in chunks (`chunk.rs`).
-//! 2. Refresh. The buffer caches a *view* of the lane's state (`lane_view.rs`). If that may be stale, it reads the
-//!    lane's last frame and replays the frames that it has missed (`recovery.rs`). A new buffer starts the replay at a
-//!    *snapshot*, an item that stores the lane's state.
-//! 3. Validate. The request is checked against that view (`validate.rs`). A repeated commit may first have to find its
-//!    marker in the log (`marker_search.rs`).
+//! 2. Refresh. If the view may be stale, the buffer reads the frames that it has missed (`recovery.rs`).
+//! 3. Validate. The request is checked against the view (`lane_view.rs`, `validate.rs`). A repeated commit may first
+//!    have to find its marker in the log (`marker_search.rs`).
 //! 4. Batch. Its item joins those of other requests in the next frame (`next_frame.rs`, `limits.rs`).
 //! 5. Append. The caller appends the frame, on condition that the lane's last frame is unchanged (`log_command.rs`).
 //! 6. Respond. The buffer applies the frame to its view and returns the responses. After a conflict or a lost response
@@ -79,8 +77,8 @@ pub struct Buffer {
     last_completed_refresh: u64,
     /// The end of the log at the last refresh.
     log_end: Position,
-    /// A refresh found the lane empty, and the buffer may have begun transactions since. The first replay must then
-    /// read every frame: skipping to a snapshot could miss a marker that aborts one of them.
+    /// A refresh found the lane empty. The buffer may have begun transactions since, so it must not miss an abort
+    /// marker for one of them. `recovery.rs` then reads the lane from its first frame, and skips none.
     was_seen_empty: bool,
     queue: VecDeque<QueuedRequest>,
     /// The frame that was built and whose append is not confirmed yet.
@@ -189,7 +187,8 @@ impl Buffer {
                     continue;
                 }
                 Action::Append(item, change) => {
-                    // A snapshot must be the first item of its frame.
+                    // A *snapshot* is an item that stores the lane's state, so that a new buffer need not read earlier
+                    // frames. It stores the state before its own frame, so it must be that frame's first item.
                     if next_frame.is_empty() && self.lane.is_snapshot_due(&self.limits) {
                         next_frame.push_snapshot(&self.lane.state);
                     }
@@ -207,6 +206,7 @@ impl Buffer {
                 // A read can start only if there is no frame to append first.
                 Action::Refresh if next_frame.is_empty() => self.phase = Phase::Stale,
                 Action::SearchMarker(from) if next_frame.is_empty() => self.phase = Phase::SearchingMarker(from),
+                // The request must wait until the frame that is being filled has been appended.
                 _ => {}
             }
             // The request is validated again after the append or the read.
@@ -219,10 +219,11 @@ impl Buffer {
         }
     }
 
-    /// Updates the open transactions, whose chunks this buffer accepts, for a request that ended without a write.
+    /// Opens or closes a transaction after a request that wrote nothing. This buffer accepts chunks of messages only
+    /// for an open transaction.
     ///
-    /// A successful `Begin` opens its transaction. An unwritten chunk or prepare closes it, so that a transaction with
-    /// missing messages cannot continue.
+    /// A successful `Begin` opens its transaction. A chunk or prepare that was not written closes it, so that a
+    /// transaction with missing messages cannot continue.
     fn track_unwritten_request(&mut self, request: &LaneRequest, response: &LaneResponse) {
         match (request, response) {
             (LaneRequest::Begin(txn_id, _), LaneResponse::Done) => self.lane.begin_txn(*txn_id),
@@ -242,7 +243,8 @@ impl Buffer {
             LogResponse::Looked { first, next, last } => self.handle_lane_head(first, next, last),
             LogResponse::Read(frames) => self.handle_frames(&frames),
             LogResponse::Appended(at) => {
-                // Positions are never reused, unless the log was rolled back.
+                // The new frame must come after every frame that the buffer has seen. If it does not, the log was
+                // rolled back, and has reused a position.
                 if self.lane.head_position() >= Some(at) {
                     return Err(Damaged::rollback(at));
                 }
@@ -292,13 +294,14 @@ impl Buffer {
                     LaneResponse::Done
                 }
                 LaneRequest::Prepare { txn_id, .. } => self.lane.finish_prepare(txn_id),
-                // The frame has the snapshot that allows the log's oldest frames to be deleted.
+                // A trim deletes the log's oldest frames. It may now proceed: this frame's snapshot has the lane's
+                // state.
                 LaneRequest::Trim(_) => LaneResponse::Trimmable(at),
                 LaneRequest::Commit(txn_id, _) => match self.lane.recent_outcome(txn_id) {
                     Some(Outcome::Committed) => LaneResponse::CommittedNow,
-                    // The transaction was not in the view, so this request appended a snapshot instead of a marker,
-                    // only to test the view. That conditional append succeeded, so the view was not stale, and the
-                    // transaction is really lost.
+                    // The view had no trace of this transaction, so `validate.rs` chose to append a snapshot instead of
+                    // a marker, as a test. A conditional append succeeds only if the view includes the lane's last
+                    // frame. This one succeeded, so the view missed nothing, and the transaction is really lost.
                     _ => LaneResponse::Refused(Rejection::Lost),
                 },
                 _ => LaneResponse::Done,

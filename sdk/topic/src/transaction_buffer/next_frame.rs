@@ -27,13 +27,13 @@ use crate::{
 pub(crate) struct QueuedRequest {
     pub(crate) id: RequestId,
     pub(crate) request: LaneRequest,
-    /// How many times the buffer had started to refresh its cached state from the log when this request arrived. Some
-    /// requests, such as a listing of transactions, must not use state that is older than they are. They wait until a
-    /// refresh with a higher number has completed.
+    /// The number of *refreshes* that had started when this request arrived. A refresh updates the buffer's cached
+    /// state from the log. A listing of transactions, for example, must include all that were written before it was
+    /// requested, so it waits until a refresh with a higher number has completed.
     pub(crate) refreshes_at_submit: u64,
-    /// Used only by a commit of a transaction that the cached state lacks. It may have been committed long ago, so the
-    /// buffer searches the log for its marker (`marker_search.rs`). That search has found none up to and including this
-    /// position. `None` until the search has read a frame.
+    /// Used only by a commit of a transaction that the cached state lacks. The transaction may have been committed long
+    /// ago, so the buffer searches the log for its marker (`marker_search.rs`). This is the last frame that the search
+    /// has read without finding the marker, or `None` if it has read no frame.
     pub(crate) searched_to: Option<Position>,
 }
 
@@ -69,8 +69,9 @@ pub(crate) struct NextFrame {
     data_counts: BTreeMap<TxnId, DataCounts>,
     /// The transactions that this frame prepares or ends. Their further chunks, prepares and markers must wait.
     closed_txns: BTreeSet<TxnId>,
-    /// The frame holds a *fence*, an item that rejects writers with an older epoch. That may affect any transaction, so
-    /// the chunks, prepares and markers of all of them must wait.
+    /// The frame holds a *fence*: an item with the epoch of the writer's newest process. Once it is appended, requests
+    /// with an older epoch must be rejected. The cached state lacks the fence until then, so the chunks, prepares and
+    /// markers of all transactions wait for the following frame.
     has_fence: bool,
 }
 

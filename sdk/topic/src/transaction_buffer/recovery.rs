@@ -1,19 +1,14 @@
-//! Brings a transaction buffer's *view*, its cached state of its lane, up to date with the log. This *refresh* runs at
-//! the start, after a conflict, after a lost response, or when a request needs it.
+//! Brings a transaction buffer up to date with the log. This *refresh* runs at the start, after an append that
+//! conflicted or got no response, and when a request needs current state.
 //!
-//! A *lane* is the frames (atomically appended batches) of one client or named consumer, and its last frame is its
-//! *head*. Each frame points to the lane's previous frame (`after`), and to its newest *snapshot* (`checkpoint`), an
-//! item that stores the lane's state. An append succeeds only if the head is still the frame's `after`.
+//! The buffer appends *frames* (atomic batches of items) to its *lane*: the frames of one client or named consumer.
+//! Other processes append to that lane too, so the buffer's cached state of it, the *view*, may lack frames.
 //!
-//! 1. Read the log's bounds and the lane's head. Fail if the log has lost a frame that the buffer has seen.
-//! 2. Replay the frames up to the head. A new buffer starts at the lane's newest snapshot, and any other buffer at the
-//!    last frame that it has seen. If a *trim* (the removal of the log's beginning) has removed frames in between,
-//!    discard the view and start again.
-//! 3. Resolve the *frame in flight*: the buffer's own frame whose append is unconfirmed, if there is one. If the replay
-//!    found it, it was appended. If another frame took its place, its requests are validated again. Otherwise it is
-//!    resent unchanged.
-//!
-//! `Resume::Later` makes the caller back off before the next command.
+//! 1. Read the log's bounds and the lane's last frame, its *head*. Fail if the log has lost a frame of the view.
+//! 2. Replay the frames that the view lacks, up to the head. If some of them were deleted by a *trim*, which removes
+//!    the oldest part of the log, discard the view and start again.
+//! 3. Resolve the buffer's own unconfirmed append (`in_flight`), if there is one. If the replay found its frame, it
+//!    succeeded. If another frame took its place, its requests are validated again. Otherwise it is resent unchanged.
 
 use bytes::Bytes;
 
@@ -38,6 +33,8 @@ enum FrameContinuity {
 
 impl Buffer {
     /// Handles the log's bounds and the lane's head (step 1), and starts a replay if the view lacks frames.
+    ///
+    /// Here and below, `Resume::Later` makes the caller back off before the next command.
     pub(super) fn handle_lane_head(
         &mut self,
         log_start: Position,
@@ -75,19 +72,22 @@ impl Buffer {
 
     /// Starts to load a lane of which the view has no frame.
     ///
-    /// The replay normally starts at the newest snapshot. But if the buffer has seen the lane empty, it may have begun
-    /// transactions since. It must not miss a marker that aborts one of them, so the replay then starts at the
-    /// beginning of the log.
+    /// The replay normally skips to the newest *snapshot*, an item that stores the lane's state. That is unsafe if the
+    /// buffer has seen the lane empty, because it may have begun a transaction since. Another process may have aborted
+    /// that transaction, and a snapshot does not list aborted transactions. The buffer would then keep writing to it.
+    /// So in that case the replay starts at the beginning of the log, and finds the abort marker.
     fn start_first_replay(&mut self, log_start: Position, head: Option<(Position, Bytes)>) -> Result<Resume, Damaged> {
         let Some((at, bytes)) = head else {
             self.was_seen_empty = true;
             return Ok(self.finish_refresh());
         };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
+        // The head itself begins with a snapshot, so no other frame is needed.
         if self.can_load_snapshot_from(&frame) {
             self.lane.apply_frame(at, &frame, bytes.len());
             return Ok(self.finish_refresh());
         }
+        // Every frame stores the position of the lane's newest snapshot in `checkpoint`.
         let from = match frame.checkpoint {
             Some(snapshot_at) if !self.was_seen_empty => snapshot_at,
             _ => log_start,
@@ -106,7 +106,8 @@ impl Buffer {
         self.phase = Phase::Ready;
         self.last_completed_refresh = self.refreshes_started;
         match self.in_flight.take() {
-            // The earlier attempt may still arrive. The retry has the same condition, so at most one of them succeeds.
+            // An append succeeds only if the head is at its `after`, and the head is still there. So resend the frame.
+            // The earlier attempt may still arrive, but both have the same condition, so at most one succeeds.
             Some(in_flight) if in_flight.after == self.lane.head_position() => {
                 self.in_flight = Some(in_flight);
                 Resume::Later
@@ -118,14 +119,14 @@ impl Buffer {
                 }
                 Resume::Now
             }
-            // The next request is a commit whose prepare record the view still lacks, so it needs another refresh. Back
-            // off, so that a lagging replica can catch up.
+            // The next request commits a transaction that was prepared in a frame that the view still lacks. The
+            // refresh may have read a lagging replica, so back off before the next one.
             None if self.queue.front().is_some_and(|queued| self.is_prepared_after_lane_head(queued)) => Resume::Later,
             None => Resume::Now,
         }
     }
 
-    /// Returns whether the request is a commit whose prepare record is later than every frame in the view.
+    /// Returns whether the request commits a transaction that was prepared later than every frame in the view.
     fn is_prepared_after_lane_head(&self, queued: &QueuedRequest) -> bool {
         let LaneRequest::Commit(_, staged) = &queued.request else { return false };
         Some(staged.prepared.at) > self.lane.head_position()
@@ -169,10 +170,12 @@ impl Buffer {
     /// Determines how a frame relates to the view. Fails if the frame contradicts the view.
     fn classify_frame(&self, at: Position, frame: &Frame) -> Result<FrameContinuity, Damaged> {
         let Some((known, known_id)) = self.lane.head else {
-            // An empty view must start at the lane's first frame or at a snapshot.
+            // `after` is the position of the lane's previous frame, so only the lane's first frame has none. An empty
+            // view must start at that frame or at a snapshot.
             let can_start_here = frame.after.is_none() || self.can_load_snapshot_from(frame);
             return Ok(if can_start_here { FrameContinuity::Next } else { FrameContinuity::Gap });
         };
+        // The replay starts at the view's newest frame. If the log now has another frame there, it was rolled back.
         if at <= known {
             return if frame.id == known_id { Ok(FrameContinuity::Known) } else { Err(Damaged::rollback(known)) };
         }
@@ -195,8 +198,9 @@ impl Buffer {
         self.phase = Phase::Stale;
         let Some(in_flight) = self.in_flight.take() else { return };
         for queued in in_flight.requests.into_iter().rev() {
-            // The frame may have been appended and trimmed. Messages without a transaction (`Plain`) would be
-            // duplicated by a retry, so they fail. Other requests are safe to validate again.
+            // The unconfirmed frame may have been appended and then trimmed. If so, retrying messages without a
+            // transaction (`Plain`) would duplicate them, so their result is reported as unknown. Other requests are
+            // safe to validate again: they are idempotent, or are rejected because their transaction is forgotten.
             if matches!(queued.request, LaneRequest::Plain(_)) {
                 self.responses.push((queued.id, LaneResponse::Refused(Rejection::Unknown)));
             } else {

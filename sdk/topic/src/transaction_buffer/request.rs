@@ -1,12 +1,13 @@
 //! The requests that a transaction buffer accepts, and its responses. `validate.rs` has the rules for each request.
 //!
-//! A request goes to one *lane*: the frames (atomically appended batches) of one named consumer, or of one client. A
-//! *client* is like a `transactional.id` in Kafka. Each process that takes it over becomes its *owner*, gets a higher
-//! epoch, and fences the older ones.
+//! The buffer appends *frames* (atomic batches) to a topic's log for one writer, and these form the writer's *lane*.
+//! The writer is a named consumer, or a client, which is like a `transactional.id` in Kafka.
 //!
-//! A writer sends `Begin`, then `Data` for each chunk of messages. `Prepare` appends a *prepare record*, which lists
-//! the transaction's frames, and returns a `StagedAt`. The writer saves that in the transaction's *handle*. After the
-//! coordinator's decision, any process can send `Commit` or `Abort`, which appends a *marker*.
+//! A transaction takes these requests:
+//!
+//! 1. `Begin`, and then `Data` for each chunk of messages.
+//! 2. `Prepare` appends a *prepare record*, which lists the transaction's frames, and returns its location.
+//! 3. After the coordinator's decision, any process sends `Commit` or `Abort`, which appends a marker.
 
 use ratified_protocol::{Epoch, TxnId};
 use thiserror::Error;
@@ -17,7 +18,8 @@ use crate::frame::{Place, Position};
 /// A unique request id, chosen by the caller.
 pub type RequestId = u64;
 
-/// The location of a prepared transaction, which lets another process commit it.
+/// The location of a prepared transaction in the log. The writer saves it in the transaction's *handle*, the durable
+/// record from which another process can commit the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StagedAt {
     /// The position of the transaction's first frame.
@@ -30,7 +32,7 @@ pub struct StagedAt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LaneRequest {
-    /// Fence owners with a smaller epoch.
+    /// Record the epoch of the client's newest process, its *owner*. Writes with a smaller epoch are then rejected.
     Fence(Epoch),
     /// Check that this epoch is not fenced. Writes nothing.
     CheckFence(Epoch),
@@ -63,8 +65,8 @@ pub enum LaneRequest {
     Seen(Position),
     /// Unregister a named consumer, so that its unread messages are no longer kept.
     Gone,
-    /// Prepare a *trim*, the removal of the frames before this position. Check that the lane needs none of them, and
-    /// append a snapshot of the lane's state that records the trim.
+    /// Prepare a *trim*, the removal of the frames before this position. Check that the lane needs none of them. Then
+    /// append a *snapshot* of the lane's state, so that the lane can be recovered without them.
     Trim(Position),
 }
 
@@ -117,7 +119,8 @@ pub enum Rejection {
     /// The trim would remove too much: the lane needs the log from this position on.
     #[error("the log is needed from {0} on")]
     NeededFrom(Position),
-    /// The messages may or may not have been written. A trim has removed the frames that would show which.
+    /// An append of messages without a transaction got no response, and a trim has since removed the frames among which
+    /// it would be. The messages may or may not have been written.
     #[error("the write's result is unknown because the log was trimmed meanwhile; a retry may duplicate it")]
     Unknown,
 }

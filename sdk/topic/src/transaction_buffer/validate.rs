@@ -1,14 +1,13 @@
-//! Validates each request to a transaction buffer, and chooses whether to respond, append or read the log first.
+//! Validates each request to a transaction buffer, and chooses whether to respond, append or read the log first. This
+//! file only returns an `Action`, and `mod.rs` executes it.
 //!
 //! The buffer appends *frames* (atomic batches of items) to its *lane*: the frames of one client or named consumer. A
-//! transaction's items are its *chunks* of messages (`Data`), a *prepare record* that lists their frames, and a commit
-//! or abort *marker* (`Item::End`). The transaction is *open* while this buffer accepts its chunks, and *ongoing* from
-//! its first chunk until its marker.
+//! request is validated against the *view*, which is the buffer's cached state of the lane, and against the frame that
+//! is being filled.
 //!
-//! The validator uses the buffer's cached *view* of the lane, and the frame that is being filled. The view may be
-//! stale. That is safe for a request that appends: the append is conditional on the lane's last frame, and after a
-//! conflict the request is validated again. Some requests that append nothing, such as `List`, first wait for a
-//! *refresh*, which reads the frames that the view lacks.
+//! Other processes append to the lane too, so the view may be stale. That is safe for a request that appends: the
+//! append fails if the lane has a frame that the view lacks, and the request is then validated again. A request such as
+//! `List` appends nothing, so it first waits for a *refresh*, which reads the missing frames.
 
 use ratified_protocol::{Epoch, Outcome, TxnId};
 
@@ -54,8 +53,8 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     pub(crate) fn validate(&self, queued: &QueuedRequest) -> Action {
         match &queued.request {
-            // A fence rejects writers with an older epoch. `owner()` returns the epoch that is fenced in now, that of
-            // the client's newest process. If it is already high enough, nothing needs to be written.
+            // A fence stores the epoch of the client's newest process, so that older processes are rejected. `owner()`
+            // returns the stored epoch. If that is already high enough, nothing needs to be written.
             LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
             LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
             LaneRequest::CheckFence(epoch) => match self.check_fence(*epoch) {
@@ -101,9 +100,10 @@ impl Validator<'_> {
         }
         let state = &self.lane.state;
         if state.owner() < Epoch::FIRST {
-            // The lane has no owner, so there is nothing to reset.
+            // The stored epoch is already 0, so there is nothing to reset.
             return Action::Respond(LaneResponse::Done);
         }
+        // The stored fence may only increase, so a reset increments a counter in its high bits (`lane_state.rs`).
         match state.fence_after_reset() {
             Some(fence) => append(&Item::Fence(fence)),
             // The stored count of resets is exhausted, so the old fence stays.
@@ -111,12 +111,13 @@ impl Validator<'_> {
         }
     }
 
-    /// Validates a begin. It appends nothing: the buffer only opens the transaction in memory.
+    /// Validates a begin. It appends nothing: the buffer only records in memory that the transaction is *open*, which
+    /// means that this buffer accepts its messages.
     fn begin(&self, txn_id: &TxnId, epoch: Epoch) -> Action {
         if let Err(rejection) = self.check_fence(epoch) {
             return reject(rejection);
         }
-        // A transaction that already has messages or a marker cannot begin again.
+        // A transaction that already has messages, or a commit or abort marker, cannot begin again.
         if self.lane.is_known(txn_id) || self.next_frame.data_counts(txn_id).is_some() {
             return reject(Rejection::Closed);
         }
@@ -126,8 +127,10 @@ impl Validator<'_> {
         Action::Respond(LaneResponse::Done)
     }
 
-    /// Validates a chunk of messages. A transaction that was ended, prepared or fenced accepts no more chunks: a late
-    /// chunk could make it ongoing again, and no second marker would ever end it.
+    /// Validates a chunk of messages. From its first chunk until its marker, a transaction is *ongoing* in the log.
+    ///
+    /// A transaction that was ended, prepared or fenced accepts no more chunks. For example, a chunk after the abort
+    /// marker would make the transaction ongoing again, and no second marker would ever end it.
     fn data(&self, chunk: &Chunk) -> Action {
         let txn_id = &chunk.txn_id;
         if self.next_frame.is_closed_for(txn_id) {
@@ -143,6 +146,7 @@ impl Validator<'_> {
         if chunk.index != expected_index {
             return reject(Rejection::Closed);
         }
+        // The transaction's *prepare record* will list all of its frames, and must fit in one item.
         if !open_txn.has_capacity_for_frame(self.limits) {
             return reject(Rejection::TooManyFrames);
         }
@@ -201,8 +205,8 @@ impl Validator<'_> {
         self.resolve_commit(queued, txn_id, staged)
     }
 
-    /// Handles a commit of a transaction that the view does not show as prepared. Either the view is stale, or the
-    /// transaction has already ended, or it is lost.
+    /// Handles a commit of a transaction that the view does not show as prepared. Either the transaction has already
+    /// ended, or the view is stale, or the transaction is lost.
     fn resolve_commit(&self, queued: &QueuedRequest, txn_id: &TxnId, staged: &StagedAt) -> Action {
         // A repeated commit is usually resolved by the outcomes in memory.
         match self.lane.recent_outcome(txn_id) {
@@ -230,18 +234,22 @@ impl Validator<'_> {
             // ends before the prepare record, that record is lost. Otherwise a later read may still return it.
             return if self.log_end <= prepared_at { reject(Rejection::Lost) } else { Action::Refresh };
         }
-        // The view extends past the prepare record, so search the lane from there for an older marker.
+        // The view extends to where the prepare record should be, yet the transaction is not ongoing. It may have ended
+        // too long ago to be in memory, so search the lane from there for its marker (`marker_search.rs`).
         match queued.searched_to {
             None => Action::SearchMarker(prepared_at),
             Some(searched_to) if searched_to < head => Action::SearchMarker(searched_to.next()),
-            // The search found no marker, but a stale read could have hidden it. Only a successful conditional append
-            // proves that the view is complete. The buffer therefore reports the loss after it has appended a snapshot.
+            // The search found no marker, so the transaction seems lost. But the reads may have come from a lagging
+            // replica. To rule that out, append a snapshot, which changes no state: the append succeeds only if the
+            // view includes the lane's last frame. If it succeeds, `complete_append` in `mod.rs` responds with `Lost`.
+            // If it conflicts, the request is validated again.
             Some(_) => Action::AppendSnapshot(Box::new(self.lane.state.clone())),
         }
     }
 
-    /// Validates an abort. Appends the marker even if the lane has no messages of the transaction: a chunk may still be
-    /// in flight, and the marker makes its conditional append fail.
+    /// Validates an abort. Appends the marker even if the lane has no messages of the transaction, because its writer
+    /// may have sent a first chunk that has not arrived yet. The marker changes the lane's last frame, so that chunk's
+    /// conditional append fails. The writer then reads the marker, and rejects the chunk.
     fn abort(&self, txn_id: TxnId) -> Action {
         if self.next_frame.is_closed_for(&txn_id) || self.next_frame.data_counts(&txn_id).is_some() {
             return Action::WaitForNextFrame;
@@ -272,8 +280,9 @@ impl Validator<'_> {
 
     /// Validates a *trim*, the deletion of the log's frames before `below`, and records it in a snapshot.
     ///
-    /// Every lane appends such a snapshot before the trim, so a trim never empties a lane. An empty lane would accept a
-    /// dead writer's delayed append whose condition is that the lane is empty.
+    /// Every lane appends such a snapshot before the frames are deleted, so a trim never empties a lane. That matters
+    /// because a lane's first append is conditional on the lane being empty. If a trim emptied the lane, a delayed copy
+    /// of that append would succeed a second time.
     fn trim(&self, queued: &QueuedRequest, below: Position) -> Action {
         if !self.next_frame.is_empty() {
             return Action::WaitForNextFrame;

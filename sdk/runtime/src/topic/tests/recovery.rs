@@ -57,8 +57,9 @@ pub(super) async fn fill(topic: &Topic) -> usize {
 pub(in crate::topic) async fn fill_consume_and_trim(topic: &Topic) {
     let count = fill(topic).await;
     let mut reader = topic.reader().named("billing.consumer.number.0".parse().unwrap()).until_end();
-    // In a full NATS stream, the seek stores the reader's progress in a new JetStream consumer. A cluster may drop a
-    // request to a consumer that it has just created, so retry, as a job does.
+    // A named consumer's seek records its progress. A full NATS stream rejects that append, so the topic stores the
+    // progress in the metadata of a new JetStream consumer instead. A NATS cluster may drop a request to a consumer
+    // that it has just created, so retry, as a job does.
     let mut retries = 0;
     while let Err(error) = reader.seek(None).await {
         assert!(error.is_temporary() && retries < 5, "{error}");
@@ -98,8 +99,8 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
     // Back up the empty log's two files: its bounds and its only segment.
     let files = ["topic/END", "topic/00000000000000000000.log"].map(|name| dir.path().join(name));
     let backup = files.map(|file| (fs::read(&file).unwrap(), file));
-    // After the backup of the empty log, prepare (`stage`) and commit a transaction. `verify` checks that this commit
-    // is still in the log.
+    // Prepare (`stage`) and commit a transaction, which the backup therefore lacks. `verify` opens the topic again, and
+    // checks that this commit is still in the log.
     let lost = stage(&old, &txn(1), &["old"]).await;
     assert_eq!(commit(&old, &txn(1), &lost).await, Committed::Now);
     let verify = async || open(&dir).await.sink().committer().await?.verify_committed(&txn(1), Some(&lost)).await;
@@ -115,8 +116,9 @@ async fn a_restored_log_is_detected_even_after_it_has_grown_again() {
         // The verification must name the lost commit, and the reader's old position must be rejected.
         assert!(verify().await.unwrap_err().to_string().contains(&txn(1).txn_id.to_string()));
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
-        // In round 3 the log has exactly its old length. The open reader finds no new frame, so it does not notice the
-        // restore yet. It cannot skip a message either.
+        // The reader that stayed open must fail too, except in round 3. The log then ends exactly at the reader's
+        // position, so the reader has nothing to read and does not notice the restore. It skips no message, because it
+        // fails in round 4.
         if number != 3 {
             assert_stops(&mut reader, "restored or recreated").await;
         }
@@ -152,7 +154,8 @@ async fn only_acknowledged_messages_move_a_named_consumer() {
     publish(&topic, "x", 3).await;
     let end = reader_after(&topic, 3).await.position();
     let mut reader = topic.reader().named("billing".parse().unwrap()).until_end();
-    // Seeking to the end acknowledges nothing, so the trim must still keep everything.
+    // Seek to the start (`None`), the end and the start again. A seek acknowledges nothing, so each trim must keep the
+    // log from position 1 on.
     for position in [None, Some(&end), None] {
         reader.seek(position).await.unwrap();
         assert_eq!(topic.trim(None).await.unwrap(), Position::new(1));
@@ -173,6 +176,7 @@ fn positions_tolerate_unknown_fields_and_reject_a_newer_version() {
     // Parses a stored reader position, with `extra` inserted as its first JSON fields.
     let parse =
         |extra| serde_json::from_str::<TopicPosition>(&format!(r#"{{{extra}"logId":"a","at":7,"item":0,"skip":0}}"#));
+    // Version 1 is the default, and the unknown field `added` is ignored.
     assert_eq!(parse("").unwrap(), parse(r#""version":1,"added":true,"#).unwrap());
     assert!(parse(r#""version":2,"#).unwrap_err().to_string().contains("version 2"));
 }

@@ -14,7 +14,7 @@ use ratified_topic::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
     /// An append should succeed only if its writer has seen the previous frame. Here the log ignores that condition, so
-    /// it stores frames that were validated against outdated state.
+    /// it stores frames that were validated against outdated state, such as the messages of a fenced writer.
     AppendsUnconditionally,
     /// A writer that gets no response appends its frame again, without a condition. If the first attempt succeeded, the
     /// frame is stored twice.
@@ -22,11 +22,11 @@ pub(crate) enum Defect {
     /// After a conflict, a writer appends its messages without checking whether a commit or abort marker has ended the
     /// transaction. Messages can then follow their own marker.
     IgnoresMarkers,
-    /// A committer trusts its cached state without reading the log. If that state is older than a transaction, it
-    /// reports the transaction as lost.
+    /// A process that commits a transaction trusts its cached state without reading the log. If the transaction was
+    /// written after that state was cached, the process does not find it, and wrongly reports it as lost.
     TrustsStaleRead,
-    /// A snapshot (`Item::Checkpoint`) stores a writer's state before its frame, so it must be the first item. Here it
-    /// is the last, so it follows items that it does not include.
+    /// A snapshot (`Item::Checkpoint`) stores a writer's state as it was before the snapshot's frame, so it must be
+    /// that frame's first item. Here it is the last, so it lacks the effects of the items that precede it.
     WritesSnapshotLast,
     /// A committer appends a commit marker without checking for an existing one, so the transaction can be delivered
     /// twice.
@@ -34,7 +34,9 @@ pub(crate) enum Defect {
     /// A trim, which deletes the log's oldest frames, ignores transactions that have no marker yet. If one commits
     /// later, its messages are gone.
     TrimsOngoing,
-    /// A trim ignores the commit markers that a consumer has not reached, and so deletes their earlier messages.
+    /// A trim keeps only the frames from a consumer's position on. But a consumer may fetch a transaction's messages
+    /// only when it reaches the commit marker. With messages at 5, the consumer at 7 and the marker at 9, the trim
+    /// deletes messages that the consumer still needs.
     TrimsUnread,
     /// A trim does not first append a snapshot for each client and consumer. Their state is then lost with the deleted
     /// frames.
@@ -47,8 +49,8 @@ pub(crate) enum Defect {
 }
 
 impl Defect {
-    /// Every defect, with the number of random seeds within which it must be detected. As a margin, that is at least
-    /// three times as many seeds as its detection needs.
+    /// Every defect, with the number of simulation runs (one per random seed) within which it must be detected. As a
+    /// margin, that is at least three times as many runs as its detection needs.
     pub(crate) const ALL: [(Self, u64); 11] = [
         (Self::AppendsUnconditionally, 20),
         (Self::RetriesBlindly, 20),
@@ -74,6 +76,7 @@ pub(crate) fn move_snapshot_last(bytes: &Bytes) -> Bytes {
 }
 
 /// Returns the frame at `at` with an abort marker (`Item::End`) added for each chunk of messages (`Item::Data`) in it.
+/// A reader that receives this frame skips those chunks at once, which simulates `SkipsOngoing`.
 pub(crate) fn add_abort_markers(at: Position, bytes: &Bytes) -> Bytes {
     let mut frame = Frame::decode(bytes).unwrap();
     let txn_ids = frame.items.iter().filter_map(|item| match item {

@@ -1,13 +1,13 @@
 //! Executes a transaction buffer's commands on the simulated log, and injects faults.
 //!
-//! A buffer reads and appends *frames* (atomic batches of items) in its *lane*: the frames of one client or consumer.
+//! The buffer is the code under test. It reads and appends *frames* (atomic batches of items) in its *lane*: the frames
+//! of one client or consumer. An append succeeds only if the lane's last frame is at the position `after`.
 //!
-//! - A read may fail (`LogResponse::Unread`). It may also come from a lagging replica, which has only the frames before
-//!   `replica_end`. `Command::Look` is the read of the log's bounds and the lane's last frame.
-//! - An append succeeds only if the lane's last frame is at `after`. It may be rejected. It may also be lost, be
-//!   delayed or lose its response, all of which the buffer sees as `LogResponse::Unknown`.
+//! - A read may fail, or come from a lagging replica.
+//! - An append may be rejected, lost or delayed, or its response may be lost.
 //!
-//! This file also injects the planted defects that concern appends (`defects.rs`).
+//! This file also injects the *planted defects* that concern appends: deliberate bugs that the simulation must detect
+//! (`defects.rs`).
 
 use bytes::Bytes;
 use ratified_topic::{Command, Frame, LaneName, LogResponse, Position, frame::Item};
@@ -27,9 +27,11 @@ pub(crate) fn execute_with_faults(
     rng: &mut Rng,
     is_fault_free: bool,
 ) -> LogResponse {
+    // Reads see only the frames before `replica_end`, as on a lagging replica.
     let replica_end = log.draw_replica_end(rng, is_fault_free);
     let has_fault = !is_fault_free && rng.chance_per_mille(200);
     match command {
+        // `Look` reads the log's bounds and the lane's last frame. `Unread` reports that a read has failed.
         Command::Look | Command::Read(_) if has_fault => LogResponse::Unread,
         Command::Look => LogResponse::Looked { first: log.first, next: log.end(), last: log.last(lane, replica_end) },
         Command::Read(from) => LogResponse::Read(log.read_lane(lane, from, replica_end)),
@@ -73,6 +75,7 @@ fn append_with_fault(
     if defect == Some(Defect::RetriesBlindly) {
         return LogResponse::Appended(log.append_unconditionally(lane, frame));
     }
+    // The buffer gets no response, so it cannot tell which of the other three faults has occurred.
     LogResponse::Unknown
 }
 

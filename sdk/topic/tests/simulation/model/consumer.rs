@@ -29,7 +29,7 @@ pub(crate) struct Consumer {
     /// The reader may cache very little of what it reads ahead, so it often has to read frames again.
     has_small_read_ahead: bool,
     pub(crate) reader: Reader,
-    /// Appends the consumer's progress to the log.
+    /// The transaction buffers, which turn the consumer's requests to record its progress into appends to the log.
     buffers: Buffers,
     /// The transaction and payload of each message received, in order.
     pub(crate) delivered: Vec<(TxnId, u64)>,
@@ -39,9 +39,9 @@ pub(crate) struct Consumer {
     saved_count: usize,
     /// The request to record progress that awaits its response.
     pending_request: Option<RequestId>,
-    /// Used only with `Order::Position`. Such a reader must stop before the first message of an undecided transaction,
-    /// as at Kafka's last stable offset. `check_max_read_position` has verified that for the frames before this
-    /// position.
+    /// Used only with `Order::Position`. Such a reader must stop before the first message of an undecided transaction.
+    /// Kafka calls that point the last stable offset, and Pulsar the max read position. After each step,
+    /// `check_max_read_position` verifies this for the frames that the reader has passed, and continues from here.
     pub(crate) checked_to: Position,
     /// The log has recorded this consumer's progress at least once, so trims know of the consumer.
     pub(crate) is_registered: bool,
@@ -106,6 +106,7 @@ impl Consumer {
                 }
             }
         }
+        // Choose at random how far the replica lags: it has only the frames before `replica_end`.
         let replica_end = log.draw_replica_end(rng, is_fault_free);
         let max_messages = 1 + rng.below(4);
         match self.reader.next(max_messages).map_err(|error| error.to_string())? {
@@ -119,7 +120,7 @@ impl Consumer {
             }
             // The reader needs the consecutive frames from this position on.
             Next::Read(from) => {
-                // Read at most 5 frames, from a replica that has only those before `replica_end`.
+                // Read at most 5 frames.
                 let mut frames = log.read(from, replica_end, 5);
                 // Planted defect: a lagging replica leaves out a frame, and the reader continues after it. The reader
                 // thus misses that frame's messages or commit markers, which the checks must notice.

@@ -6,10 +6,8 @@
 //! 1. At its start, the process fences older processes in the client's lane. It then lists the lane's *ongoing*
 //!    transactions, which have messages but no commit or abort marker.
 //! 2. It writes and prepares one transaction after another, and passes each one's location (`StagedAt`) to the
-//!    coordinator. It stops if a write fails or is rejected.
+//!    simulated coordinator, which later decides it. The process stops if a write fails or is rejected.
 //! 3. At any time, it may append the marker for a decided transaction of any client.
-//!
-//! A `Defect` is a deliberate bug that the simulation must detect.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +61,8 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
+    /// Starts a process for the client with this index. It gets a new epoch from the coordinator, and submits the
+    /// fence. `defect` is the run's *planted defect*: a deliberate bug that the simulation must detect.
     pub(crate) fn start(client: usize, defect: Option<Defect>, coordinator: &mut Coordinator, rng: &mut Rng) -> Self {
         let epoch = coordinator.open(client);
         let mut owner = Self {
@@ -97,6 +97,7 @@ impl Owner {
                     self.phase = Phase::Beginning;
                     self.submit(client, LaneRequest::Begin(txn_id, epoch), Purpose::Begin(txn_id), rng);
                 }
+                // The coordinator rejects the begin if a newer process has taken over the client.
                 None => self.has_stopped = true,
             },
             Phase::Writing(txn_id, chunks) => {
@@ -105,7 +106,7 @@ impl Owner {
                 if chunks.chunks() < 4 && rng.chance_per_mille(700) {
                     for _ in 0..=rng.below(3) {
                         let payload = coordinator.add_message(&txn_id).to_be_bytes().to_vec();
-                        // `None` means that the chunk is not full yet. `take` then cuts it early.
+                        // `push` returns a chunk only once it is full, which three small messages never make it.
                         assert_eq!(chunks.push(Message::new(payload)), Ok(None));
                     }
                     let chunk = chunks.take().unwrap();
@@ -137,8 +138,8 @@ impl Owner {
             TxnState::Aborted => LaneRequest::Abort(txn_id),
             TxnState::Open | TxnState::Prepared(_) => return,
         };
-        // Planted defect: bypass the buffer, which would detect a repeated commit. The coordinator gets no confirmation
-        // either, so the commit is repeated and appends a second marker.
+        // Planted defect: append the marker directly, without the buffer's check for an existing one. The coordinator
+        // never learns that the commit was applied, so the simulation repeats it, and this appends a second marker.
         if defect == Some(Defect::CommitsTwice)
             && let TxnState::Committed(staged) = txn.state
         {
@@ -149,7 +150,8 @@ impl Owner {
     }
 
     /// Returns whether the transaction still needs its commit marker, but is missing from this process's cached state
-    /// of the lane. A process that trusted that stale state would report the transaction as lost.
+    /// of the lane. The planted defect `TrustsStaleRead` uses this: it reports such a transaction as lost, instead of
+    /// reading the log.
     pub(crate) fn is_commit_missing_from_view(
         &mut self,
         txn_id: &TxnId,
@@ -177,10 +179,12 @@ impl Owner {
             (Purpose::Fence, LaneResponse::NotWritten) => {
                 self.submit(client, LaneRequest::Fence(self.epoch), Purpose::Fence, rng)
             }
+            // `Staged` is the list of ongoing transactions.
             (Purpose::List, LaneResponse::Staged(ongoing)) => {
                 self.phase = Phase::Idle;
-                // An aborted transaction that is still ongoing needs an abort marker. Clearing `is_applied` makes a
-                // later event append it, as the SDK does when it starts.
+                // A transaction that the coordinator has aborted, but that is still ongoing, needs an abort marker. The
+                // simulation calls `apply_decision` for decided transactions whose `is_applied` is false, so clear that
+                // flag. The SDK likewise aborts such transactions when it starts.
                 for txn_id in ongoing {
                     let txn = coordinator.txns.get_mut(&txn_id).unwrap();
                     if txn.state == TxnState::Aborted {
@@ -226,7 +230,8 @@ fn append_commit_marker_unchecked(log: &mut Log, lane: &LaneName, txn_id: TxnId,
     let marker =
         TxnMarker { txn_id, outcome: Outcome::Committed, prepared: Some(staged.prepared), first: Some(staged.first) };
     let id = FrameId { writer: Uuid::from_u128(u128::from(rng.next_u64())), counter: 0 };
-    // Each frame points to the lane's previous frame, and to its newest snapshot (`checkpoint`). Copy the latter.
+    // Each frame points to the lane's previous frame (`after`), and to the newest snapshot of the lane's state
+    // (`checkpoint`). This frame adds no snapshot, so it copies that pointer from the previous frame.
     let checkpoint = Frame::decode(&last_frame).unwrap().checkpoint;
     let frame = Frame { id, after: Some(after), checkpoint, items: vec![Item::End(marker)] };
     log.append_unconditionally(lane, &frame.encode());

@@ -1,12 +1,14 @@
-//! A simulated process that *trims* the log once: it removes the oldest frames (batches of items), as far as the
-//! consumers and the ongoing transactions allow. It executes the steps of a [`Trim`]:
+//! A simulated process that *trims* the log once: it removes as many of the oldest *frames* (batches of items) as it
+//! safely can. [`Trim`], the code under test, chooses the position and does no I/O. This file executes its steps:
 //!
-//! 1. `Ask` proposes a position to each *lane*, the frames of one client or consumer. The lane accepts it and records
-//!    it in a snapshot (`Trimmable`), or names an earlier position that it needs (`NeededFrom`).
-//! 2. `Read` scans for commit markers that a consumer has not read, because their messages must stay.
-//! 3. `Cut` gives the final position.
+//! 1. Propose a position to each *lane*, the frames of one client or consumer. A lane that still needs earlier frames
+//!    responds with `NeededFrom`, which lowers the position. Otherwise it appends a snapshot of its state, so that it
+//!    can be recovered without them, and responds with `Trimmable`.
+//! 2. Scan for commit markers that a consumer has not reached. The consumer may fetch a transaction's messages only
+//!    when it reaches the marker, so those earlier messages must stay.
+//! 3. Remove the frames before the final position.
 //!
-//! It also injects the planted defects, deliberate bugs that the simulation must detect, that concern trimming.
+//! It also injects the *planted defects* that concern trimming: deliberate bugs that the simulation must detect.
 
 use ratified_topic::{
     Frame, LaneName, LaneRequest, LaneResponse, LaneState, Rejection, RequestId, Trim, TrimStep, frame::Item,
@@ -18,6 +20,7 @@ use crate::{faults::defects::Defect, rng::Rng};
 pub(crate) struct Trimmer {
     defect: Option<Defect>,
     trim: Trim,
+    /// One transaction buffer for each lane. It validates the proposal and appends the snapshot.
     buffers: Buffers,
     /// The request to a lane that awaits its response.
     pending_request: Option<RequestId>,
@@ -40,10 +43,12 @@ impl Trimmer {
             return Ok(false);
         }
         match self.trim.step() {
+            // Step 1: propose the position to this lane.
             TrimStep::Ask(lane, request) => match self.defective_response(&lane, log) {
                 Some(response) => self.trim.handle_response(&response),
                 None => self.pending_request = Some(self.buffers.submit(&lane, request, rng)),
             },
+            // Step 2: scan up to 5 frames, from a lagging replica that has only those before `replica_end`.
             TrimStep::Read(from) => {
                 let replica_end = log.draw_replica_end(rng, is_fault_free);
                 let mut frames = log.read(from, replica_end, 5);
@@ -58,6 +63,7 @@ impl Trimmer {
                 // `read` feeds the frames to the trim.
                 self.trim.read(&frames).map_err(|damaged| damaged.to_string())?;
             }
+            // Step 3: remove the frames, by moving the start of the log.
             TrimStep::Cut(below) => {
                 log.first = log.first.max(below);
                 return Ok(true);
@@ -69,6 +75,7 @@ impl Trimmer {
     /// Returns the response that a defective trim assumes instead of sending its request to the lane. Returns `None` if
     /// no planted defect applies.
     fn defective_response(&mut self, lane: &LaneName, log: &Log) -> Option<LaneResponse> {
+        // `Trimmable` carries the position of the lane's snapshot. None is appended here, so use the log's last frame.
         let last_frame = log.frames.last()?.at;
         match (self.defect, lane) {
             // Every client is assumed to accept, so the trim can remove messages of an ongoing transaction.

@@ -1,8 +1,8 @@
 //! Tests a topic on NATS servers that it shares with others. They have authentication and quotas, and other NATS
 //! clients publish to, purge or recreate the topic's stream.
 //!
-//! The topic is named `t`, and each of its writers has the subject `ratified.t.l.<client>`. A *trim* is the SDK's own
-//! removal of the oldest messages. A *purge* here bypasses the SDK, and leaves a *gap* in the stream's sequences.
+//! The topic is named `t`, its stream is `ratified-t`, and each of its writers has the subject `ratified.t.l.<client>`.
+//! A *trim* is the SDK's own removal of the oldest messages, whereas a *purge* here bypasses the SDK.
 //!
 //! The helpers are in the parent modules and their siblings. `stage` writes and prepares a transaction, and
 //! `publish(topic, text, count)` writes messages without one. `reader_after(topic, count)` returns a reader that has
@@ -66,15 +66,17 @@ async fn a_deleted_or_recreated_stream_stops_readers_and_writers() {
         let mut reader = reader_after(&old, 20).await;
         let info = call_stream(&nats, "INFO", &json!({})).await;
         call_stream(&nats, "DELETE", &json!({})).await;
-        // Recreating the stream from its old settings keeps the topic's id. Otherwise `connect` creates a new id.
+        // The topic's id is stored in the stream's settings. Recreating the stream from the old settings keeps the id,
+        // so the id alone cannot reveal the change. Otherwise `connect` creates a stream with a new id.
         if keeps_id {
             assert_stops(&mut reader, "was deleted").await;
             call_stream(&nats, "CREATE", &info["config"]).await;
         }
         let new = connect(&nats).await;
         publish(&new, "new", 50).await;
-        // The new stream is longer than the old one. The old reader, its position and the old writer must all be
-        // rejected.
+        // The new stream is longer than the old one, so the old positions exist in it, but hold other messages. The old
+        // reader, its position and the old writer must all be rejected. `is_lost` means that the error reports lost
+        // data.
         assert_stops(&mut reader, "recreated").await;
         assert!(new.reader().seek(Some(&reader.position())).await.is_err());
         assert!(old.publish(&client(), [Message::new("old")]).await.unwrap_err().is_lost());
@@ -90,7 +92,8 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     publish(&topic, "a", 2).await;
     topic.publish(&other, [Message::new("lost")]).await.unwrap();
     call_stream(&nats, "PURGE", &json!({"filter": "ratified.t.l.other"})).await;
-    // Sequence 3 is purged. It is at the end of the stream in the first round, and in the middle in the second.
+    // The purge has left a gap at sequence 3. A reader must stop there, and its error must name the setting that allows
+    // the gap. The gap is at the end of the stream in the first round, and in the middle in the second.
     for _ in ["at the end", "in the middle"] {
         assert_stops(&mut reader_after(&topic, 2).await, "accept_gap(3..=3)").await;
         publish(&topic, "b", 1).await;
@@ -100,7 +103,7 @@ async fn purged_messages_are_an_error_until_that_gap_is_accepted() {
     // An instance that accepts the gap reads everything else.
     let accepting = Topic::new(builder(&nats.urls()).accept_gap(3..=3).connect().await.unwrap()).unwrap();
     assert_eq!(read_all(&accepting).await, ["a", "a", "b", "b"]);
-    // Purging all but the last message removes data that a new writer needs to recover its state.
+    // A writer recovers its state from its earlier messages. Purge all but the last: a new writer must then fail.
     call_stream(&nats, "PURGE", &json!({"keep": 1})).await;
     assert_rejected(connect(&nats).await.publish(&client(), [Message::new("x")]).await, "without Topic::trim");
 }
@@ -129,16 +132,19 @@ async fn foreign_messages_on_any_subject_stop_no_reader_writer_or_trim() {
     for order in [Order::Commit, Order::Position] {
         let mut reader = topic.reader().order(order).named("billing".parse().unwrap()).until_end();
         reader.seek(None).await.unwrap();
+        // In both delivery orders (by commit, and by position in the log), the foreign messages are skipped.
         assert_eq!(read(&mut reader).await, ["a", "b"]);
         reader.acknowledge(&reader.position()).await.unwrap();
     }
-    // The named reader has acknowledged both messages, so the trim removes them.
+    // A trim keeps the messages that a named reader has not acknowledged. There are none, so it removes everything.
     topic.trim(None).await.unwrap();
     assert!(read_all(&topic).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_trim_frees_a_full_account_or_stream() {
+    // In the first case the account's quota fills up. `max_bytes_required` makes the stream have a size limit of its
+    // own, and the last case has three servers.
     for (members, limits, durability) in [
         (1, "max_file: 1MB", Durability::SyncAlways),
         (1, "max_file: 2MB, max_bytes_required: true", Durability::SyncAlways),
@@ -147,7 +153,7 @@ async fn a_trim_frees_a_full_account_or_stream() {
         let nats = start_with_limits(members, limits);
         let topic = topic(&nats, "t", durability).await;
         let claims = claims(&topic).await;
-        // Claims are a job's key-value records in the stream. They must survive the trim.
+        // A job also keeps key-value records, called *claims*, in the stream. They must survive the trim.
         claims.store().put("kept", b"1").await.unwrap();
         fill_consume_and_trim(&topic).await;
         assert_eq!(claims.store().get("kept").await.unwrap().unwrap(), b"1");
@@ -171,7 +177,9 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     let count = fill(&topic).await;
     // The 31 messages are "done" and the 30 of "read".
     let position = reader_after(&topic, 31 + count).await.position();
-    // Only the first part of a trim runs: it frees space, and appends no snapshots.
+    // A trim first appends a snapshot of each writer's state, but a full stream rejects that. So `reclaim` frees space
+    // first: it saves the state in the metadata of JetStream consumers, and purges the messages that were read. Run
+    // only that step, and then crash the NATS server.
     topic.log().reclaim(Some(position.at())).await.unwrap();
     nats.kill(0);
     nats.start_again(0);
@@ -187,7 +195,7 @@ async fn an_interrupted_trim_of_a_full_stream_keeps_fences_commits_and_ongoing_t
     let mut reader = topic.reader().until_end();
     reader.seek(Some(&position)).await.unwrap();
     assert_eq!(read(&mut reader).await, ["undecided"]);
-    // The interrupted trim kept its state in JetStream consumers. The complete trim has deleted them.
+    // The complete trim has deleted the JetStream consumers in which `reclaim` saved the state.
     assert_eq!(call_stream(&nats, "INFO", &json!({})).await["state"]["consumer_count"], 0);
 }
 
@@ -262,13 +270,16 @@ async fn an_accept_passes_all_trimmed_and_purged_messages_and_no_others() {
     let nats = Nats::start(1);
     let topic = connect(&nats).await;
     let other = "other".parse().unwrap();
-    // The operator command `accept` continues after data loss. `accept_and_read` runs it from this position.
+    // The operator command `accept` lets a job continue after its input was lost. `accept_and_read` runs it for a job
+    // at the position `start`, and returns the messages that the job then reads.
     let start = topic.reader().position();
+    // Write a transaction's message, then "a", and then the transaction's commit marker.
     let cut = stage(&topic, &txn(1), &["trimmed"]).await;
     let keep_from = log_end(&topic).await;
     publish(&topic, "a", 1).await;
     assert_eq!(commit(&topic, &txn(1), &cut).await, Committed::Now);
-    // Trimming the log directly skips the checks of `Topic::trim`, and so removes the transaction's first message.
+    // Trimming the log directly skips the checks of `Topic::trim`. It removes the transaction's message, but leaves its
+    // commit marker.
     topic.log().trim(keep_from).await.unwrap();
     assert_eq!(read_all(&topic).await, ["a"], "a new reader skips the transaction that the trim has cut");
     // Interleave another client's messages, and purge them. That leaves two gaps in the middle and one at the end.

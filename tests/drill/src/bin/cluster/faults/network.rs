@@ -5,8 +5,7 @@
 //! which has a client in each partition that commits in a loop.
 //!
 //! Each connection passes through a [`Cutter`], a TCP proxy that injects the faults. A coordinator has one for its
-//! incoming requests (`proxy`), and one for each etcd member (`etcd_links`). `Cutter::hold` holds back traffic, and
-//! `deliver` releases it and ends the fault. `stopped` counts the pieces of data that were held or dropped.
+//! incoming requests (`proxy`), and one for each etcd member (`etcd_links`).
 
 use ratified::protocol::HOPS_HEADER;
 use ratified_drill::CrashTestError;
@@ -24,17 +23,18 @@ const WRITE_MARKER: &str = "request_put";
 /// The minimum number of responses to drop. The coordinator retries each write until it gets a response.
 const LOST_RESPONSES: u64 = 6;
 
-/// Holds back a partition owner's etcd traffic until all partitions commit again, which needs a failover. The held
-/// messages then arrive late.
+/// Holds back a partition owner's etcd traffic until all partitions commit again. The owner cannot commit without etcd,
+/// so other coordinators must take over its partitions. The old owner's held messages then arrive late.
 pub(super) fn delay_etcd_traffic(
     cluster: &mut Cluster,
     sides: &'static [Side],
     prober: &Prober,
 ) -> Result<(), CrashTestError> {
     let node = cluster.random_owner()?;
-    // `hold` selects connections by a text in their traffic. The empty text matches all of them.
+    // `hold` holds back the connections on which a given text is sent. The empty text matches all of them.
     node.etcd_links.iter().for_each(|link| link.hold(sides, ""));
     prober.wait_for_commits()?;
+    // `deliver` releases the held traffic, and ends the fault.
     node.etcd_links.iter().for_each(Cutter::deliver);
     Ok(())
 }
@@ -47,6 +47,7 @@ pub(super) fn delay_peer_traffic(
     prober: &Prober,
 ) -> Result<(), CrashTestError> {
     let proxy = &cluster.random_owner()?.proxy;
+    // `stopped` counts the pieces of data that the proxy has held back or dropped.
     let before = proxy.stopped();
     // Only a forwarded request has this header, so it selects the connections from other coordinators.
     proxy.hold(sides, HOPS_HEADER);
@@ -80,7 +81,7 @@ fn drop_encrypted_responses(node: &Node, prober: &Prober) -> Result<(), CrashTes
         node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, 1));
         prober.wait_for_commits()?;
     }
-    // Cancel the cut on the links that had no traffic.
+    // A link that had no traffic is still waiting to cut. Cancel that with a byte count that is never reached.
     node.etcd_links.iter().for_each(|link| link.cut_after(Side::Server, u64::MAX));
     Ok(())
 }

@@ -44,6 +44,7 @@ impl OutcomeChecker {
     pub(crate) async fn is_committed(&self, client: &ClientName, id: TxnId) -> bool {
         loop {
             let index = self.requests.fetch_add(1, Ordering::Relaxed) % self.urls.len().max(1);
+            // Without a usable URL nothing can be checked, so report a failure.
             let Some(address) = self.urls.get(index).and_then(|url| url.strip_prefix("http://")) else { return false };
             let request = http_get(address, format!("/v1/clients/{client}/txns/{id}"));
             if let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, request).await

@@ -51,7 +51,8 @@ pub(crate) struct Nodes {
 }
 
 impl Cluster {
-    /// Starts all servers, and waits until the cluster has converged. `dir` must be an absolute path.
+    /// Starts etcd and the coordinators, and waits until the cluster has converged. `lease_ttl` is the lifetime of a
+    /// coordinator's etcd lease, in seconds. `dir` must be an absolute path.
     pub(crate) fn start(
         runtime: &Handle,
         lease_ttl: u64,
@@ -154,8 +155,8 @@ fn is_converged(views: &[ClusterAnswer], urls: &[String]) -> bool {
         let all_owned = view.owners.iter().all(|owner| owner.url.as_ref().is_some_and(|url| urls.contains(url)));
         view.members.len() == urls.len() && urls.iter().all(is_member) && all_owned
     };
-    // `loads` counts how often a coordinator has taken over the partition, like a leader epoch. A coordinator with a
-    // stale view reports lower counts, so the views agree if they all have the same counts.
+    // `loads` counts how often the partition has been taken over, like a Kafka partition's leader epoch. A coordinator
+    // that has missed a takeover reports a lower count, so the views agree if they all have the same counts.
     let load_counts = |view: &ClusterAnswer| view.owners.iter().map(|owner| owner.loads).collect::<Vec<_>>();
     let distinct_counts: BTreeSet<_> = views.iter().map(load_counts).collect();
     views.iter().all(is_complete) && distinct_counts.len() <= 1
@@ -167,8 +168,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a view from the members' URLs, and each partition's owner URL and takeover count. An empty URL is no
-    /// owner.
+    /// Builds a view. `members` has the coordinators' URLs. `owners` has one pair for each partition: its owner's URL
+    /// (empty if it has no owner), and how often it has been taken over.
     fn view(members: &[&str], owners: &[(&str, u64)]) -> ClusterAnswer {
         let member = |url: &&str| Member::new(uuid::Uuid::nil(), (*url).to_owned(), String::new());
         let owner = |(url, loads): &(&str, u64)| {

@@ -81,6 +81,7 @@ impl CountingJob {
         let pending = FileStore::new(dir.join("pending"));
         let job = Job::named(format!("drill-{number}"))
             .source(CustomSource::new(NumberSource(0)))
+            // An error from `parse` makes the number a dead letter. Both sinks write one number per line.
             .parse(|&number| if is_rejected(number) { Err("unlucky".into()) } else { Ok(format!("{number}\n")) })
             .sink(FileSink::raw(root.join(OUTPUT), target.clone()))
             .dead_letters_with(FileSink::raw(root.join(DEAD_LETTERS), target.clone()), |letter| {
@@ -102,7 +103,7 @@ impl CountingJob {
             .map_err(|_| other_error(format!("a job did not end within {} s", timeout.as_secs())))?;
         let job_result = joined.map_err(other_error)?;
         let summary = job_result.map_err(other_error)?;
-        // The source's final position is the first number that the job has not read.
+        // The job's last run reports the source's final position: the first number that the job has not read.
         let end =
             summary.last_attempt::<u64>().ok_or_else(|| other_error("a job was stopped while it opened"))?.position;
         let read = |name| {
@@ -113,6 +114,7 @@ impl CountingJob {
         // The accepted numbers must be in the output, and the rejected ones in the dead letters.
         let output = compare_output((0..end).filter(|number| !is_rejected(*number)), &read(OUTPUT)?);
         let letters = compare_output((0..end).filter(|number| is_rejected(*number)), &read(DEAD_LETTERS)?);
+        // Add up the two comparisons, and also report the number of dead letters and of the job's restarts.
         Ok(OutputCounts { dead_letters: letters.records, restarts: summary.restarts, ..output.plus(letters) })
     }
 }

@@ -107,11 +107,13 @@ impl Node {
             format!("etcd_endpoints={}", endpoints.join(",")),
             format!("lease_ttl_seconds={lease_ttl}"),
             format!("partitions={PARTITIONS}"),
-            // A restarted coordinator must get its share of the partitions before the next fault.
+            // Rebalance at once, so that a restarted coordinator gets its share of the partitions before the next
+            // fault.
             "rebalance_delay_seconds=0".to_owned(),
             "etcd_request_timeout_ms=1000".to_owned(),
-            // One of the coordinators compacts etcd's history at this interval. Here it is usually killed within a
-            // minute, so with a long interval it would never compact, and etcd would keep growing.
+            // One of the coordinators compacts etcd's history each time this interval has passed. The test usually
+            // kills a coordinator within a minute. With a longer interval none would live to compact, and etcd would
+            // keep growing.
             "etcd_compact_interval_seconds=5".to_owned(),
             // Each partition is stored as a log in etcd. Compact ("fold") those logs often, so that some faults
             // interrupt a compaction.
@@ -138,7 +140,8 @@ impl Node {
         command.stdin(Stdio::null()).stdout(Stdio::null());
         // Send the process's stderr to its log file.
         self.launcher.prepare(&mut command).map_err(process_error)?;
-        // In its own process group, the coordinator does not get Ctrl-C. The test needs it to finish cleanly.
+        // Ctrl-C goes to the test's whole process group. The test then still needs the coordinators to stop its
+        // workload cleanly, so each gets a process group of its own.
         self.launcher.spawn(command.process_group(0)).map_err(process_error)?;
         self.proxy.reopen();
         Ok(())
@@ -164,7 +167,8 @@ impl Node {
         Ok(has_exited)
     }
 
-    /// Closes the proxy, so that connections fail as they would at a dead process, and removes the fake clock's files.
+    /// Closes the proxy, so that connections fail as they would at a dead process. Also removes the shared memory that
+    /// libfaketime has left for the process `id`, because a later process may reuse that id.
     fn clean_up_after_exit(&self, id: u32) {
         self.proxy.close();
         FakeClock::forget(id);

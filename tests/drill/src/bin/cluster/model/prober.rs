@@ -5,12 +5,7 @@
 //!
 //! 1. Begin and commit an empty transaction, and record how long that took.
 //! 2. Read the transaction's state from any coordinator, and count a response other than "committed".
-//! 3. Pause, until the interval has passed or the test wakes the callers.
-//!
-//! After a fault, the test must wait for a commit that began after that fault. It therefore wakes the callers, and
-//! numbers each wake-up. A caller reads the current number before it begins a transaction, and stores it in its
-//! `last_wake_up` after the commit. For example, once each caller has stored 7, each has committed a transaction that
-//! began after wake-up 7.
+//! 3. Pause for a fixed time. The test can end the pause early, which is a *wake-up*.
 
 use std::{
     sync::{
@@ -116,7 +111,12 @@ impl Prober {
         Ok(())
     }
 
-    /// Waits until each caller has committed a transaction that began after this call.
+    /// Waits until each caller has committed a transaction that began after this call. Only such a commit shows that
+    /// the partition works after a fault.
+    ///
+    /// Wake-ups are numbered for this purpose. A caller reads the current number before it begins a transaction, and
+    /// stores it in `last_wake_up` after the commit. So if this call causes wake-up 7, it waits until each caller has
+    /// stored at least 7.
     ///
     /// Fails if a caller has ended, or commits nothing for [`RECOVERY_TIMEOUT`].
     pub(crate) fn wait_for_commits(&self) -> Result<(), CrashTestError> {
@@ -177,6 +177,7 @@ async fn probe(name: &str, mut context: CallerContext, progress: Arc<CallerProgr
     let epoch = Some(open(&context.api, &client).await?);
     let mut counts = ProbeCounts::default();
     while !context.should_stop.load(Ordering::SeqCst) {
+        // Read the wake-up number before the begin, and publish it only after the commit: see `wait_for_commits`.
         let wake_up = *context.wake_ups.borrow_and_update();
         let id = TxnId::try_from(Uuid::now_v7()).map_err(|error| ApiError::Setup(Cause::new(error)))?;
         let started = Instant::now();
@@ -187,6 +188,7 @@ async fn probe(name: &str, mut context: CallerContext, progress: Arc<CallerProgr
         progress.commits.fetch_add(1, Ordering::SeqCst);
         progress.last_wake_up.store(wake_up, Ordering::SeqCst);
         counts.commits += 1;
+        // The commit has succeeded, so a coordinator that now reports another state contradicts it.
         if !context.checker.is_committed(&client, id).await {
             counts.contradicted += 1;
         }

@@ -26,7 +26,8 @@ pub(crate) fn insert_malformed_lines(catalogue: &[u8], seed: u64) -> Vec<u8> {
     output
 }
 
-/// Derives a malformed line from a valid one. `kind` selects one of seven defects that real files have.
+/// Derives a malformed line from a valid one, which it will directly follow. `kind` selects one of seven defects that
+/// real files have.
 fn corrupt_line(line: &[u8], kind: u64) -> Vec<u8> {
     let text = String::from_utf8_lossy(line);
     // The first six columns are `time_ms,id,mag,magType,lon,lat`. The rest stays in one piece.
@@ -50,7 +51,8 @@ fn corrupt_line(line: &[u8], kind: u64) -> Vec<u8> {
         // A latitude that is out of range.
         5 => set(5, "91.5"),
         _ => {
-            // An event with a new id, but with a time before that of the previous event.
+            // An event out of order: its time is in 2001, before that of the previous event. It gets another id, so
+            // that it is not rejected as a duplicate.
             set(0, "1000000000000");
             set(1, "late0001");
         }
@@ -81,8 +83,9 @@ mod tests {
                 }
             }
             let tally = catalogue.position().tally;
-            // The file has 1,707 events, of which 711 are filtered out for their low magnitude. On average, a malformed
-            // line follows every 10.5 lines, which gives about 160 of them.
+            // The original file has 1,707 events. The parser keeps 996, and filters out 711 for their low magnitude.
+            // The malformed lines must change neither count. On average, one follows every 10.5 lines, so about 160 are
+            // rejected.
             assert_eq!((tally.kept, tally.filtered), (996, 711));
             assert!((120..=240).contains(&tally.rejected), "{tally:?}");
         }
