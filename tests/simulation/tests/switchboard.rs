@@ -3,9 +3,9 @@
 //! A `ModelDefect` is a branch in the simulated disk, group commit loop or jobs. The simulation must find each one, and
 //! `faults.txt` records a random seed that does. In the name `SeededDefect`, "seeded" means planted.
 //!
-//! A defect of the product is a text edit in `defects.toml`, which is applied only to a copy of the workspace. This
-//! file checks only that those edits still match the sources. `core_defects.rs` runs in the copy, and checks that the
-//! state machine's defects are found.
+//! The second kind is a bug in the real coordinator or SDK. It is a text edit in `defects.toml`, which is applied only
+//! to a copy of the workspace. This file checks only that those edits still match the sources. `core_defects.rs` runs
+//! in the copy, and checks that the simulation finds the edits to the coordinator's state machine.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test harness: a failure here is a failed test")]
 
 use std::{collections::BTreeMap, fs, path::Path};
@@ -46,6 +46,8 @@ fn the_texts_of_all_listed_edits_match_the_sources() {
 fn the_simulation_finds_every_defect() {
     // A defect may trip an assertion in the state machine. That counts as finding it, so do not print the panic.
     std::panic::set_hook(Box::new(|_| {}));
+    // Run each defect with its recorded random seed. If that run passes, `is_found_by_simulation` tries other seeds. A
+    // defect is missed if none of these runs fails.
     let missed: Vec<_> = ModelDefect::ALL
         .iter()
         .zip(recorded_seeds())

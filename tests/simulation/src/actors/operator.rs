@@ -1,16 +1,13 @@
-//! A simulated operator, who uses the coordinator's administrative actions:
+//! A simulated human operator, who sends administrative requests to the coordinator.
 //!
-//! - *Resolve* forces the outcome of a prepared transaction.
-//! - *Retire* declares a participant gone. A participant is a system that must acknowledge a transaction's outcome, and
-//!   transactions stop waiting for a retired one. *Reinstate* reverses that.
-//! - *Forget* deletes a client, which is a name like a Kafka transactional id. A tombstone remains, and prevents the
-//!   reuse of the client's epochs and transaction ids.
+//! While the simulation injects faults, the operator picks actions at random, even ones that harm a job ([`start`]).
+//! Afterwards it cleans up, so that every transaction can finish ([`start_cleanup`]).
 //!
-//! While faults occur, the operator picks actions at random, even ones that harm a job ([`start`]). Afterwards it
-//! cleans up, so that every transaction can finish ([`start_cleanup`]).
+//! The actions address other simulated actors by name. The first letter of a name gives the kind of actor:
 //!
-//! The simulation's names start with a letter for their kind: `p` for participants, `r` for fuzzing clients, `j` for
-//! jobs under a checkpointing engine, and `s` for jobs that take their own checkpoints.
+//! - `j` is a job under a checkpointing engine, and `s` is a job that takes its own checkpoints.
+//! - `r` is a fuzzing client, which sends random requests.
+//! - `p` is a *participant*: an external system that must acknowledge a transaction's outcome before it can end.
 
 use std::rc::Rc;
 
@@ -34,6 +31,7 @@ fn as_dry_run(mut request: Request) -> Request {
     request
 }
 
+/// Builds the request that forces the outcome of a transaction (*resolves* it), whatever its current state is.
 fn resolve_request(txn: &Txn, outcome: Outcome) -> Request {
     action_request(OperatorAction::Resolve {
         client: txn.client_name.clone(),
@@ -58,6 +56,7 @@ async fn take_random_actions(world: Rc<World>) {
     loop {
         let pause = world.draw(|rng| rng.between(20, 250));
         world.sleep(pause).await;
+        // `is_healed` means that the faults have stopped.
         if world.is_healed.get() {
             return;
         }
@@ -65,11 +64,12 @@ async fn take_random_actions(world: Rc<World>) {
     }
 }
 
-/// Takes one action. Out of ten, five try to resolve a transaction, two retire or reinstate a participant, one forgets
-/// a client, and two only list the clients.
+/// Takes one random action.
 async fn take_random_action(world: &Rc<World>) {
     match world.draw(|rng| rng.below(10)) {
         0..=4 => resolve_random_txn(world).await,
+        // *Retire* a participant (40%), or reinstate it. Retiring declares it gone, so that transactions stop waiting
+        // for its acknowledgement. Reinstating reverses that.
         5 | 6 => {
             let number = world.draw(|rng| rng.below(2));
             let participant = participant_name(&format!("p{number}"));
@@ -82,7 +82,8 @@ async fn take_random_action(world: &Rc<World>) {
             world.call_once(&action_request(action)).await;
         }
         7 => {
-            // The operator usually forgets a fuzzing client, and sometimes a job's client.
+            // Delete (*forget*) a client, which is a name like a Kafka transactional id. It is usually that of a
+            // fuzzing client, and sometimes that of a job's worker: `j0.1` is worker 1 of job `j0`.
             let name = world.draw(|rng| *rng.pick(&["r0", "r1", "r0", "r1", "j0.1", "s0.0"]));
             world.call_once(&action_request(OperatorAction::Forget(client_name(name)))).await;
         }
@@ -98,9 +99,9 @@ async fn resolve_random_txn(world: &Rc<World>) {
     let Some(Answer::Txns(prepared)) = world.call_once(&list_prepared_request()).await else { return };
     let index = world.draw(|rng| rng.below(prepared.items.len() as u64)) as usize;
     let Some(txn) = prepared.items.get(index) else { return };
-    // The operator spares an engine job's transaction 94% of the time: a forced outcome can fail the job permanently,
-    // and it then tests nothing more. A self-checkpointing job (`s`) needs no such care, because its transactions stay
-    // prepared only briefly.
+    // The operator spares an engine job's transaction 94% of the time. A forced outcome can make that job fail
+    // permanently, and a failed job exercises no more code. A self-checkpointing job (`s`) needs no such care, because
+    // its transactions stay prepared only briefly.
     let is_engine_job = !txn.client_name.as_str().starts_with(['r', 's']);
     if is_engine_job && !world.draw(|rng| rng.permille(60)) {
         return;
@@ -120,8 +121,9 @@ async fn resolve_random_txn(world: &Rc<World>) {
 /// Starts the cleanup that follows the end of the faults. It has these steps:
 ///
 /// 1. It retires `unneeded_participants`.
-/// 2. It keeps `p0` reinstated until all jobs have ended, because a job may need it.
-/// 3. It checks that the finished jobs have applied all their outcomes.
+/// 2. It keeps `p0` reinstated until all jobs have ended. A job may name `p0` in its transactions, and cannot begin one
+///    while `p0` is retired.
+/// 3. It checks that the sinks of the finished jobs have applied and acknowledged all their outcomes.
 /// 4. It retires the jobs' sinks, which send no more acknowledgements.
 /// 5. It aborts every transaction that is still prepared.
 pub fn start_cleanup(world: &Rc<World>, unneeded_participants: Vec<String>) {

@@ -1,8 +1,8 @@
 //! A fuzzing client. It sends any call, with any transaction id and epoch, in any order.
 //!
-//! A valid sequence first opens a client name, which is like a Kafka transactional id, and uses the returned epoch in
-//! later calls. Purely random requests would nearly all be rejected. The fuzzing clients therefore share a history, and
-//! usually reuse its ids and epochs.
+//! A correct caller first opens a client name, which is like a Kafka transactional id, and uses the returned epoch in
+//! later calls. Purely random ids and epochs would nearly all be rejected. All fuzzing clients therefore share a
+//! history of the ids and epochs used so far, and usually pick from it.
 //!
 //! This file checks no response: the simulation's reference model does that. `rng.permille(n)` is true with a
 //! probability of n in 1,000.
@@ -41,8 +41,8 @@ impl SharedHistory {
     }
 }
 
-/// Starts a random client, which runs until the faults stop. There are only two client names, so the first and the
-/// third client fence each other.
+/// Starts fuzzing client `number`, which runs until the faults stop. Clients 0 and 2 both use the name `r0`, so they
+/// fence each other.
 pub fn start(world: &Rc<World>, number: u64, history: &Rc<SharedHistory>) {
     let process = world.new_killable_process();
     let name = client_name(&format!("r{}", number % 2));
@@ -98,13 +98,15 @@ fn random_request(rng: &mut Rng, name: &ClientName, history: &SharedHistory, par
             }
             let (client, txn_id) = random_txn(rng, name, history);
             let call = random_call(rng, &client, txn_id, history, participant_count);
+            // A nonzero `wait_ms` makes the call a long poll.
             let wait_ms = *rng.pick(&[0, 0, 15, 70]);
             Request::Txn { client, txn_id, call, wait_ms }
         }
     }
 }
 
-/// Builds an `open` request. It sometimes reuses an incarnation, which makes it a retried or outdated `open`.
+/// Builds an `open` request. It sometimes reuses an incarnation, the request's idempotency key. The request then looks
+/// like a retry by the current owner, or like a delayed request of an earlier one.
 fn random_open(rng: &mut Rng, name: &ClientName, history: &SharedHistory) -> Request {
     let mut used = history.incarnations.borrow_mut();
     let incarnation = if !used.is_empty() && rng.permille(400) {
@@ -186,8 +188,8 @@ fn random_call(
     }
 }
 
-/// Builds a `begin` request. Its parameters usually derive from the id, so that a second `begin` is an exact retry.
-/// Otherwise the request reuses the id with different parameters.
+/// Builds a `begin` request. In 95% of the requests, the parameters derive from the id, so that a second `begin` of
+/// that id is an exact retry. The rest have random parameters, to test that the coordinator rejects a reused id.
 fn random_begin(
     rng: &mut Rng,
     name: &ClientName,
@@ -216,7 +218,7 @@ fn random_prepare(rng: &mut Rng, id: TxnId, epoch: Option<Epoch>) -> PrepareRequ
     let number = txn_number(id);
     PrepareRequest {
         epoch,
-        // The ids are arbitrary. `random_commit` also uses 7, so 99 causes a mismatch.
+        // The usual checkpoint id is 7, here and in `random_commit`. The rare 99 tests a mismatch between two calls.
         checkpoint_id: Some(CheckpointId::new(if rng.permille(30) { 99 } else { 7 })),
         // The id selects the options: half of the ids get a payload, a third a timeout, and two in five check-backs.
         payload: number.is_multiple_of(2).then(|| handle_payload(id)),

@@ -53,15 +53,15 @@ impl World {
     /// Sends a request once, like [`World::call_once`], but with the given timeout.
     pub async fn call_with_timeout(self: &Rc<Self>, request: &Request, timeout_ms: u64) -> Option<Answer> {
         let call_id = self.expect_reply();
-        // Each reply carries `loads`, the number of times that a coordinator has started on this store. Like a Raft
-        // term, it must never decrease. Remember the highest number that any caller has seen before this request. A
-        // reply with a lower one would mean that the store was rolled back. The number 0 is exempt, because a
-        // coordinator that is starting, stopping or failing sends it.
+        // This call also checks that the coordinator's store is never rolled back. Each reply carries `loads`, the
+        // number of times that a coordinator has started on the store. Like a Raft term, it must never decrease. So
+        // remember the highest number that any caller has seen before this request is sent.
         let min_loads = self.max_loads_seen.get();
         self.send_request(call_id, request);
         let deadline = self.now() + timeout_ms;
         loop {
             if let Some(reply) = self.take_reply(call_id) {
+                // 0 means that the reply has no number, because the coordinator is starting, stopping or failing.
                 if reply.loads > 0 && reply.loads < min_loads {
                     self.record_violation(|| {
                         format!("the store's loads went back from {min_loads} to {}", reply.loads)
@@ -92,6 +92,7 @@ impl World {
         loop {
             match self.call_once(request).await {
                 Some(Answer::Problem(problem)) if !problem.retryable => return Err(CallError::Rejected(problem)),
+                // Retry after a retryable error or a timeout.
                 Some(Answer::Problem(_)) | None => {}
                 Some(response) => return Ok(response),
             }
@@ -136,8 +137,8 @@ impl World {
 
     /// Returns a transaction id that is unique within this run, and greater than every id in `above`.
     pub fn new_txn_id(&self, above: impl IntoIterator<Item = Option<TxnId>>) -> TxnId {
-        // An id encodes a number. Its low 20 bits come from a counter, which makes it unique. Its remaining bits are
-        // one more than those of the greatest id in `above`, which makes it greater.
+        // An id encodes a number, and ids sort like their numbers. The low 20 bits come from a counter, which makes the
+        // id unique. The high bits are those of the greatest id in `above` plus 1, which makes the id greater.
         let low_bits = self.scheduler.borrow_mut().next_unique_id() & 0xf_ffff;
         let greatest = above.into_iter().flatten().map(txn_number).max().unwrap_or_default();
         let high_bits = (greatest >> 20) + 1;

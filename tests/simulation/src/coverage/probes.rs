@@ -18,16 +18,16 @@ macro_rules! probes {
 }
 
 probes! {
-    // Crashes and disk failures. C0 to C18 are the crash points in the repository's `tests/failure-cases.md`. They
-    // follow a transaction's life. The coordinator decides it, writes and syncs that decision, and responds. Each
-    // *participant*, a system that applies the decision, then acknowledges it.
+    // Crashes and disk failures. The coordinator decides a transaction in memory, writes and syncs that decision, and
+    // responds. Each *participant*, a system that applies the decision, then acknowledges it. C0 to C18 label the
+    // points in this sequence at which the coordinator can fail, as in the repository's `tests/failure-cases.md`.
     /// C0: the coordinator crashed with a decision in memory that was not written.
     C00DecisionNotWritten,
     /// C1: it crashed with a decision written but not synced, and the decision was lost.
     C01DecisionLost,
     /// C1: it crashed with a decision written but not synced, and the decision survived.
     C01DecisionSurvived,
-    /// C2: it crashed after syncing a decision, but before releasing the response.
+    /// C2: it crashed after syncing a decision, but before sending the response.
     C02SyncedNotReleased,
     /// C3, C4: it crashed with a decision that no participant had acknowledged.
     C03NoneAcked,
@@ -41,7 +41,7 @@ probes! {
     C10TerminalUnsynced,
     /// C13: it crashed between two responses of one batch.
     C13RepliesLost,
-    /// C14, C15: it crashed before the eviction or expiry of an outcome was synced.
+    /// C14, C15: it crashed before the removal of a preserved outcome was synced.
     C14EvictionUnsynced,
     // At startup, a *load* reads the store, and rewrites it to make any unsynced batches durable. It then writes a
     // *load record*, which counts the starts.
@@ -64,7 +64,7 @@ probes! {
     PreserverClosedReported,
     /// A load found a batch that was never synced.
     LoadedUnsyncedTail,
-    /// Such a batch was lost in a second crash, during the load.
+    /// A batch that was never synced survived one crash, but was lost in a second crash during the load.
     UnsyncedTailVanished,
 
     // Group commit. A *step* applies one request or one *sweep*, which is periodic work such as timeouts.
@@ -82,7 +82,8 @@ probes! {
     /// transaction whose commit had arrived in time.
     SweepAtArrivalTime,
 
-    // Retention of outcomes. Old outcomes are *evicted* by count, or *expire* by age.
+    // Retention of preserved outcomes. They are kept per *client*, which is like a Kafka transactional id. Old outcomes
+    // are *evicted* by count, or *expire* by age.
     /// An outcome was evicted because it was old enough and its client had `persist_count` newer ones.
     EvictedByCount,
     /// An outcome was evicted, whatever its age, to enforce the hard limit `max_outcomes_per_client`.
@@ -94,7 +95,8 @@ probes! {
     /// One batch wrote several outcomes of one client.
     FlushCoalesced,
 
-    // Fencing and timeouts. A *client* is like a Kafka transactional id, and `open` raises its epoch.
+    // Fencing and timeouts. A process becomes a client's owner with an `open` request. That raises the client's epoch,
+    // which fences the previous owner.
     /// A call on a transaction was rejected because its epoch was superseded.
     FencedCall,
     /// A delayed `open` arrived after a newer owner's, and was rejected.
@@ -130,7 +132,7 @@ probes! {
     CommitFromOpen,
     /// A retried commit got the earlier decision.
     CommitReplayed,
-    /// A begin was rejected because its id was at or below the greatest evicted id.
+    /// A begin was rejected because its id was at or below the greatest evicted id, and so may have been used before.
     TooOldRejected,
     /// A begin of a decided transaction returned its outcome.
     BeginReturnedOutcome,
@@ -147,7 +149,7 @@ probes! {
     // reuse of its epochs and ids. To *retire* a participant makes transactions stop waiting for its acknowledgement.
     /// An operator's `forget` reduced a client to a tombstone.
     Forgotten,
-    /// The idle sweep reduced a client to a tombstone.
+    /// The sweep for idle clients reduced a client to a tombstone.
     IdleClientForgotten,
     /// A forgotten client was opened again.
     TombstoneOpened,
@@ -196,7 +198,8 @@ probes! {
     /// The coordinator's clocks jumped.
     ClockJumped,
 
-    // The simulated jobs, and the restore of a backup.
+    // Jobs under a Flink-like engine. Each restart is a new *attempt*, whose workers restore a checkpoint. `COMMITTING`
+    // and `ABORTING` mean that a transaction is decided, but that a participant has not acknowledged it yet.
     /// A job was restarted.
     JobRestarted,
     /// A job was restored with a different number of workers.
@@ -219,15 +222,16 @@ probes! {
     SinkAlreadyCommitted,
     /// One checkpoint notification committed the transactions of several checkpoints.
     CommittedSeveral,
-    /// A restore from an older checkpoint was rejected.
+    /// A restore from an older checkpoint was rejected, because the job would have written committed output again.
     RewindRejected,
     /// A restore from an older checkpoint succeeded.
     RewindAccepted,
     /// A job stopped with a permanent error, such as a checkpointed transaction that it could not commit.
     JobHalted,
-    /// A self-checkpointing job resumed from the position in `lastCommitted`.
+    /// A job without an engine resumed from the source position that is stored with `lastCommitted`.
     ResumedFromLastCommitted,
-    /// A direct commit, which the destination decides, returned an error but had committed.
+    /// A *direct commit* returned an error but had committed. In a direct commit, the job's destination database
+    /// decides the outcome with its own transaction, and the coordinator only records it.
     DirectErrorCommitted,
     /// A direct commit returned an error and had aborted.
     DirectErrorAborted,
@@ -239,9 +243,9 @@ probes! {
     DirectMissing,
     /// A job stopped because an operator aborted a transaction that the destination has committed.
     DirectUnrecorded,
-    /// A starting worker removed the staged data of an aborted transaction.
+    /// A starting worker removed the unpublished rows of an aborted transaction from the sink.
     StagedCleaned,
-    /// A restored backup lacked a decision that a response had reported.
+    /// A restored backup of the coordinator lacked a decision that a response had reported.
     DecisionLostInRestore,
 }
 

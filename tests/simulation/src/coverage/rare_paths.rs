@@ -46,13 +46,18 @@ fn count_txn_change(
     let was_undecided = old_state.is_some_and(|state| state.outcome().is_none());
     if was_undecided && let Some(decision) = as_txn(after).and_then(|txn| txn.decision) {
         match decision.reason {
+            // A timeout is noticed either by a sweep, or by a call on the transaction that comes first.
             EndReason::Timeout if matches!(input, Input::Sweep(_)) => probes.hit(Probe::SweepAborted),
             EndReason::Timeout => probes.hit(Probe::CallAborted),
+            // A new owner has opened the client, which aborts the previous owner's `OPEN` transactions.
             EndReason::Fenced => probes.hit(Probe::OpenAborted),
             EndReason::PreparedTimeout => probes.hit(Probe::PreparedTimeout),
             EndReason::Operator => probes.hit(Probe::Resolved),
+            // In a check-back, the coordinator requests the outcome from a producer group, as in RocketMQ. The group
+            // has either given the outcome, or has responded "unknown" too often.
             EndReason::CheckBack => probes.hit(Probe::CheckDecided),
             EndReason::ChecksExhausted => probes.hit(Probe::ChecksExhausted),
+            // An ordinary commit or abort is not rare.
             EndReason::Client => {}
         }
     }
@@ -83,6 +88,7 @@ fn count_client_change(probes: &mut Probes, input: &Input, before: Option<&Recor
         let is_idle_sweep = matches!(input, Input::Sweep(Sweep::IdleClients));
         probes.hit(if is_idle_sweep { Probe::IdleClientForgotten } else { Probe::Forgotten });
     }
+    // An `open` request has recreated a forgotten client.
     let is_open = matches!(input, Input::Request { request: Request::Open { .. }, .. });
     if is_open && was_forgotten && !after.forgotten {
         probes.hit(Probe::TombstoneOpened);
@@ -96,6 +102,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
     match response {
         Answer::Txn(status, txn) => {
             let is_long_poll = matches!(request, Request::Txn { wait_ms, .. } if *wait_ms > 0);
+            // A `replayed` response only repeats an earlier result, so it does not count as a wait that succeeded.
             if is_long_poll && txn.state.is_terminal() && !txn.replayed {
                 probes.hit(Probe::WaitedTerminal);
             }
@@ -134,7 +141,7 @@ pub fn count_response(probes: &mut Probes, pending: &PendingRequest, response: &
                 probes.hit(Probe::WaitedDecision);
             }
         }
-        // A producer group polled for check-backs: the coordinator's requests for a prepared transaction's outcome.
+        // A producer group polled for check-backs.
         Answer::Checks(list) => probes.add(Probe::CheckBackSent, list.checks.len() as u64),
         // A `Problem` is an error response.
         Answer::Problem(problem) => {
@@ -161,8 +168,9 @@ fn count_successful_call(probes: &mut Probes, call: &Call<'_>, txn: &Txn) {
         Call::Check(_) if txn.replayed && txn.state == TxnState::Prepared => probes.hit(Probe::CheckRepeated),
         _ => {}
     }
-    // `preserved` means that the response came from the table of finished transactions' outcomes. If it did not, the
-    // coordinator knew this commit only from the client's record, which keeps the greatest committed id.
+    // The coordinator can know an ended commit from two places. `preserved` means that the response came from the table
+    // of finished transactions' outcomes. Otherwise that entry is gone, and the response came from the client's record,
+    // which keeps the greatest committed id.
     if txn.state == TxnState::Committed && !txn.preserved {
         probes.hit(Probe::LastCommittedAlone);
     }

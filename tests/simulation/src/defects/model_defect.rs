@@ -1,15 +1,7 @@
 //! The defects that can be planted in the simulation's own components: deliberate bugs that its checks must detect.
 //!
-//! Each is a branch in this crate, guarded by [`SeededDefect::is`], where "seeded" means planted. `faults.txt` records
-//! a random seed that finds each.
-//!
-//! The defects are in three components:
-//!
-//! - The disk, and the *writer*, which is the coordinator's group commit loop.
-//! - The jobs. Each job or worker opens a *client*, which is like a Kafka transactional id. That raises the client's
-//!   epoch, and fences the previous owner.
-//! - The *direct commit*, in which a job's destination database decides the outcome with its own transaction. A marker
-//!   row in that transaction proves the commit.
+//! Each is a branch in this crate, guarded by [`SeededDefect::is`]. In that name, "seeded" means planted. The file
+//! `faults.txt` records, for each defect, a random seed whose run detects it.
 
 use super::{core_defect, core_defect::CoreDefect};
 
@@ -26,15 +18,17 @@ macro_rules! model_defects {
 }
 
 model_defects! {
-    /// The disk reports a successful sync without syncing anything.
+    /// The disk reports a successful sync without syncing anything, so a crash loses changes that callers have seen.
     SyncSkipped,
-    /// A starting coordinator does not rewrite the unsynced batches that it reads, so a second crash can lose them.
+    /// A starting coordinator reads batches that were never synced, and does not make them durable. It reports their
+    /// changes to callers, and a second crash can then lose them.
     LoadNotRewritten,
-    /// The writer treats a batch as synced as soon as it is written.
+    /// The writer, which is the coordinator's group commit loop, sends a batch's responses before the batch is synced.
     ReleasedBeforeSync,
     /// The writer continues after a failed sync as if it had succeeded.
     FailedSyncIgnored,
-    /// A job acknowledges a commit before its sink has committed.
+    /// A job acknowledges a commit before its sink has committed. The coordinator ends the transaction, so after a
+    /// crash it no longer reports that the rows must be published.
     AckBeforeSinkCommit,
     /// A completed checkpoint also commits the transactions of later checkpoints, which may never complete.
     CommitAboveCheckpoint,
@@ -55,12 +49,12 @@ model_defects! {
     AbortsUnnamed,
     /// Recovery accepts a checkpoint that is older than the committed output, so the job writes that output again.
     RewindNotRejected,
-    /// All attempts on a host open the client with the same process id (incarnation). The coordinator takes their
-    /// requests for retries, so they do not fence each other.
+    /// Every restart of a worker identifies itself with the same process id (incarnation). The coordinator takes the
+    /// new process for the old one, and does not raise the epoch. The old process is therefore not fenced.
     IncarnationPerHost,
-    /// A snapshot omits transactions that are decided but not finished.
+    /// A worker's snapshot omits the transactions that it is still committing, so a restore may never commit them.
     SnapshotWithoutDecided,
-    /// A snapshot lists only the newest transaction.
+    /// A worker's snapshot lists only the newest transaction, so a restore may never commit the older ones.
     SnapshotNewestOnly,
     /// A job sends its commit once, and continues reading even if no response arrives.
     CommitNotAwaited,
@@ -68,23 +62,26 @@ model_defects! {
     RejectionIsSuccess,
     /// A worker commits in the sink before the coordinator has decided, while the transaction can still abort.
     SinkCommitBeforeDecision,
-    /// A worker numbers its transactions from 1, instead of above the newest id that `open` returned.
+    /// A restarted worker numbers its transactions from 1 again, so it reuses ids.
     IdsRestart,
     /// Recovery does not publish the transactions that the coordinator has committed and the sink has not.
     OpenSkipsCommitting,
-    /// After a scale-down, no worker takes over the clients of the removed workers.
+    /// After a scale-down, no worker finishes the transactions that the removed workers have left.
     NoTakeOver,
     /// A worker commits with the first epoch instead of its current one, so the coordinator rejects it as fenced.
     CommitWithOldEpoch,
-    /// A direct commit is not prepared first, so the coordinator can abort it after the database has committed.
+    /// A job does not prepare a *direct commit*, in which its database decides the outcome and the coordinator only
+    /// records it. The coordinator can then abort the transaction after the database has committed it.
     DecidesUnprepared,
-    /// A direct commit proceeds although the coordinator rejected its prepare.
+    /// A direct commit proceeds although the coordinator rejected its prepare. A fenced job and its successor then
+    /// write the same records.
     FailedPrepareIgnored,
-    /// A job reads a direct commit's marker while the destination's transaction can still commit.
+    /// A job looks for the marker row that proves a direct commit while the database can still commit. It finds none
+    /// and assumes an abort, and the commit then arrives.
     MarkerReadEarly,
-    /// A job assumes that a direct commit with an unknown outcome has aborted.
+    /// A job assumes that a direct commit with an unknown outcome has aborted, which can duplicate records.
     AbortPresumed,
-    /// A job assumes that a direct commit with an unknown outcome has committed.
+    /// A job assumes that a direct commit with an unknown outcome has committed, which can lose records.
     CommitPresumed,
     /// A restarted job records its predecessor's direct commit, but resumes from the source position before that
     /// commit. It therefore writes the same records again.

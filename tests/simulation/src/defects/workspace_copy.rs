@@ -1,9 +1,12 @@
 //! Maintains a copy of the workspace that contains the deliberate bugs of `defects.toml`, in `target/seeded`.
 //!
-//! The real sources never contain these defects. The copy differs from them in three ways:
+//! Tests run in that copy to prove that they detect each bug, while the real sources stay free of them. The copy
+//! differs from the real sources in three ways:
 //!
-//! 1. Each defect's edits are applied, and each edited package gets the module `seeded`, which activates a defect.
-//! 2. Unit tests that must catch a defect get a named test target.
+//! 1. Each defect's text edits are applied, guarded by a runtime switch. Each edited package gets the module `seeded`
+//!    (meaning "planted"), which holds that switch, so one build serves all defects.
+//! 2. A package whose unit tests must catch a defect gets a named test target for them. Cargo can then build those
+//!    tests without the unit tests of all other packages.
 //! 3. The files in `tests/simulation/overlay` replace their originals.
 
 use std::{
@@ -19,8 +22,9 @@ use toml::{Table, Value};
 
 use super::source_edits::{Defect, Test, apply_defects, listed_defects};
 
-/// The directory of the copied packages, below the copy's root. Both workspaces share one build directory, and Cargo
-/// identifies a package by its path within its workspace. The copies therefore need different paths.
+/// The directory of the copied packages, below the copy's root. The real workspace and the copy share one build
+/// directory, in which Cargo identifies a package by its path within its workspace. Without this extra level, a package
+/// and its copy would have the same path, and would overwrite each other's build results.
 const TREE: &str = "tree";
 /// Files that replace or extend those of the copy. Their paths below this directory mirror the workspace.
 const OVERLAY: &str = "tests/simulation/overlay";
@@ -39,8 +43,9 @@ pub fn cargo_command() -> Result<Command, Box<dyn Error>> {
     let target = absolute(env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from))?;
     let copy = target.join("seeded");
     update_copy(&root, &copy, &listed_defects())?;
-    // The shared build directory lets both workspaces reuse the compiled dependencies. The copy's own target directory
-    // keeps its defective binaries apart from the real ones.
+    // Cargo puts intermediate files in the build directory, and final binaries in the target directory. Sharing the
+    // first lets the copy reuse the compiled dependencies. A separate target directory keeps its defective binaries
+    // apart from the real ones.
     let build_dir = env::var_os("CARGO_BUILD_BUILD_DIR").map_or(target, PathBuf::from);
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["--offline", "--locked"]).current_dir(&copy);
@@ -216,6 +221,7 @@ mod tests {
     /// Builds a defect that skips the statement `find` in `rules.rs`, and that a unit test of that crate must catch.
     fn defect(find: &str) -> Defect {
         let file = "coordinator/core/src/rules.rs".to_owned();
+        // In the replacement, `FOUND` expands to the matched text, and `SEEDED` to `crate::seeded::is_on(index)`.
         let change = Change { file, find: find.to_owned(), put: "if !SEEDED { FOUND }".to_owned() };
         let caught_by = Some(Test { target: CORE.to_owned(), name: "rules::tests::a_rule".to_owned() });
         Defect {
@@ -307,6 +313,7 @@ mod tests {
     fn error_names_the_defect_whose_edit_does_not_match() {
         let root = workspace();
         let copy = tempfile::tempdir().unwrap();
+        // `rules.rs` does not contain `gone();`, so the edit of defect `A` cannot be applied.
         let error = update_copy(root.path(), copy.path(), &[defect("gone();")]).unwrap_err();
         assert_eq!(
             error.to_string(),

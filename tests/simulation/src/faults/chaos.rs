@@ -69,6 +69,8 @@ impl World {
         }
         self.kill_zombies();
         self.restart_participants();
+        // Start the coordinator in case it is down. Then let the simulated operator end the transactions that no job
+        // will finish.
         self.scheduler.borrow_mut().schedule_after(1, Event::StartCoordinator);
         operator::start_cleanup(self, self.participants_to_retire());
     }
@@ -100,8 +102,8 @@ impl World {
         if !self.mix.stuck_participant {
             names.extend(["p1".to_owned(), "p2".to_owned(), "p3".to_owned()]);
         }
-        // Retire `p0` only if it does not run. If it runs, a job's transactions may name it, and could not begin after
-        // its retirement.
+        // Retire `p0` only in a run without external participants. In other runs, a job names `p0` in its transactions,
+        // and the coordinator rejects a `begin` that names a retired participant.
         if self.mix.participants == 0 {
             names.push("p0".to_owned());
         }

@@ -64,7 +64,7 @@ pub struct Mix {
     pub restarts: u64,
     /// The probability that a write or flush in the sink fails.
     pub sink_failure: u64,
-    /// Whether an operator resolves transactions, retires participants and forgets clients while faults occur.
+    /// Whether an operator acts while faults occur. It forces outcomes, declares participants gone and deletes clients.
     pub operator: bool,
     /// Whether engines sometimes restore an older checkpoint than the newest.
     pub rewinds: bool,
@@ -126,7 +126,8 @@ impl Mix {
             rewinds: rng.permille(300),
             prepared_timeouts: rng.permille(100),
             stuck_participant: rng.permille(150),
-            // The remaining fields draw from copies of the generator, which leaves `rng` itself unchanged. See `peek`.
+            // The remaining fields draw from copies of the generator: see `peek`. Fields with the same second argument
+            // use the same random number, and a different argument selects a later one.
             unnamed: *peek(rng, 0).pick(&[UnnamedPolicy::LeaveAlone, UnnamedPolicy::Fail]),
             generations: peek(rng, 0).permille(300),
             backup_at: *peek(rng, 0).pick(&[None, Some(300), None, None, Some(600)]),
@@ -136,8 +137,10 @@ impl Mix {
     }
 }
 
-/// Returns a copy of the generator, advanced by `skip` draws. A setting drawn from the copy does not shift any other
-/// draw, so adding one preserves the runs of the recorded seeds.
+/// Returns a copy of the generator, advanced by `skip` draws.
+///
+/// Tests record random seeds whose runs find particular bugs. One more draw from `rng` itself would shift all later
+/// draws, and so change those runs. A draw from a copy shifts nothing.
 fn peek(rng: &Rng, skip: usize) -> Rng {
     let mut copy = rng.clone();
     for _ in 0..skip {
@@ -148,9 +151,12 @@ fn peek(rng: &Rng, skip: usize) -> Rng {
 
 /// Draws the coordinator's limits. Most values are small, so that a short run reaches them.
 ///
-/// The first five limit the stored outcomes of a client's finished transactions. An outcome is removed by count once
-/// `persist_count` newer ones exist and it is `gc_retention_ms` old. It is removed by age after `persist_time_ms`,
-/// except for the `min_committed_per_client` newest commits. `max_outcomes_per_client` is a hard limit.
+/// The coordinator stores the outcomes of finished transactions per client, which is like a Kafka transactional id. The
+/// first five limits control when it removes an outcome:
+///
+/// - By count: once `persist_count` newer outcomes exist, and it is `gc_retention_ms` old.
+/// - By age: after `persist_time_ms`, unless it is among the `min_committed_per_client` newest commits.
+/// - At once, if the client has more than `max_outcomes_per_client`.
 fn draw_limits(rng: &mut Rng, client_retention_ms: Option<u64>) -> Limits {
     let persist_count = *rng.pick(&[0, 1, 2, 3, 8]);
     Limits {

@@ -23,14 +23,15 @@ pub enum Call<'a> {
     Abort(Option<Epoch>),
     /// Extends its timeout, with the caller's epoch.
     KeepAlive(Option<Epoch>),
-    /// Reads it. A lookup in the table of finished transactions' outcomes (`PreserverLookup`) is also a read, and so is
-    /// the dry run of an operator's `resolve`.
+    /// Reads it, and changes nothing. Two other requests count as this call: a lookup in the table of finished
+    /// transactions' outcomes (`PreserverLookup`), and the dry run of `Resolve`.
     Get,
     /// Adds a participant, which is a system that must acknowledge the outcome. The epoch is the caller's.
     Register(&'a ParticipantName, Option<Epoch>),
     /// A participant acknowledges that it has applied this outcome.
     Ack(&'a ParticipantName, Outcome),
-    /// A producer group responds to a check-back, which is the coordinator's request for the outcome.
+    /// A producer group responds to a check-back. As in RocketMQ, that is the coordinator's request for the outcome of
+    /// a prepared transaction.
     Check(&'a CheckRequest),
     /// An operator forces this outcome.
     Resolve(Outcome),
@@ -75,7 +76,7 @@ pub fn of_request(request: &Request) -> Vec<(&ClientName, TxnId, Call<'_>)> {
             vec![(client, *txn_id, call)]
         }
         Request::Batch { client, items, .. } => {
-            // Each item is a `Result`, and `flatten` skips the invalid ones.
+            // Each item is a `Result`, which is an error if the item is malformed. `flatten` skips those.
             items.iter().flatten().map(|item| (client, item.txn_id, of_batch_item(&item.op))).collect()
         }
         Request::PreserverLookup { client, txn_id } => vec![(client, *txn_id, Call::Get)],

@@ -3,8 +3,8 @@
 //! A client is a named writer, like a Kafka transactional id. Each `open` request carries an *incarnation*, which is a
 //! unique id of the opening process. A new incarnation raises the epoch, which fences the previous owner.
 //!
-//! An operator, or a periodic scan for idle clients (a *sweep*), can *forget* a client. Its record then stays as a
-//! tombstone.
+//! An operator, or a periodic scan for idle clients (a *sweep*), can delete (*forget*) a client. Its record then stays
+//! as a tombstone, so that a recreated client reuses no epoch or transaction id.
 
 use ratified_core::{ClientRecord, Input, Key, Request, Sweep};
 use ratified_protocol::{ClientName, Epoch, OpenRequest};
@@ -13,8 +13,9 @@ use super::{CheckResult, as_client, ensure, state_changes::RecordChange};
 
 /// A change of a client's record.
 struct ClientChange<'a> {
-    /// The request or sweep that caused the change. `step.oracle` is the reference model before it, and `step.machine`
-    /// is the state machine after it.
+    /// The step of the state machine that made the change, by applying one request or sweep (`step.input`).
+    /// `step.oracle` is the simulation's reference model before the step, and `step.machine` is the state machine after
+    /// it.
     step: &'a RecordChange<'a>,
     name: &'a ClientName,
     /// `None` if the step created the client.
@@ -55,8 +56,11 @@ impl ClientChange<'_> {
     }
 }
 
-/// A new epoch must be the old one plus 1, and must come from an `open` whose sender becomes the owner. The record
-/// lists the recent incarnations, with the owner's last. A new or forgotten client also needs `create` in that `open`.
+/// Checks a change of the epoch:
+///
+/// - The step is an `open`, whose sender becomes the owner. The record lists the owner's incarnation last.
+/// - If the client is new or forgotten, that `open` sets `create`.
+/// - The new epoch is the old one plus 1.
 fn only_open_raises_epoch(change: &ClientChange<'_>) -> CheckResult {
     let old_epoch = change.before.map_or(Epoch::new(0), |before| before.epoch);
     let new_epoch = change.after.epoch;
@@ -81,8 +85,9 @@ fn repeated_open_keeps_epoch(change: &ClientChange<'_>) -> CheckResult {
     })
 }
 
-/// There are two watermarks. `evicted_through` is the greatest transaction id whose outcome the coordinator has removed
-/// (evicted), and no id up to it may begin again. `newest_txn_id` is the greatest id that has begun.
+/// The record has two watermarks, which prevent the reuse of transaction ids. `newest_txn_id` is the greatest id that
+/// has begun. `evicted_through` is the greatest id whose stored outcome the coordinator has removed (*evicted*). The
+/// coordinator cannot know whether an id up to that one was used, so it lets none of them begin.
 fn watermarks_never_decrease(change: &ClientChange<'_>) -> CheckResult {
     let Some(before) = change.before else { return Ok(()) };
     let after = change.after;
@@ -118,8 +123,8 @@ fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
         let is_recreated = change.open_request().is_some_and(|open| open.create);
         return ensure(is_recreated, || "was recreated without an open that sets `create`".to_owned());
     }
-    // The sweep may forget only a client without stored outcomes or commits. Any other step needs an operator's
-    // request.
+    // The step has forgotten the client. The sweep may do so only if the client has no stored outcome and no last
+    // commit. Any other step needs an operator's request.
     let is_permitted = match step.input {
         Input::Sweep(Sweep::IdleClients) => {
             let has_outcomes = step.oracle.outcomes(name).next().is_some();
@@ -133,6 +138,6 @@ fn forgotten_only_when_idle(change: &ClientChange<'_>) -> CheckResult {
         client == name && step.machine.record_at(&Key::Transaction(client.clone(), id)).is_some()
     });
     ensure(!has_unfinished, || "was forgotten with an unfinished transaction".to_owned())?;
-    // The tombstone has to reject every id that the client has used.
+    // The tombstone must reject every id that the client has used, so `evicted_through` must reach the greatest one.
     ensure(after.evicted_through == after.newest_txn_id, || "left a tombstone that lets its ids begin again".to_owned())
 }

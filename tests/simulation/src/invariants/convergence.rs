@@ -18,13 +18,13 @@ use ratified_protocol::{ClientName, Outcome, ParticipantName, TxnId, TxnState};
 use super::{CheckResult, Oracle, ensure, exactly_once};
 use crate::{actors::participant_name, model::world::World};
 
-/// No actor long-polls for this long, so an older pending request is stuck.
+/// No simulated caller long-polls for this long, so a request that has waited longer will never get a response.
 const MAX_REQUEST_WAIT_MS: u64 = 1000;
 /// How late a periodic sweep may run.
 const SWEEP_SLACK_MS: u64 = 100;
 
 impl World {
-    /// Returns whether the run can stop early: no request is stuck, and all jobs and transactions have ended.
+    /// Returns whether the run can stop early: no request is overdue, and all jobs and transactions have ended.
     pub fn has_converged(&self) -> bool {
         let stuck = self.stuck_participant_name();
         let host = self.coordinator.borrow();
@@ -33,10 +33,7 @@ impl World {
         is_responsive && self.have_jobs_ended() && self.oracle.borrow().has_converged(stuck.as_ref())
     }
 
-    /// Checks that the sink of each finished engine job has applied all its outcomes.
-    ///
-    /// # Errors
-    /// Names a transaction whose outcome is not applied.
+    /// Checks that each finished job under a checkpointing engine has applied all its outcomes in its sink.
     pub fn check_outcomes_applied(&self) -> CheckResult {
         self.actors.borrow().engine_jobs.iter().try_for_each(|job| exactly_once::check_outcomes_applied(self, job))
     }
@@ -93,7 +90,8 @@ impl Oracle {
     /// transaction that waits for the acknowledgement of the `stuck` participant.
     fn check_all_txns_ended(&self, stuck: Option<&ParticipantName>) -> CheckResult {
         for (client, id, txn) in self.unfinished_txns() {
-            // An operator can *retire* a participant, and the transaction then no longer waits for it.
+            // The transaction waits for the stuck participant if it names it, has no acknowledgement from it, and no
+            // operator has declared it gone (`retired`).
             let waits_for_stuck = txn.participants.iter().any(|participant| {
                 let has_acked = self.memory.contains_key(&Key::Ack(client.clone(), id, participant.name.clone()));
                 Some(&participant.name) == stuck && !participant.retired && !has_acked
@@ -124,8 +122,8 @@ impl Oracle {
                 return Err(format!("outcomes beyond persist_count are evicted: {client} still has {overdue:?}"));
             }
 
-            // By age: an outcome must go after `persist_time_ms`. The newest commits stay, because a job's checkpoint
-            // may still list them.
+            // By age: an outcome must go after `persist_time_ms`. The newest commits stay. A job that restores a
+            // checkpoint repeats the commits in it, however old they are, and must get the same result.
             let by_age = RetentionRule {
                 keep_newest: if outcome == Outcome::Committed { limits.min_committed_per_client } else { 0 },
                 min_age_ms: limits.persist_time_ms,
@@ -146,9 +144,10 @@ impl Oracle {
         now: Uptime,
     ) -> Option<(TxnId, &'a OutcomeRecord)> {
         for (index, &(id, outcome)) in newest_first.iter().enumerate().skip(rule.keep_newest) {
-            // An outcome may be removed once it is old enough and `keep_newest` newer ones exist. The second condition
-            // became true when the transaction of `displacing` ended. For example, with `keep_newest` 2, the outcome at
-            // index 5 got its second newer outcome when the one at index 3 ended.
+            // Compute since when the outcome has been removable. It must be old enough, and `keep_newest` newer
+            // outcomes must exist. `displacing` is the outcome that completed that number. For example, with
+            // `keep_newest` 2, the outcome at index 5 first got the newer one at index 4, and then `displacing` at
+            // index 3.
             let (_, displacing) = newest_first[index - rule.keep_newest];
             let removable_at = displacing.ended.max(outcome.ended.plus_millis(rule.min_age_ms));
             if self.is_sweep_overdue(removable_at, rule.sweep_period_ms, now) {
@@ -176,8 +175,8 @@ impl Oracle {
         ensure(!(is_idle && is_overdue), || format!("idle clients are forgotten: {name} is {client:?} at {now:?}"))
     }
 
-    /// Returns whether a periodic sweep must have run since `removable_at`. After the coordinator's start
-    /// (`loaded_at`), the first sweep runs one full period later.
+    /// Returns whether a periodic sweep must have run since `removable_at`. A restart of the coordinator (`loaded_at`)
+    /// also restarts the period, so the wait counts from the later of the two times.
     fn is_sweep_overdue(&self, removable_at: Uptime, period_ms: u64, now: Uptime) -> bool {
         now.millis_since(removable_at.max(self.loaded_at)) > period_ms + SWEEP_SLACK_MS
     }

@@ -7,11 +7,6 @@
 //!
 //! The checks use the `Oracle`, the simulation's reference model. It keeps three copies of the records: `memory`
 //! mirrors the state machine, `durable` is what is synced, and `after_sync` is `durable` plus the batch in flight.
-//!
-//! Rule 3 has one exception. When a transaction ends, the coordinator replaces its record with a small *preserved
-//! outcome*, which it later removes (*evicts*). An evicted outcome may be missing after a crash too. The client's
-//! record then accounts for it: `evicted_through` is the greatest evicted id, and `last_committed` is the greatest
-//! committed one.
 
 use std::collections::BTreeMap;
 
@@ -62,8 +57,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Returns a batch's changes and the uptime that it stores. Without `decode_all`, the value of a key that was
-    /// written before is taken from `machine` instead of being decoded.
+    /// Returns a batch's changes and the uptime that it stores. Without `decode_all`, it saves time: if a key was
+    /// written before, its record is copied from `machine` instead of being decoded from the batch.
     fn decode_batch(
         &mut self,
         batch: &Batch,
@@ -73,7 +68,8 @@ impl Oracle {
         let mut writes = Vec::new();
         let mut uptime = Uptime::default();
         for change in &batch.changes {
-            // A change without a value is a deletion. Its key can be decoded only from an earlier write of that key.
+            // A change without a value is a deletion. The codec decodes only a key together with its value, so
+            // `decoded_keys` remembers each key from an earlier write.
             let known_key = self.decoded_keys.get(&change.key).cloned();
             match (&change.value, known_key) {
                 (None, Some(key)) => writes.push((key, None)),
@@ -96,8 +92,11 @@ impl Oracle {
         Ok((writes, uptime))
     }
 
-    /// Checks that a batch which deletes a transaction's durable record also writes its outcome. If these were in
-    /// separate batches, a crash between them would leave a retried commit without its outcome.
+    /// Checks that a batch which ends a transaction also writes its outcome.
+    ///
+    /// When a transaction ends, the coordinator replaces its record with a small outcome record, so that a retried
+    /// commit gets the same result. If the deletion and the outcome were in separate batches, a crash between them
+    /// would lose that result.
     fn check_outcomes_written(&self, writes: &[(Key, Option<Record>)]) -> CheckResult {
         for (key, record) in writes {
             let (Key::Transaction(client, id), None) = (key, record) else { continue };
@@ -107,7 +106,9 @@ impl Oracle {
             }
             let outcome_key = Key::Outcome(client.clone(), *id);
             let is_written = writes.iter().any(|(key, record)| record.is_some() && *key == outcome_key);
-            // The outcome may have been removed again within the batch. The client's record then accounts for the id.
+            // The coordinator removes (*evicts*) old outcomes, and may have evicted this one before the batch was
+            // written. The client's record must then cover the id: either the id is at most the greatest evicted id
+            // (`evicted_through`), or it is the client's greatest commit.
             let is_accounted_for =
                 self.was_evicted(&(client.clone(), *id)) || self.last_committed_id(client) == Some(*id);
             ensure(is_written || is_accounted_for, || {
@@ -156,7 +157,8 @@ impl Oracle {
             format!("the recovered state matches the disk: {}", first_difference(&on_disk.records, &recovered))
         })?;
         self.check_synced_records_survive(&recovered)?;
-        // The monotonic clock, or at least the state machine's copy of it, must continue from the stored uptime.
+        // The uptime must not fall behind the stored one. Either the clock has resumed from it, or the state machine
+        // has taken it as its own current time.
         ensure(now.uptime >= on_disk.uptime || on_disk.uptime == machine.uptime(), || {
             "uptime never decreases across a restart".to_owned()
         })?;
@@ -222,6 +224,8 @@ impl Oracle {
         Ok(())
     }
 
+    /// Checks rule 3 for one transaction. `reported` sums up all responses about it. The rule has one exception: the
+    /// coordinator may have evicted the outcome, as its retention limits allow.
     fn check_reported_txn_survives(&self, key: &TxnKey, reported: &ReportedTxn) -> CheckResult {
         let describe = |found: &str| format!("reported state survives a crash: {key:?} was {reported:?}, is {found}");
         let (client, id) = key;
@@ -230,7 +234,7 @@ impl Oracle {
         if self.was_evicted(key) && unfinished.is_none() {
             return Ok(());
         }
-        // A response that said "expired" promised an eviction, so that transaction must not reappear.
+        // The outcome is not evicted. If a response has reported it as evicted (`expired`), the crash has undone that.
         ensure(!reported.expired, || describe("not evicted"))?;
         // Case 2: the transaction is unfinished. Its state must not be earlier than the reported one.
         if let Some(txn) = unfinished {
@@ -239,6 +243,7 @@ impl Oracle {
             return ensure(keeps_outcome && keeps_prepare && !reported.terminal, || describe(txn.state.as_str()));
         }
         // Case 3: the transaction has ended. Its outcome must be stored, and must match any reported one.
+        // Without an outcome record, the client's record still proves its greatest commit.
         let outcome = match as_outcome(self.memory.get(&Key::Outcome(client.clone(), *id))) {
             Some(preserved) => Some(preserved.outcome),
             None => (self.last_committed_id(client) == Some(*id)).then_some(Outcome::Committed),

@@ -124,7 +124,7 @@ pub struct Oracle {
     pub(super) deadlines: BTreeMap<TxnKey, Uptime>,
     /// The acknowledgements that the coordinator may have accepted.
     pub(super) acks: BTreeSet<(TxnKey, ParticipantName)>,
-    /// See [`Oracle::mark_overridden`].
+    /// The transactions that were decided against their job's will: see [`Oracle::mark_overridden`].
     overridden: BTreeSet<TxnKey>,
     /// When the coordinator last loaded its store.
     pub(super) loaded_at: Uptime,
@@ -204,8 +204,8 @@ impl Oracle {
                 changed.push((key, after));
             }
         };
-        // The dirty keys are those that the next batch will write. A dirty transaction may have ended, so compare its
-        // outcome even if the outcome's own key is not dirty.
+        // Compare only the *dirty* keys, which the state machine has marked for the next write batch. A dirty
+        // transaction may have ended, so compare its outcome too, even if the outcome's own key is not dirty.
         for key in machine.dirty_keys() {
             if let Key::Transaction(client, id) = key {
                 compare(Key::Outcome(client.clone(), *id));
@@ -311,8 +311,11 @@ impl Oracle {
         };
     }
 
-    /// Remembers each acknowledgement in `input` that the coordinator may have accepted. The last one leaves no record,
-    /// because it ends the transaction. `state_changes.rs` needs this list to check that no transaction ends early.
+    /// Remembers each acknowledgement in `input` that the coordinator may have accepted.
+    ///
+    /// `state_changes.rs` uses this list to check that a transaction ends only after all participants have
+    /// acknowledged. The stored records are not enough for that: the last acknowledgement ends the transaction, and so
+    /// is never stored.
     fn record_acks(&mut self, now: Now, input: &Input) {
         let is_batch = matches!(input, Input::Request { request: Request::Batch { .. }, .. });
         for (client, id, call) in calls::of_input(input) {
@@ -321,9 +324,11 @@ impl Oracle {
             let txn = self.unfinished_txn(client, id);
             let may_be_accepted = match txn.and_then(|txn| txn.state.outcome()) {
                 Some(decided_outcome) => decided_outcome == acked_outcome,
-                // The transaction is undecided, but this step may decide it before it applies the acknowledgement. That
-                // happens in two ways. An earlier item of a batch request may decide it. Also, any call first aborts a
-                // transaction that has timed out, or that a newer epoch has fenced.
+                // An acknowledgement is valid only after the decision, but this same step may make that decision:
+                //
+                // - In a batch request, an earlier item may commit or abort the transaction.
+                // - Any call first aborts a transaction that has timed out, or that a newer epoch has fenced. An
+                //   acknowledgement of an abort is then valid.
                 None => {
                     let is_fenced =
                         txn.is_some_and(|txn| self.client(client).is_some_and(|owner| owner.epoch > txn.epoch));
@@ -404,7 +409,8 @@ impl Oracle {
         })
     }
 
-    /// Returns a prepared or decided transaction of `sink` that the sink has not acknowledged.
+    /// Returns a prepared or decided transaction that a job's sink has not acknowledged. `sink` is the sink's name,
+    /// which is the common prefix of the job's client names.
     pub fn find_unapplied(&self, sink: &str) -> Option<TxnKey> {
         for (client, id, txn) in self.unfinished_txns().filter(|(client, ..)| belongs_to_sink(client, sink)) {
             // A sink takes part in its transactions under its client's name.
@@ -474,7 +480,7 @@ fn client_of(key: &Key) -> Option<&ClientName> {
     }
 }
 
-/// A sink has one client per worker, named `<sink>.<slot>`.
+/// A job's sink has one client per worker, named `<sink>.<worker index>`.
 fn belongs_to_sink(client: &ClientName, sink: &str) -> bool {
     client.as_str().strip_prefix(sink).is_some_and(|rest| rest.starts_with('.'))
 }

@@ -7,11 +7,9 @@
 //! 3. The `Oracle`, the simulation's reference model, remembers the statements, so that no later response or crash can
 //!    contradict them.
 //!
-//! Several checks depend on how long an outcome is kept. When a transaction ends, the coordinator stores a *preserved
-//! outcome* in a table called the *preserver*, so that a retried commit gets the same result. Later it removes
-//! (*evicts*) that outcome, and raises a *watermark*, `evicted_through`, in the record of the transaction's client. A
-//! call on an evicted transaction gets an "expired" error. The client's greatest commit is an exception: the client's
-//! record keeps it as `lastCommitted`.
+//! The coordinator keeps the outcome of an ended transaction only for a while. It then removes (*evicts*) the outcome,
+//! and raises a *watermark*, `evicted_through`, to that transaction's id. A later call on the transaction gets an
+//! "expired" error.
 
 use ratified_core::{Answer, ClientRecord, Key, OperatorAction, Request, Success, TxnCall};
 use ratified_protocol::{
@@ -92,11 +90,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a request that got `TRANSACTION_PRESERVER_CLOSED`. That error promises that the requested decision is
-    /// durable although the store has failed.
-    ///
-    /// # Errors
-    /// The decision is not durable.
+    /// Checks a request that got the error `TRANSACTION_PRESERVER_CLOSED`. The coordinator sends it when its store has
+    /// failed after the requested commit or abort became durable, so the caller may rely on that decision.
     pub fn check_preserver_closed(&self, pending: &PendingRequest) -> CheckResult {
         for (client, id, call) in calls::of_request(&pending.request) {
             let outcome = match call {
@@ -161,7 +156,8 @@ impl Oracle {
         watermark.is_some_and(|watermark| *id <= watermark)
     }
 
-    /// Returns the outcome on disk: the preserved one, the decision of an unfinished transaction, or `lastCommitted`.
+    /// Returns the outcome on disk. It can be in three places: the outcome record of an ended transaction, the record
+    /// of a decided transaction that has not ended, or the client's record, which keeps the client's greatest commit.
     fn durable_outcome(&self, (client, id): &TxnKey) -> Option<Outcome> {
         if let Some(preserved) = as_outcome(self.durable.get(&Key::Outcome(client.clone(), *id))) {
             return Some(preserved.outcome);
@@ -210,6 +206,7 @@ fn stored_payload<'a>(pending: &'a PendingRequest, txn: &Txn) -> Option<&'a Payl
     let is_committed = txn.state.outcome() == Some(Outcome::Committed);
     match call {
         TxnCall::Prepare(request) if txn.state == TxnState::Prepared => request.payload.as_ref(),
+        // A commit that changed nothing only repeated an earlier result, so its own payload was not stored.
         TxnCall::Commit(request) if is_committed && pending.has_changed_state => request.payload.as_ref(),
         _ => None,
     }
@@ -253,7 +250,7 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
                 statements.push(Statement::CheckBack((check.client_name.clone(), check.txn_id)));
             }
         }
-        // This lists all of a client's preserved outcomes.
+        // The *preserver* is the table of ended transactions' outcomes. This response lists one client's entries.
         Answer::Preserver(list) => {
             for preserved in &list.outcomes {
                 let Some(outcome) = preserved.outcome.known() else { continue };
@@ -261,7 +258,7 @@ fn statements_of<'a>(request: &'a Request, response: &'a Answer) -> Vec<Statemen
                 statements.push(Statement::Outcome(key, outcome, preserved.end_reason.known()));
             }
         }
-        // This is the preserved outcome of one transaction.
+        // This is one entry of that table.
         Answer::Preserved(preserved) => {
             let (Some(client), Some(outcome)) = (client, preserved.outcome.known()) else { return statements };
             let key = (client.clone(), preserved.txn_id);
@@ -396,7 +393,8 @@ fn not_found_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResu
     ensure(!was_reported, || format!("{key:?} was reported as {earlier:?}"))
 }
 
-/// The id must be at or below the watermark on disk. Otherwise a crash could bring the transaction back.
+/// An "expired" error claims that the outcome is evicted, so the watermark on disk must have reached the id. Otherwise
+/// a crash would undo the eviction, and the transaction would reappear.
 fn expired_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::Expired(key) = statement else { return Ok(()) };
     ensure(oracle.is_evicted_durably(key), || format!("{key:?} is above it"))
@@ -437,6 +435,7 @@ fn epoch_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> Check
     ensure(!was_issued, || format!("{client} was issued epoch {epoch}"))
 }
 
+/// A client that was opened can become unknown only by being deleted (*forgotten*).
 fn client_unknown_is_correct(oracle: &Oracle, statement: &Statement<'_>) -> CheckResult {
     let Statement::ClientUnknown(client) = statement else { return Ok(()) };
     let was_opened = oracle.reported_clients.get(*client).is_some_and(|earlier| !earlier.epochs.is_empty());
@@ -465,7 +464,8 @@ fn status_matches_state(pending: &PendingRequest, response: &Answer) -> CheckRes
 /// A response is `replayed` if it repeats the result of an earlier call. Such a call must change no stored record.
 fn replay_changes_nothing(pending: &PendingRequest, response: &Answer) -> CheckResult {
     let Answer::Txn(_, txn) = response else { return Ok(()) };
-    // The first call that finds a timed-out or fenced transaction aborts it. That change is not caused by the call.
+    // There is one exception. Before it handles any call, the coordinator aborts the transaction if that has timed out
+    // or is fenced. This changes a record, even if the call itself only repeats an earlier one.
     let was_aborted_lazily =
         matches!(reason_of(txn), Some(EndReason::Timeout | EndReason::PreparedTimeout | EndReason::Fenced));
     ensure(!(txn.replayed && pending.has_changed_state) || was_aborted_lazily, || {

@@ -5,8 +5,9 @@
 //!
 //! 1. It contradicts no response of the original coordinator. The `Oracle`, the simulation's reference model, remembers
 //!    those responses.
-//! 2. A restored *client*, which is like a Kafka transactional id, is read-only until an operator *accepts* it. That
-//!    action confirms that the client may continue from the restored state.
+//! 2. It changes no transaction of a *client*, which is like a Kafka transactional id, until an operator *accepts* that
+//!    client. The original coordinator may have decided those transactions after the backup, so the operator must first
+//!    confirm that the client may continue from the restored state.
 //! 3. After that, the client reuses no epoch or transaction id.
 
 use std::{collections::BTreeMap, fmt::Debug};
@@ -27,7 +28,8 @@ use crate::coverage::probes::{Probe, Probes};
 /// The backup's load count: how often a coordinator had started on the store, which is like a Raft term. The value is
 /// arbitrary.
 const BACKUP_LOADS: u64 = 1000;
-/// A time long after every deadline. No timeout may decide a transaction of a client that is not accepted yet.
+/// The time of every step. It is long after every deadline, so the checks also catch a timeout that wrongly aborts a
+/// restored transaction.
 const NOW: Now = Now { uptime: Uptime::from_millis(1 << 40), wall: WallTime::from_unix_millis(1_700_000_000_000) };
 
 /// A state machine that was recovered from a backup. It is called directly, without a disk or a network.
@@ -49,7 +51,8 @@ impl RestoredCoordinator {
         let incarnation = Incarnation::new(Uuid::from_u128(0xbac));
         let restoration = Restoration::new(source, Lineage::default(), NOW.wall, incarnation, ShortText::default())
             .map_err(|error| error.to_string())?;
-        // Load the converted records. `Restoration::loads` returns the new store's load count.
+        // Load the converted records. `Restoration::loads` returns the new store's load count, which skips far ahead so
+        // that it repeats no count that the original store reached after the backup.
         let mut recovery =
             Recovery::new(limits, Restoration::loads(BACKUP_LOADS)).restored_from(restoration.lineage().clone());
         for record in backup.values().filter_map(|record| restoration.restore(record.clone())) {
@@ -154,7 +157,7 @@ fn check_no_contradiction(
     }
 }
 
-/// Commits as a job that is unaware of the restore would. The commit must change nothing.
+/// Checks rule 2. It sends a commit, as a job that is unaware of the restore would. The commit must change nothing.
 fn check_read_only(restored: &mut RestoredCoordinator, key: &TxnKey) -> CheckResult {
     // The revision increases with every change of the stored state.
     let revision_before = restored.machine.revision();
@@ -163,8 +166,9 @@ fn check_read_only(restored: &mut RestoredCoordinator, key: &TxnKey) -> CheckRes
     ensure(is_unchanged, || format!("a restored client is read-only until it is accepted: {key:?} {response:?}"))
 }
 
-/// Accepts and opens the client. Its new epoch must exceed `newest_epoch`, and `newest_id` must not begin again. Both
-/// are the greatest that the original coordinator has reported.
+/// Checks rule 3. `newest_epoch` and `newest_id` are the greatest epoch and transaction id that the original
+/// coordinator has reported for the client. After the client is accepted and opened, its epoch must exceed
+/// `newest_epoch`, and `newest_id` must not begin again.
 fn check_no_reuse(
     restored: &mut RestoredCoordinator,
     client: &ClientName,

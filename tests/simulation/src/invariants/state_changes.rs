@@ -5,14 +5,12 @@
 //!
 //! The records follow a transaction's life:
 //!
-//! 1. A *client*, which is like a Kafka transactional id, begins it with the client's current epoch. A prepare or
-//!    commit may store an opaque *payload*.
-//! 2. After the decision, each *participant* acknowledges the outcome, unless an operator has *retired* it as gone.
-//! 3. The transaction then ends. A small *preserved outcome* replaces its record, for retried commits.
-//! 4. Later, that outcome is removed (*evicted*): by age in `Sweep::Expiry`, or by count in `Sweep::Gc`. This raises
-//!    the client's *watermark*, and no id at or below the watermark may begin again.
-//!
-//! A request that touches many records handles one *page* of them per step. `Sweep::Calls` runs its later steps.
+//! 1. A *client*, which is like a Kafka transactional id, begins it with the client's current epoch.
+//! 2. After the decision, each *participant*, a system that applies the outcome, acknowledges it.
+//! 3. The transaction then ends. A small *preserved outcome* replaces its record, so that a retried commit gets the
+//!    same result.
+//! 4. Later, that outcome is removed (*evicted*). This raises the client's *watermark*, the greatest evicted id. No id
+//!    at or below the watermark may begin again.
 
 use std::collections::BTreeMap;
 
@@ -100,6 +98,7 @@ pub fn check(step: &RecordChange<'_>) -> CheckResult {
         }
         Key::Payload(client, id) => check_payload(step, client, *id),
         Key::Client(client) => client_changes::check(step, client),
+        // This record says whether an operator has declared the participant gone (*retired* it).
         Key::Participant(name) => {
             let action = calls::operator_action(step.input);
             let is_requested = matches!(action, Some(OperatorAction::Retire(target) | OperatorAction::Reinstate(target)) if target == name);
@@ -196,8 +195,8 @@ impl TxnChange<'_> {
             && self.step.oracle.has_timed_out(&(self.client.clone(), self.id), self.step.now)
     }
 
-    /// Returns whether the transaction was `OPEN` under an epoch that an `open` has superseded. That `open` may have
-    /// been an earlier step, because it aborts the old transactions one page per step.
+    /// Returns whether the transaction was `OPEN` under an epoch that a new owner's `open` request has superseded. That
+    /// request may have come in an earlier step, because it aborts only a limited number of transactions per step.
     fn is_fenced(&self) -> bool {
         let Some(client) = self.step.client_after_step(self.client) else { return false };
         self.before.is_some_and(|before| before.state == TxnState::Open && before.epoch < client.epoch)
@@ -373,7 +372,8 @@ fn participants_change_legally(change: &TxnChange<'_>) -> CheckResult {
             })?;
         } else if has_retired {
             let is_requested = match change.step.input {
-                // Retirement updates one page of transactions per step. This sweep runs the later pages.
+                // A retirement updates only a limited number of transactions per step. `Sweep::Calls` is the input that
+                // continues such a request in later steps.
                 Input::Sweep(Sweep::Calls) => change.step.is_retired_after_step(name),
                 input => {
                     matches!(calls::operator_action(input), Some(OperatorAction::Retire(target)) if target == name)
@@ -396,7 +396,8 @@ fn check_ack(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckRe
     }
 }
 
-/// A payload is written once. It is kept while its transaction is unfinished, or is the client's greatest commit.
+/// A payload is the opaque data that a prepare or commit stores. It is written once. It is kept while its transaction
+/// is unfinished or is the client's greatest commit, because a restarted job reads it in those two cases.
 fn check_payload(step: &RecordChange<'_>, client: &ClientName, id: TxnId) -> CheckResult {
     ensure(step.before.is_none() || step.after.is_none(), || format!("a payload never changes: {client}/{id}"))?;
     let is_unfinished = step.txn_after_step(client, id).is_some();
@@ -417,7 +418,8 @@ fn check_audit_record(step: &RecordChange<'_>, number: u64) -> CheckResult {
     });
     match (step.before, step.after) {
         (None, Some(Record::Audit(_, added))) => {
-            // A client is forgotten one page per step, and the action takes effect in the last of these steps.
+            // Deleting (*forgetting*) a client can take several steps. The action takes effect in the last one, whose
+            // input is then `Sweep::Calls` instead of the operator's request.
             let completes_forget =
                 added.act == OperatorActionKind::Forget && matches!(step.input, Input::Sweep(Sweep::Calls));
             let has_action = completes_forget || calls::operator_action(step.input).is_some();
@@ -492,12 +494,15 @@ fn check_removed_outcome(
     let age_ms = step.now.uptime.millis_since(removed.ended);
     let limits = step.oracle.limits;
     match step.input {
+        // This sweep evicts by age.
         Input::Sweep(Sweep::Expiry) => {
-            // The newest commits never expire by age, because a job's checkpoint may still list them.
+            // The newest commits never expire by age. A job that restores a checkpoint repeats the commits in it,
+            // however old they are, and must get the same result.
             let is_protected = removed.outcome == Outcome::Committed && kept.len() < limits.min_committed_per_client;
             ensure(!is_protected, || describe("expired although a checkpoint may still list it"))?;
             ensure(age_ms >= limits.persist_time_ms, || describe("expired too early"))
         }
+        // This sweep evicts by count.
         Input::Sweep(Sweep::Gc) => {
             // `persist_count` is the number of outcomes to keep, and `gc_retention_ms` is the minimum age for eviction.
             let is_surplus = kept.len() >= limits.persist_count;
@@ -518,7 +523,9 @@ fn check_removed_outcome(
 /// # Errors
 /// Describes the first violated property.
 pub fn check_after_step(oracle: &Oracle, now: Now, input: &Input, machine: &StateMachine) -> CheckResult {
-    // A batch is exempt, because it stops at its first failed item and never executes the rest.
+    // A call on a timed-out transaction must abort it, which removes its deadline from the model. So no transaction
+    // that this step addressed may still be past its deadline. A batch request is exempt, because it can stop at a
+    // failed item and never execute the rest.
     if !matches!(input, Input::Request { request: Request::Batch { .. }, .. }) {
         for (client, id, _) in calls::of_input(input) {
             ensure(!oracle.has_timed_out(&(client.clone(), id), now), || {

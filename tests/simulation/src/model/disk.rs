@@ -1,9 +1,9 @@
 //! The coordinator's simulated store: a log of batches on a disk that loses unsynced writes in a crash.
 //!
 //! - A batch is written atomically. A crash keeps a random prefix of the unsynced batches.
-//! - A batch that survives a crash is readable but still not durable, like data in the page cache. A later sync does
-//!   not cover it, so the next crash may lose it. `load`, which reads the whole store when the coordinator starts, must
-//!   therefore rewrite it.
+//! - An unsynced batch that survives a crash is readable but still not durable. This models a page cache that has
+//!   marked the data as clean: a later sync does not write it, so the next crash may lose it. `load`, which reads the
+//!   whole store when the coordinator starts, must therefore write the data again.
 //! - In a compaction, the coordinator writes every current record again in new batches. The disk then drops all earlier
 //!   batches, and rebuilds its contents from the rest. A record that the compaction skipped is lost, as in the real
 //!   log.
@@ -90,7 +90,8 @@ impl DiskState {
             let compacted_since = batch.rewritten_since;
             self.durable_batches.push(batch);
             if let Some(first_kept) = compacted_since {
-                // This batch finishes a compaction, so the batches from `first_kept` on must contain every record.
+                // This batch finishes a compaction, which has written every record again since batch `first_kept`. Drop
+                // the older batches, and rebuild the entries from the rest, so that a skipped record goes missing.
                 self.durable_batches.retain(|batch| batch.number >= first_kept);
                 self.durable_entries.clear();
                 for kept in &self.durable_batches {
@@ -208,8 +209,9 @@ impl Store for Disk {
         self.crash_if_planned(LoadCrashPoint::Reading)?;
         self.fail_if_planned()?;
         if !self.defect.is(ModelDefect::LoadNotRewritten) {
-            // The coordinator acts on every visited entry, so the unsynced ones must become durable too. The defect
-            // skips this, so a second crash can lose state that the coordinator has since reported.
+            // The coordinator will report every entry that it has just read, including the unsynced ones. Make them all
+            // durable, by replacing the log with one batch. The defect skips this, so a second crash can lose state
+            // that the coordinator has since reported.
             let mut state = self.state();
             let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
             state.durable_batches = vec![Batch { changes: changes.collect(), ..Batch::default() }];
@@ -230,6 +232,7 @@ impl Store for Disk {
         state.last_batch_number = batch.number;
         state.tail.push(TailBatch { batch, is_synced: false });
         drop(state);
+        // A crash point is set only during a load, so this can fail only the write of the load record.
         self.crash_if_planned(LoadCrashPoint::Written)
     }
 

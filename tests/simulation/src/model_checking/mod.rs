@@ -38,7 +38,7 @@ pub struct StateSpace {
     pub ids: Vec<TxnId>,
     /// The deliberate bug that is active during the search, if any.
     pub defect: SeededDefect,
-    /// How many state changes may queue up while a batch is in flight.
+    /// How many state-changing requests or sweeps may wait for the next batch while one is in flight.
     pub max_queued_steps: u8,
     /// How often the coordinator may crash.
     pub crashes: u8,
@@ -139,8 +139,8 @@ impl StateSpace {
     }
 
     /// Returns the space of two transactions that commit or abort without a prepare. They interact in two ways. Their
-    /// outcomes share write batches. Also, the client remembers evictions only as the greatest evicted id, so evicting
-    /// the second transaction affects calls on the first.
+    /// outcomes share write batches. Also, the coordinator remembers only the greatest evicted id, and treats every
+    /// lower id as used. After the second transaction is evicted, the first can therefore no longer begin.
     pub fn two_txns() -> Self {
         let ids = [txn_id_from_number(1), txn_id_from_number(2)];
         let epoch = Epoch::FIRST;
@@ -258,6 +258,8 @@ impl Model for StateSpace {
                 state.step(self, None, Input::Sweep(Sweep::Gc));
             }
         }
+        // As in the real group commit, pending changes are written as soon as no batch is in flight. Then recompute the
+        // hash by which states are compared.
         state.write_batch();
         state.update_fingerprint();
         // An action that changes nothing is not a transition.

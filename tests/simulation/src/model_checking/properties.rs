@@ -1,7 +1,8 @@
 //! The properties that model checking verifies: atomicity, durability, idempotence and fencing.
 //!
-//! Stateright evaluates a property on a single state. Most properties here concern a transition or a response instead.
-//! The code that makes the transition checks those, and stores the name of a violated one in [`State::violation`].
+//! Stateright, the model checker, evaluates a property on a single state. Most properties here concern a transition or
+//! a response instead. The code that makes the transition checks those, and stores the name of a violated one in
+//! [`State::violation`]. The Stateright property then only checks that its name is not stored there.
 
 use ratified_protocol::{Outcome, TxnId, TxnState};
 use stateright::Property;
@@ -38,7 +39,8 @@ macro_rules! never_violated {
     };
 }
 
-/// Returns every property. The `sometimes` properties prove that the search reaches commits, aborts and expiry.
+/// Returns every property. An `always` property must hold in every state. A `sometimes` property must hold in at least
+/// one, which proves that the search reaches commits, aborts and expiry.
 pub fn all() -> Vec<Property<StateSpace>> {
     vec![
         Property::<StateSpace>::always("no participant receives both outcomes", |_, state: &State| {
@@ -85,24 +87,27 @@ fn is_any_reported_as(space: &StateSpace, state: &State, status: ReportedStatus)
 /// Checks one fact that a response reports, at the moment the response is sent. Records a violation in `state`.
 pub fn check_observation(state: &mut State, observation: Observation) {
     let (property, holds) = match observation {
-        // The disk must have reached the reported state, and may be ahead of it. `durable_state` is the state of an
-        // unfinished transaction on disk.
+        // In the first three arms, the disk must have reached the reported state, and may be ahead of it.
+        // `durable_state` is the transaction's state on disk, or `None` if it has not begun or has already ended there.
         Observation::Began(id) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_some() || is_decided(state, id)),
         Observation::Prepared(id) => {
             let is_past_open = state.durable_state(id).is_some_and(|durable| durable != TxnState::Open);
             (RESPONSE_IS_DURABLE, is_past_open || is_decided(state, id))
         }
+        // The outcome may have been evicted before the response is sent, and can then no longer be compared.
         Observation::Outcome(id, outcome) => {
             (RESPONSE_IS_DURABLE, state.durable_outcome(id) == Some(outcome) || state.is_evicted(id))
         }
         // An ended transaction must no longer be unfinished on disk.
         Observation::Terminal(id, _) => (RESPONSE_IS_DURABLE, state.durable_state(id).is_none()),
+        // "Not found" claims that the transaction never began, so no earlier response may have reported it.
         Observation::NotFound(id) => (NOT_FOUND_IS_CORRECT, !state.reported.contains_key(&id)),
         Observation::Expired(id) => (EXPIRED_IS_CORRECT, state.is_evicted(id)),
         // The epoch must be new, or must go to the same process again after a retry.
         Observation::Opened(incarnation, epoch) => {
             (EPOCH_IS_UNIQUE, state.epochs.get(&epoch).is_none_or(|holder| *holder == incarnation))
         }
+        // This rejection reports nothing to check here. `state/mod.rs` checks that a fenced call has no effect.
         Observation::Fenced => return,
     };
     if !holds {

@@ -3,9 +3,11 @@
 //! The job writes batches to a database, the *destination*, whose own transaction decides each outcome. The coordinator
 //! only records the outcome, and fences the job's earlier processes with an epoch.
 //!
-//! The commit record is a few keys in the destination. One key, the *claim*, names the process that owns the job. The
-//! others name the last commit. Each transaction locks the record, and checks that it names this process and the
-//! previous commit, its *predecessor*. It then replaces the record together with its output.
+//! Epochs cannot stop a copy of the job that uses another coordinator, and do not reveal that the destination has lost
+//! commits. The *commit record* covers both cases. It is a few keys in the destination. One key, the *claim*, names the
+//! process that owns the job. The others name the last commit. Each transaction locks the record, and checks that it
+//! names this process and the commit that this process expects, its *predecessor*. The transaction then updates the
+//! record together with its output.
 //!
 //! In this model, three processes compete to write two batches, and the destination fails over once to a stale standby.
 //! A process that takes no more steps has crashed or is frozen. Stateright explores every order of the events.
@@ -26,8 +28,9 @@ enum Mistake {
     /// A transaction checks only the owner, and not the previous commit. If a failover has lost batch 0, the owner
     /// still commits batch 1, which leaves a gap.
     PredecessorNotChecked,
-    /// A transaction prepares at the coordinator before it has locked the record. A new owner finds no lock to end, and
-    /// aborts it. If a failover then restores the old claim, the aborted transaction commits.
+    /// A transaction prepares at the coordinator before it has locked the record. A new owner then finds no lock holder
+    /// to roll back, and aborts the transaction at the coordinator. If a failover restores the old claim, the old owner
+    /// passes the record's check, and commits the aborted transaction.
     PreparedBeforeLocking,
     /// A new owner neither waits for nor ends the transaction that has locked the record. It sees no commit and aborts
     /// that transaction at the coordinator, but the destination can still commit it.
@@ -42,7 +45,7 @@ enum Step {
     OpenClient,
     /// Writes itself into the record as the owner.
     Claim,
-    /// Ends the destination's transaction that has locked the record, if any.
+    /// Rolls back the destination's transaction that has locked the record, if any, so that it cannot commit later.
     Fence,
     /// Commits the previous owner's prepared transaction at the coordinator if the destination has it, and otherwise
     /// aborts it. Then reads the last commit, after which this process continues.
@@ -110,7 +113,7 @@ enum Standby {
     InSync,
     /// Replication has stopped at this state.
     Behind(Destination),
-    /// The standby has replaced the destination, and all later writes are lost.
+    /// The standby has replaced the destination. All writes since replication stopped are lost.
     Promoted,
 }
 
@@ -153,7 +156,7 @@ impl CommitRecordModel {
 
     /// Reads the record's keys from the destination as a sink would, and runs the real check on them.
     fn passes_check(&self, record: &CommitRecord, destination: &Destination) -> bool {
-        // The claim's key is the owner's process number.
+        // The claim's key is the owner's process number. `record.claim()` is the key that this process expects.
         let mut keys: Vec<_> = destination.claim.iter().map(usize::to_string).collect();
         if self.mistake == Some(Mistake::PredecessorNotChecked) {
             return keys == [record.claim()];

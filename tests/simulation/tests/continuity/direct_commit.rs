@@ -1,15 +1,17 @@
 //! Model-checks the *direct commit*, in which a job's database, the *destination*, decides the outcome with its own
 //! transaction. The coordinator only records that outcome, and a second sink must follow it.
 //!
-//! 1. The job writes a batch to the destination in an open transaction, and stages it in the second sink.
+//! 1. The job writes a batch to the destination in an open transaction. It also *stages* the batch in the second sink,
+//!    where it is not yet visible.
 //! 2. It prepares at the coordinator, with a payload that marks the transaction as direct.
-//! 3. It commits in the destination, together with a marker that proves the commit.
-//! 4. After an error or a restart, it first ends the destination's transaction, and then reads the marker.
+//! 3. It commits in the destination, together with a *marker*: a row whose presence proves the commit.
+//! 4. After an error or a restart, the outcome is unknown. The job rolls back the destination's transaction if that is
+//!    still open, so that it cannot commit later, and then reads the marker.
 //! 5. It records the outcome at the coordinator, and publishes or removes the staged data.
 //!
-//! Each process of the job first opens the job's *client*, which is like a Kafka transactional id. That makes it the
-//! *owner*, with a new epoch that fences earlier owners. In this model, three overlapping owners write two batches. An
-//! owner that takes no more steps has crashed, and the next owner is its restart.
+//! Each process of the job first sends `open` to the coordinator. That makes it the *owner*, with a new epoch that
+//! fences earlier owners, as in Kafka. In this model, three overlapping owners write two batches. An owner that takes
+//! no more steps has crashed, and the next owner is its restart.
 //!
 //! Commits arrive late or never, responses are lost, the destination times transactions out, and an operator forces
 //! outcomes. Stateright explores every order of these events.
@@ -87,7 +89,7 @@ struct Txn {
 /// An owner's next step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 enum Step {
-    /// Opens the client at the coordinator, which fences earlier owners.
+    /// Sends `open` to the coordinator, which fences earlier owners and returns the source position.
     #[default]
     Open,
     /// Begins a transaction, and writes the next batch to both sinks.
@@ -128,7 +130,7 @@ struct Owner {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct World {
-    /// The client's current epoch. Owner `n` gets epoch `n + 1`.
+    /// The job's current epoch at the coordinator. Owner `n` gets epoch `n + 1`.
     epoch: usize,
     txns: [Txn; TXNS],
     owners: [Owner; OWNERS],
@@ -165,7 +167,7 @@ impl World {
         between_txns.flat_map(|owner| 0..owner.position).all(|batch| self.txns_of_batch(batch).any(is_written))
     }
 
-    /// Opens the client for owner `number`, and returns the owner's starting state. At most one transaction is
+    /// Handles the `open` of owner `number`, and returns the owner's starting state. At most one transaction is
     /// unfinished, because an owner finishes each transaction before it begins the next.
     fn open(&mut self, number: usize) -> Owner {
         self.epoch = number + 1;
@@ -291,12 +293,14 @@ impl DirectCommitModel {
             }
             _ => marker,
         };
-        // Outside recovery, the owner has just prepared the transaction. `Missing` means that only the coordinator has
-        // committed. `Unrecorded` means that the destination has committed, but the coordinator has aborted.
+        // The first argument is the state at the coordinator. Outside recovery, that is `PREPARED`, because the owner
+        // has just prepared the transaction.
         match settlement(owner.state_at_open.or(Some(TxnState::Prepared)), outcome) {
             Settlement::RecordCommit => Step::RecordCommit,
             Settlement::Committed => Step::Publish,
             Settlement::Aborted => Step::RecordAbort,
+            // The two contradict each other. With `Missing`, only the coordinator has committed. With `Unrecorded`, the
+            // destination has committed, but the coordinator has aborted.
             Settlement::Missing | Settlement::Unrecorded => Step::Stopped,
         }
     }
@@ -308,7 +312,8 @@ impl DirectCommitModel {
         match (outcome, txn.record(outcome, has_current_epoch)) {
             // The owner is fenced.
             (_, None) => Step::Failed,
-            // The commit has advanced the position, so the owner opens again to read it.
+            // Recovery has just found the transaction committed, so the position that `open` returned is outdated. The
+            // owner opens again to read the new one.
             (_, Some(Outcome::Committed)) if is_recovering && !self.has(Mistake::PositionFromOpen) => Step::Open,
             (Outcome::Committed, Some(Outcome::Committed)) => Step::Publish,
             (Outcome::Aborted, Some(Outcome::Aborted)) => Step::Remove,
@@ -326,7 +331,9 @@ fn apply_outcome(owner: Owner, txn: &mut Txn) -> Owner {
     if txn.staging == StagingState::Staged {
         txn.staging = if outcome == Outcome::Committed { StagingState::Published } else { StagingState::Absent };
     }
-    // After a recovery, the position from `open` already includes the transaction if it committed.
+    // Choose where the owner continues. After a recovery, the position from `open` already includes the transaction if
+    // it committed. Otherwise a commit advances the position, and an abort fails the owner, whose restart writes the
+    // batch again.
     match (owner.state_at_open, outcome) {
         (Some(_), _) => Owner { step: Step::Begin, position: owner.position, ..Owner::default() },
         (None, Outcome::Committed) => Owner { step: Step::Begin, position: owner.position + 1, ..Owner::default() },

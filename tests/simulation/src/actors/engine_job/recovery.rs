@@ -1,18 +1,17 @@
 //! The recovery that a simulated worker of a Flink-like engine runs before it writes.
 //!
-//! Each worker index, or *slot*, has one *client* at the coordinator. A client is like a Kafka transactional id:
-//! opening it raises its epoch, which fences earlier owners.
+//! A worker writes under a *client*, which is like a Kafka transactional id: opening it raises its epoch, which fences
+//! earlier owners. An earlier owner may have left unfinished transactions, whose rows are *staged*: written to the
+//! sink, but not visible. Recovery finishes those transactions so that the output matches the restored checkpoint:
 //!
-//! 1. The worker opens its own client. After a scale-down, it also opens the clients of the removed slots that it
-//!    inherits.
+//! 1. The worker opens its own client. After a scale-down, it also opens its share of the removed workers' clients.
 //! 2. It reads the state of those clients from the coordinator and the sink.
-//! 3. It fails if the committed output is ahead of the restored checkpoint.
+//! 3. It fails if the committed output is ahead of the checkpoint, because the job would write that output again.
 //! 4. It commits the checkpoint's transactions, and aborts those that were prepared after the checkpoint.
-//! 5. It removes the *staged* rows of aborted transactions, which are written to the sink but not visible.
+//! 5. It removes the staged rows of aborted transactions.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
-//! responses. This file simulates the I/O. Each `has_defect` branch is a planted defect that the simulation must
-//! detect, and `hit_probe` counts a rare path for coverage.
+//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -47,7 +46,7 @@ use crate::{
 /// Fails if another worker competes for a client, if the checkpoint must not be restored, or if one of its
 /// transactions cannot be committed.
 pub async fn recover(worker: &Rc<Worker>) -> Result<(), Failure> {
-    // `MAX_RECOVERY_ATTEMPTS` is the SDK's limit on recovery passes.
+    // If every pass finds its plan outdated, another process is still deciding these transactions (`Contended`).
     for _ in 0..MAX_RECOVERY_ATTEMPTS {
         if run_recovery_pass(worker).await? == RecoveryPass::Done {
             return Ok(());
@@ -82,7 +81,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     let mut to_open =
         clients_to_open(&worker.sink_name, worker.config.assignment, &known_clients, is_first_start).unwrap();
     if worker.world.has_defect(ModelDefect::NoTakeOver) {
-        // Defect: no worker opens the clients of removed slots, so their transactions may stay unfinished.
+        // Defect: no worker opens the clients of removed workers, so their transactions may stay unfinished.
         to_open.truncate(1);
     }
     let mut opened_clients = Vec::new();
@@ -102,7 +101,8 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
         worker.world.hit_probe(Probe::RewindRejected);
         return Err(error.into());
     }
-    // The sink must not have published a transaction that is unknown, or that this recovery would abort.
+    // Compare with the sink too. If it has published a transaction that neither the coordinator nor the checkpoint
+    // knows, or one that step 4 would abort, the job would write those records a second time.
     if let Err(error) = check_sink(&worker.recovery_rules, &findings, is_first_start) {
         // If a newer worker has fenced this one meanwhile, those rows may be the newer worker's, and the error is
         // harmless.
@@ -126,8 +126,8 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
     Ok(RecoveryPass::Done)
 }
 
-/// Lists the clients of the job's sink with their slots, except those that were deleted (*forgotten*). It requests
-/// pages of two, to test pagination.
+/// Lists the existing clients of the job's sink, each with its *slot*: the index of the worker that it belongs to. It
+/// requests pages of two, to test pagination.
 async fn list_clients(worker: &Worker) -> Result<Vec<(Slot, ClientItem)>, Failure> {
     let mut clients = Vec::new();
     let mut token = None;
@@ -154,8 +154,9 @@ async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClie
     let body = OpenRequest {
         owner: ShortText::try_from(format!("{}#{attempt}", worker.client)).ok(),
         create: may_create,
-        // The generation is the attempt number, and the coordinator rejects an `open` with an older one. A late worker
-        // of an old attempt then cannot fence a newer attempt.
+        // An *attempt* is one start of the job by the engine. Some runs (`mix.generations`) send its number as the
+        // generation. The coordinator rejects an `open` whose generation is below one that it has seen, so a late
+        // worker of an old attempt cannot fence a newer attempt.
         generation: worker.world.mix.generations.then(|| Generation::new(attempt)),
         // The incarnation is this worker's unique id, so a retry of the request does not raise the epoch again.
         ..OpenRequest::new(worker.incarnation)
@@ -181,7 +182,9 @@ async fn open_client(worker: &Worker, target: ClientToOpen) -> Result<OpenedClie
 /// are opened, so an earlier owner cannot begin a transaction that the read misses.
 async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<RecoveryInput, Failure> {
     let clients = list_clients(worker).await?;
-    // Without a restored checkpoint, the SDK checks that no other run of the job has left prepared transactions.
+    // A job that starts without a checkpoint reads its source from the beginning. That is unsafe if an earlier
+    // submission of the job has left prepared transactions, because a completed checkpoint may list them. So in this
+    // case, list the prepared transactions for step 3 to check.
     let has_prepared = clients.iter().any(|(_, item)| item.count(TxnState::Prepared) > 0);
     let has_no_checkpoint = matches!(worker.recovery_rules, RecoveryRules::Engine { restored: None, .. });
     let prepared = if has_no_checkpoint && has_prepared { list_prepared_txns(worker).await? } else { Vec::new() };
@@ -201,7 +204,8 @@ async fn read_state(worker: &Worker, opened_clients: &[OpenedClient]) -> Result<
     Ok(RecoveryInput { clients: clients.iter().map(|(_, item)| ClientProgress::of(item)).collect(), prepared, owned })
 }
 
-/// Returns whether another worker has since opened one of these clients, according to the reference model.
+/// Returns whether another worker has since opened one of these clients. This reads the `oracle`, the simulation's
+/// reference model of the coordinator.
 fn is_fenced(worker: &Worker, opened_clients: &[OpenedClient]) -> bool {
     let oracle = worker.world.oracle.borrow();
     opened_clients
@@ -239,6 +243,7 @@ fn set_epoch_and_newest_id(worker: &Worker, own: &OpenedClient, found: &OwnedCli
     if worker.world.has_defect(ModelDefect::IdsRestart) {
         return;
     }
+    // Each element is one transaction that the restored checkpoint lists.
     let own_elements = worker.config.elements.iter().filter(|element| element.client == own.client);
     let in_checkpoint = own_elements.map(|element| element.txn_id).max();
     let in_sink = found.visible.iter().flatten().chain(&found.staged).copied().max();
@@ -271,8 +276,9 @@ async fn execute_command(
             world.hit_probe(Probe::FinishedAborting);
             apply_abort(worker, &(client, id)).await?;
         }
-        // Another worker may have restored this prepared transaction, and then commits it. With the defect, the next
-        // arm aborts it instead, although a completed checkpoint may list it.
+        // The transaction is prepared, and is not in this worker's share of the checkpoint. It may be in another
+        // worker's share, and that worker then commits it. With the defect, the next arm aborts it instead, so that the
+        // other worker's commit fails.
         RecoveryStep::LeaveAlone((id, client)) if !world.has_defect(ModelDefect::AbortsUnnamed) => {
             world.hit_probe(Probe::LeftPrepared);
             worker.state.borrow_mut().unclaimed.push((client, id));
@@ -283,9 +289,10 @@ async fn execute_command(
             let opened = opened_clients.iter().find(|opened| opened.client == client);
             let epoch = opened.map_or(Epoch::FIRST, |opened| opened.response.epoch);
             let key = (client, id);
-            // A replaced attempt that still runs, or one that restored an old checkpoint, may abort a transaction that
-            // a newer checkpoint lists. The job then fails permanently. This mark in the reference model (`oracle`)
-            // keeps that failure from being reported as a violation.
+            // This worker may be outdated: the engine has replaced its attempt, or has a newer checkpoint than the one
+            // that it restored. The newer checkpoint may list this transaction. After the abort, a restore of that
+            // checkpoint cannot commit it, and the job fails permanently. That failure is correct behavior, so mark the
+            // transaction in the reference model, which then reports no violation.
             if !worker.job.is_current(worker.config.attempt, worker.config.restored) {
                 world.oracle.borrow_mut().mark_overridden(key.clone());
             }
@@ -308,9 +315,11 @@ async fn commit_restored_txn(worker: &Worker, findings: &RecoveryInput, key: Txn
     }
 }
 
-/// Returns whether the job's policy allows it to continue without a transaction that it failed to commit, because that
-/// transaction has aborted or its outcome is no longer kept (*expired*). The source resumes after those records, so
-/// skipping can lose them. Only planted defects set such a policy here.
+/// Returns whether the job may continue although the commit of a checkpointed transaction has failed with `error`.
+///
+/// The SDK has a policy for two such errors: the transaction has aborted, or the coordinator no longer keeps its
+/// outcome (`Expired`). The source resumes after the transaction's records, so skipping it can lose them. Here, only
+/// planted defects set the policy to `Skip`.
 fn may_skip_lost_txn(worker: &Worker, findings: &RecoveryInput, error: &RuntimeError, (client, id): &TxnKey) -> bool {
     let mut policies = BTreeMap::new();
     if worker.world.has_defect(ModelDefect::SkipOnAborted) {
@@ -349,7 +358,7 @@ async fn apply_abort(worker: &Worker, key: &TxnKey) -> Result<(), Failure> {
 }
 
 /// Removes a client's staged rows if the coordinator reports their transaction as aborted. The rows of a transaction
-/// that the coordinator does not know stay in place.
+/// that the coordinator does not know stay in place, because they may belong to a commit.
 async fn remove_aborted_rows(worker: &Worker, client: &ClientName) -> Result<(), Failure> {
     let staged_ids = worker.world.sink.borrow().staged(client);
     for id in staged_ids {

@@ -3,15 +3,15 @@
 //! The worker owns one *client* at the coordinator, which is like a Kafka transactional id. Its [`recovery`] opens that
 //! client, which raises the client's epoch and fences the previous owner. It then runs a two-phase commit:
 //!
-//! 1. It begins a transaction at the first record, and stages records in the sink. A second task sends keep-alives.
-//! 2. At a checkpoint barrier, it prepares the transaction, and reports a snapshot of its unfinished transactions.
-//! 3. When the checkpoint completes, a third task, the committer, finishes each transaction that it covers: it commits
-//!    at the coordinator, commits in the sink, and acknowledges the outcome.
+//! 1. It begins a transaction at the first record, and *stages* records: it writes them to the sink, where they are not
+//!    yet visible. A second task sends keep-alives.
+//! 2. At a checkpoint barrier, it prepares the transaction, and sends the engine a snapshot of its unfinished
+//!    transactions.
+//! 3. When the checkpoint completes, a third task, the committer, finishes each transaction that was prepared for this
+//!    or an earlier checkpoint. It commits at the coordinator, commits in the sink, and acknowledges the outcome.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
-//! responses. This file simulates the I/O. `draw_fault(n)` injects a fault with a probability of n in 1,000, often at a
-//! rate from the run's random configuration, `world.mix`. Each `has_defect` branch is a planted defect that the
-//! simulation must detect, and `hit_probe` counts a rare path for coverage.
+//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 use std::{
     cell::RefCell,
@@ -61,7 +61,7 @@ const MAX_PREPARED: usize = 6;
 /// The parameters with which the engine starts a worker.
 #[derive(Debug, Clone)]
 pub struct WorkerConfig {
-    /// The number of the attempt that the worker belongs to.
+    /// The number of the worker's attempt. The engine begins a new attempt each time it restarts the job.
     pub attempt: u64,
     /// The worker's index, also called its slot, and the number of workers.
     pub assignment: WorkerAssignment,
@@ -69,7 +69,8 @@ pub struct WorkerConfig {
     pub restored: Option<u64>,
     /// Whether the job has never completed a checkpoint. The worker may then create its client.
     pub is_first_start: bool,
-    /// The worker's share of the restored checkpoint's transactions, which it must commit.
+    /// The worker's share of the restored checkpoint. Each `Element` names one prepared transaction that it must
+    /// commit.
     pub elements: Vec<Element>,
     /// The worker's source partitions and their start offsets.
     pub positions: SourcePositions,
@@ -128,7 +129,8 @@ fn recovery_rules(world: &World, job: &EngineJob, config: &WorkerConfig) -> Reco
         share: SnapshotShare::of(config.assignment),
         // The policy for a prepared transaction that no snapshot lists.
         unnamed: world.mix.unnamed,
-        // The label that marks this job's own transactions.
+        // The label that `ensure_open_txn` puts on this job's transactions, to distinguish them from those of another
+        // submission of the job.
         run: Some(job.sink_name.clone()),
         // The SDK must reject a checkpoint that is older than the committed output.
         accept_rewind: false,
@@ -190,7 +192,8 @@ impl Worker {
 
     /// Recovers, starts the background tasks, and processes records until the worker closes or fails.
     async fn run(self: &Rc<Self>) -> Result<(), Failure> {
-        // Some workers start late, possibly after the engine has abandoned their attempt.
+        // Some workers start late, possibly after the engine has abandoned their attempt. `draw_fault(n)` is true with
+        // a probability of n in 1,000.
         let is_late = self.world.draw_fault(50);
         let delay = self.world.draw(|rng| if is_late { rng.between(50, 900) } else { rng.below(5) });
         self.world.sleep(delay).await;
@@ -229,8 +232,10 @@ impl Worker {
 
     /// Stages the next source record in the sink. At the end of the source, waits for a command instead.
     async fn write_next_record(&self, positions: &mut SourcePositions) -> Result<(), Failure> {
+        // `world.mix` is the run's random configuration, and `records` is the length of each partition.
         let next = positions.iter().find(|(_, offset)| **offset < self.world.mix.records);
         let Some((&partition, &index)) = next else {
+            // `park` sleeps until the given time, or until the task is woken.
             self.world.park(self.world.now() + 50).await;
             return Ok(());
         };
@@ -264,8 +269,8 @@ impl Worker {
         self.state.borrow_mut().newest_txn_id = Some(id);
         let epoch = self.state.borrow().epoch;
         // A *participant* is a system that must acknowledge the outcome before the transaction ends. The worker's own
-        // sink is always one, under the client's name. Job number 1 also has the external participant `p0`, if that
-        // runs.
+        // sink is always one, under the client's name. Job number 1 also names a simulated external system, `p0`, if
+        // the run has one.
         let mut participants = vec![(&self.client).into()];
         if self.job.number == 1 && self.world.mix.participants > 0 {
             participants.push(participant_name("p0"));
@@ -276,7 +281,7 @@ impl Worker {
         if let TxnCall::Begin(BeginRequest { labels, .. }) = &mut call {
             *labels = BTreeMap::from([(RUN_LABEL.to_owned(), self.job.sink_name.clone())]).try_into().unwrap();
         }
-        // This fails if an operator has retired `p0`, which declares that participant gone.
+        // One cause of a rejection is that an operator has declared `p0` gone (*retired* it).
         self.call_own_txn(id, call).await?;
         self.state.borrow_mut().open_txn = Some(id);
         Ok(id)
@@ -298,8 +303,8 @@ impl Worker {
         let open_txn = self.state.borrow().open_txn;
         if let Some(id) = open_txn {
             let result = self.flush_and_prepare(checkpoint, id).await;
-            // Defect: the error is ignored. The snapshot's positions then pass records whose transaction it does not
-            // list, so those records are lost.
+            // Defect: the error is ignored. The snapshot then has source positions after these records, but does not
+            // list their transaction. The records are neither committed nor read again.
             if !self.world.has_defect(ModelDefect::PreCommitErrorNotSticky) {
                 result?;
             }
@@ -315,12 +320,14 @@ impl Worker {
     fn snapshot(&self) -> Vec<Element> {
         let state = self.state.borrow();
         let mut elements = Vec::new();
-        // Both defects omit transactions. After a restore from this snapshot, no worker is obliged to commit them.
+        // Add the transactions that wait for the committer. Defect: they are omitted, so after a restore from this
+        // snapshot, no worker is obliged to commit them.
         if !self.world.has_defect(ModelDefect::SnapshotWithoutDecided) {
             elements.extend(state.commit_queue.unfinished().cloned());
         }
         // Add the prepared transactions that no completed checkpoint covers yet.
         elements.extend(state.barriers.uncovered().cloned());
+        // Defect: all but the newest transaction are omitted, with the same effect.
         if self.world.has_defect(ModelDefect::SnapshotNewestOnly) {
             elements.drain(..elements.len().saturating_sub(1));
         }
@@ -334,6 +341,7 @@ impl Worker {
             return Err(Failure::Sink);
         }
         let epoch = self.state.borrow().epoch;
+        // In some runs, the coordinator aborts a transaction that stays prepared for 400 ms.
         let timeout_ms = self.world.mix.prepared_timeouts.then_some(400);
         // The payload is the transaction's handle: the data that another process needs to finish it.
         self.call_own_txn(id, prepare(epoch, checkpoint, handle_payload(id), timeout_ms)).await?;
@@ -398,7 +406,8 @@ impl Worker {
 
     /// Ignores an aborted checkpoint. Its transactions stay prepared, and the next completed checkpoint covers them.
     async fn on_checkpoint_aborted(&self, checkpoint: u64) -> Result<(), Failure> {
-        // Defect: the source does not go back after an aborted checkpoint, so no other transaction gets these records.
+        // Defect: the worker aborts the checkpoint's transactions. The source does not read their records again, so the
+        // records are lost.
         if self.world.has_defect(ModelDefect::CheckpointAbortedAborts) {
             self.abort_prepared(|element| element.checkpoint == checkpoint).await?;
         }
@@ -408,7 +417,8 @@ impl Worker {
     /// Tries to abort the open transaction. Prepared transactions stay, because a completed checkpoint may list them.
     async fn close(self: &Rc<Self>) -> Result<(), Failure> {
         let open_txn = self.state.borrow_mut().open_txn.take();
-        // Defect: the next attempt then cannot commit the transactions that its checkpoint lists.
+        // Defect: the worker aborts its prepared transactions too, so the next attempt cannot commit those that its
+        // checkpoint lists.
         if self.world.has_defect(ModelDefect::CloseAbortsPrepared) {
             self.abort_prepared(|_| true).await?;
         }
@@ -420,7 +430,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Aborts the worker's prepared transactions that match `should_abort`. Only deliberate bugs call this.
+    /// Aborts the worker's prepared transactions that match `should_abort`. Only planted defects call this.
     async fn abort_prepared(&self, should_abort: impl Fn(&Element) -> bool) -> Result<(), Failure> {
         let epoch = self.state.borrow().epoch;
         for element in self.snapshot().into_iter().filter(should_abort) {
@@ -458,9 +468,11 @@ impl Worker {
         loop {
             next_step = match next_step {
                 CommitStep::Decide => self.request_commit(key).await?,
+                // `Apply` is the commit in the sink.
                 CommitStep::Apply(_) => {
-                    // Defect: the acknowledgement ends the transaction. After a crash before the sink's commit, the
-                    // coordinator no longer lists it as unfinished.
+                    // Defect: the worker acknowledges first, which can end the transaction at the coordinator. If the
+                    // worker crashes before the sink's commit, the coordinator no longer reports that rows wait to be
+                    // published.
                     if self.world.has_defect(ModelDefect::AckBeforeSinkCommit) {
                         self.acknowledge(key, Outcome::Committed).await?;
                     }
@@ -490,7 +502,8 @@ impl Worker {
         // The epoch is optional for a prepared transaction, so the worker tests both forms on its own client.
         let sends_epoch = *client == self.client && self.world.draw(Rng::coin);
         let mut epoch = sends_epoch.then(|| self.state.borrow().epoch);
-        // Defect: once the client has been opened again, the coordinator rejects this epoch as fenced.
+        // Defect: the commit carries the first epoch. Once the client has been opened a second time, the coordinator
+        // rejects that epoch as fenced.
         if self.world.has_defect(ModelDefect::CommitWithOldEpoch) {
             epoch = Some(Epoch::FIRST);
         }

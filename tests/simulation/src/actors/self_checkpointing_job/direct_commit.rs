@@ -1,20 +1,22 @@
 //! Simulates a *direct commit*, in which a database without a prepare step decides each outcome, and the coordinator
 //! only records it.
 //!
-//! The job writes each record to two outputs. The [`Destination`] is that database. The *sink* stages its rows
-//! invisibly, and must then follow the database's outcome.
+//! The job writes each record to two outputs. The [`Destination`] is that database. The *sink* holds its rows invisibly
+//! (*stages* them), and must publish them exactly if the database commits.
 //!
-//! 1. The job writes its rows and a commit marker in one open database transaction.
+//! 1. The job writes its rows in an open database transaction. It adds a *commit marker*, a row with the transaction's
+//!    id, whose presence later proves the commit.
 //! 2. It prepares the transaction at the coordinator, with a payload that says that the database decides.
 //! 3. It commits in the database. This is the decision.
 //! 4. If no confirmation arrives, it *settles* the outcome: it rolls back the database transaction if that is still
 //!    open, and then reads the marker.
 //! 5. It commits at the coordinator, which stores the source position.
 //!
-//! After a crash, the next instance of the job settles the unfinished transactions in the same way.
+//! After a crash, the next instance of the job settles the unfinished transactions in the same way. `mod.rs` runs step
+//! 1, and publishes the staged rows after step 5.
 //!
-//! `draw_fault(n)` injects a fault with a probability of n in 1,000. Each `has_defect` branch is a planted defect that
-//! the simulation must detect, and `hit_probe` counts a rare path for coverage.
+//! Each `has_defect` branch is a planted defect that the simulation must detect, and `hit_probe` counts a rare path for
+//! coverage.
 
 use std::{
     cell::RefCell,
@@ -146,8 +148,10 @@ pub(super) async fn commit(
     }
 }
 
-/// Adds to the payload that the database, here named `db`, decides the outcome. This converts a version 1 payload to
-/// version 2, which has the length-prefixed name after the six-byte header. The header's first byte is the version.
+/// Marks the payload as that of a direct commit, by inserting the name of the deciding database, `db`.
+///
+/// A payload starts with a six-byte header, whose first byte is the format's version. The input has version 1. The
+/// result has version 2, in which the length-prefixed name follows the header.
 fn add_deciding_sink(payload: &Payload) -> Payload {
     let (header, body) = payload.as_bytes().split_at(6);
     // Version 2, the rest of the header, the name's length (2, as a little-endian u32), the name, and the body.
@@ -157,7 +161,8 @@ fn add_deciding_sink(payload: &Payload) -> Payload {
 /// Sends the commit to the database. Returns whether the job has received a confirmation. Without one, the commit may
 /// have happened, or may still happen.
 async fn commit_in_destination(world: &Rc<World>, destination: &Rc<Destination>, id: TxnId) -> bool {
-    // A slow commit usually arrives after the job has stopped waiting for it.
+    // A slow commit usually arrives after the job has stopped waiting for it. `draw_fault(n)` is true with a
+    // probability of n in 1,000.
     let is_slow = world.draw_fault(150);
     let max_delay = if is_slow { 20 * COMMIT_TIMEOUT_MS } else { COMMIT_TIMEOUT_MS };
     let delay = world.draw(|rng| rng.below(max_delay));
@@ -226,8 +231,8 @@ pub(super) async fn recover(
         match settlement(txn.state.known(), outcome) {
             // The database has committed, and the transaction is still prepared at the coordinator.
             Settlement::RecordCommit => record_recovered_commit(world, &key, opened.epoch).await?,
-            // In these two arms, nothing contradicts the database. The job's ordinary recovery runs next, and finishes
-            // the transaction.
+            // In these two arms, the coordinator does not contradict the database. `finish_earlier_txns` in `mod.rs`
+            // runs next. It aborts the transaction if it is still prepared, and applies the outcome in the sink.
             Settlement::Aborted if txn.state == TxnState::Prepared => world.hit_probe(Probe::DirectAbortedAtOpen),
             Settlement::Aborted | Settlement::Committed => {}
             // The coordinator has a commit that the database lacks.
@@ -239,8 +244,8 @@ pub(super) async fn recover(
     Ok(())
 }
 
-/// Records at the coordinator a commit that only the database has. The job must then restart, because this commit
-/// advances the source position beyond the one that `open` returned.
+/// Records at the coordinator a commit that only the database has, and then requests a restart. This instance got its
+/// source position from `open`, before this commit advanced it. The next instance gets the new position.
 async fn record_recovered_commit(world: &Rc<World>, (client, id): &TxnKey, epoch: Epoch) -> Result<(), StopReason> {
     let result = world.call_txn((client, *id), actors::commit(Some(epoch)), None).await;
     if result.is_ok() {
@@ -253,8 +258,8 @@ async fn record_recovered_commit(world: &Rc<World>, (client, id): &TxnKey, epoch
     Err(StopReason::Restart)
 }
 
-/// Halts the job because the coordinator and the database have different outcomes. That is a violation, unless an
-/// operator forced the coordinator's outcome.
+/// Halts the job because the coordinator and the database have different outcomes. That is a violation, unless the
+/// reference model (`oracle`) shows that an operator forced the coordinator's outcome.
 fn halt_on_conflict(world: &World, key: &TxnKey, conflict: Probe) -> StopReason {
     world.hit_probe(conflict);
     if !world.oracle.borrow().was_overridden(key) {

@@ -5,16 +5,15 @@
 //! 1. It opens the job's *client*, which is like a Kafka transactional id. That raises the client's epoch, and fences
 //!    earlier instances. It then finishes the transactions that they left.
 //! 2. It resumes the source at the position in the last commit.
-//! 3. It begins a transaction and stages a few records in the sink.
+//! 3. It begins a transaction, and *stages* a few records: it writes them to the sink, where they are not yet visible.
 //! 4. It commits at the coordinator, without a prepare. One durable write stores the decision and the new position.
 //! 5. It publishes the records in the sink, acknowledges the outcome, and continues with step 3.
 //!
-//! A job may also write to a [`Destination`], a database whose own commit then decides each outcome: see
-//! [`direct_commit`].
+//! In some runs, a job also writes to a database, the [`Destination`], whose own commit then decides each outcome.
+//! [`direct_commit`] replaces step 4 for such a job.
 //!
-//! The SDK's real `runtime::decide` makes the decisions, and its `interpret_*` functions classify the coordinator's
-//! responses. `world.mix` is the run's random configuration. Each `has_defect` branch is a planted defect that the
-//! simulation must detect, and `hit_probe` counts a rare path for coverage.
+//! The SDK's real `runtime::decide` makes the decisions, and this file simulates the I/O. Each `has_defect` branch is a
+//! planted defect that the simulation must detect, and `hit_probe` counts a rare path for coverage.
 
 pub mod direct_commit;
 
@@ -56,7 +55,8 @@ pub struct SelfCheckpointingJob {
     pub(crate) destination: Option<Rc<Destination>>,
     /// `None` while the job runs, `Some(None)` once it has finished, and `Some(Some(reason))` once it has halted.
     pub(crate) ended: RefCell<Option<Option<String>>>,
-    /// Whether any instance has opened the client. Only a first start may create it.
+    /// Whether any instance has opened the client. After that, no instance may create the client again: a new client
+    /// has no source position, so the job would write every record a second time.
     has_opened: Cell<bool>,
     /// The instances that the supervisor has replaced without killing them.
     zombies: RefCell<Vec<ProcessId>>,
@@ -76,6 +76,7 @@ pub fn start(world: &Rc<World>, number: u64) -> Rc<SelfCheckpointingJob> {
     let job = Rc::new(SelfCheckpointingJob {
         number,
         client: client_name(&format!("s{number}.0")),
+        // `world.mix` is the run's random configuration. Only job 0 may use direct commit.
         destination: (world.mix.direct && number == 0).then(Rc::default),
         ended: RefCell::default(),
         has_opened: Cell::new(false),
@@ -95,7 +96,8 @@ async fn supervise(world: Rc<World>, job: Rc<SelfCheckpointingJob>) {
         let presume_dead_at = world.now() + world.draw(|rng| rng.between(400, 3000));
         while !has_stopped.get() && world.scheduler.borrow().is_alive(process) {
             world.park(world.now() + 60).await;
-            // The supervisor wrongly presumes the instance dead, so two instances run at once.
+            // While faults occur, the supervisor may wrongly presume the instance dead. It starts the next one without
+            // killing this one, so two instances run at once.
             if world.now() > presume_dead_at && world.mix.process_faults && !world.is_healed.get() {
                 job.zombies.borrow_mut().push(process);
                 break;
@@ -186,7 +188,7 @@ async fn finish_earlier_txns(
     // `Apply` and `Remove` finish a transaction that the coordinator has already committed or aborted, respectively.
     for command in commands {
         match command {
-            // Defect: the position has passed these records, but their rows are never published.
+            // Defect: the committed rows are not published. The source resumes after them, so they are lost.
             RecoveryStep::Apply(_) if world.has_defect(ModelDefect::OpenSkipsCommitting) => {}
             RecoveryStep::Apply((id, client)) => apply_commit(world, job, &(client, id)).await?,
             RecoveryStep::Remove((id, client)) => apply_abort(world, job, &(client, id)).await?,
@@ -223,8 +225,9 @@ async fn apply_abort(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey
     acknowledge(world, key, Outcome::Aborted).await
 }
 
-/// Handles a failed recovery check. An instance that was fenced while it opened finds its successor's rows in the sink,
-/// so its failure is expected. For any other instance, the failure is a violation.
+/// Handles a failed recovery check. The failure is expected if a newer instance has meanwhile fenced this one: the sink
+/// may then hold that instance's transactions, which this one does not know. Otherwise it is a violation. The `oracle`,
+/// the simulation's reference model, has the client's current epoch.
 fn stop_after_failed_recovery(
     world: &World,
     job: &SelfCheckpointingJob,
@@ -310,8 +313,8 @@ async fn begin_and_write(
     Ok(end)
 }
 
-/// Commits the transaction together with the source position. Returns whether the commit is confirmed. Only a
-/// deliberate bug returns `false`, which makes the job continue without a confirmation.
+/// Commits the transaction together with the source position. Returns whether the commit is confirmed. Only a planted
+/// defect returns `false`, which makes the job continue without a confirmation.
 async fn commit_with_position(
     world: &Rc<World>,
     job: &SelfCheckpointingJob,
@@ -334,8 +337,8 @@ async fn commit_with_position(
         direct_commit::commit(world, destination, key, commit).await?;
         return Ok(true);
     }
-    // Defect: the commit is sent only once. If it is lost, the next commit's position passes these records, which are
-    // never published.
+    // Defect: the commit is sent only once. If it is lost, these records are never published. The next commit stores a
+    // position after them, so they are not read again either.
     if world.has_defect(ModelDefect::CommitNotAwaited) {
         let response = world.call_once(&txn_request(client, *id, TxnCall::Commit(commit))).await;
         return Ok(matches!(response, Some(Answer::Txn(..))));
@@ -343,7 +346,7 @@ async fn commit_with_position(
     let result = world.call_txn((client, *id), TxnCall::Commit(commit), None).await;
     match interpret_txn_response(client, *id, result) {
         Ok(_) => Ok(true),
-        // Defect: the job continues after records that were not committed.
+        // Defect: the job ignores the rejection and reads on, so this transaction's records are lost.
         Err(_) if world.has_defect(ModelDefect::RejectionIsSuccess) => Ok(false),
         Err(_) => Err(StopReason::Restart),
     }

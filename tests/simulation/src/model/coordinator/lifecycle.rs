@@ -1,8 +1,8 @@
 //! Starts and stops the simulated coordinator, and makes its clocks jump.
 //!
-//! A start runs the real `load`, which rebuilds the state machine from the disk and may itself crash. The `oracle`, the
-//! simulation's reference model, then checks the recovered state. Every exit and every failed load schedules another
-//! start.
+//! A start runs the real `load`, which rebuilds the state machine from the disk. The simulation may crash the
+//! coordinator during that load. After a successful load, the `oracle`, the simulation's reference model, checks the
+//! recovered state. Every exit and every failed load schedules another start.
 //!
 //! At each crash, coverage counters (*probes*) record how far the coordinator's work had progressed. Prefixes such as
 //! `C01` in their names are the crash points in `tests/failure-cases.md`.
@@ -34,6 +34,7 @@ impl World {
     /// Handles the exit of the process: the disk may lose unsynced batches, and a restart is scheduled.
     pub(super) fn handle_exit(self: &Rc<Self>, process: &CoordinatorProcess) {
         let (lost, survived) = self.draw(|rng| self.disk.crash(rng));
+        // Once the run's faults have stopped (`is_healed`), the coordinator restarts at once.
         let downtime = if self.is_healed.get() { 1 } else { self.draw(|rng| rng.between(1, 120)) };
         self.scheduler.borrow_mut().schedule_after(downtime, Event::StartCoordinator);
         self.trace(|| format!("coordinator down, {lost} batches lost, {survived} survived unsynced"));
@@ -63,6 +64,7 @@ impl World {
         self.disk.state().load_crash_point = planned_crash;
         let had_unsynced = self.disk.state().has_unsynced();
         let clock = SimClock::default();
+        // The clone is another handle to the same disk.
         let mut disk = self.disk.clone();
         // The nonce identifies this load, and the cluster id identifies a new store. Both are random in production.
         let nonce = LoadNonce::new(Uuid::from_u128(self.scheduler.borrow_mut().next_unique_id().into()));
@@ -103,7 +105,8 @@ impl World {
 
     /// Treats a failed load as a crash and schedules another start. A load may fail only by an injected fault.
     fn handle_failed_load(&self, planned_crash: Option<LoadCrashPoint>, had_unsynced: bool, error: &str) {
-        // The disk clears the crash point when the load reaches it. If it is still set, the load failed earlier.
+        // Find the cause of the failure. The disk clears `load_crash_point` when it crashes the load there. If the
+        // field is still set, the planned crash never happened, and something else failed first.
         let failed_earlier = self.disk.state().load_crash_point.is_some();
         let crashed_at = if failed_earlier { None } else { planned_crash };
         match crashed_at {
@@ -113,6 +116,7 @@ impl World {
             Some(LoadCrashPoint::Synced) => self.hit_probe(Probe::C17LoadSynced),
             // The simulated disk returned an injected I/O error.
             None if error.contains("input/output") => self.hit_probe(Probe::C18LoadFailed),
+            // No injected fault explains the failure.
             None => self.record_violation(|| format!("a load was refused: {error}")),
         }
         let (lost, _) = self.draw(|rng| self.disk.crash(rng));

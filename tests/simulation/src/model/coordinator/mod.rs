@@ -92,7 +92,8 @@ pub struct CoordinatorProcess {
     started_at: u64,
     /// How far this process's monotonic clock has jumped ahead of simulated time.
     clock_skew_ms: u64,
-    /// The fencing token that each write carries. Its `loads` counts the coordinator's starts, like a Raft term.
+    /// The token with which each write proves that this process owns the store. Its `loads` counts the coordinator's
+    /// starts, like a Raft term.
     claim: Claim,
     /// The requests that have arrived but are not yet applied.
     inbox: VecDeque<QueuedRequest>,
@@ -111,7 +112,8 @@ pub struct CoordinatorProcess {
 pub struct CoordinatorHost {
     /// The process. `None` while it is down, and while `with_coordinator` runs one of its actions.
     pub process: Option<CoordinatorProcess>,
-    /// The number of the writer turn scheduled last. Turns with other numbers are cancelled.
+    /// The number of the writer turn scheduled last. A scheduled event cannot be removed, so `run_writer_turn` ignores
+    /// a turn with any other number.
     turn_number: u64,
     /// The time of that turn, or `None` once it has run.
     turn_at: Option<u64>,
@@ -189,6 +191,7 @@ impl World {
         };
         let mut host = self.coordinator.borrow_mut();
         let turn_at = self.now() + delay;
+        // A planned turn between now and `turn_at` is early enough.
         let is_already_scheduled = host.turn_at.is_some_and(|planned| (self.now()..=turn_at).contains(&planned));
         if !is_already_scheduled {
             host.turn_number += 1;
@@ -296,7 +299,8 @@ impl World {
             self.record_violation(|| "a record could not be written down".to_owned());
         }
         let machine = process.pipeline.machine();
-        // The hash of the run lets a test check that the same random seed always gives the same run.
+        // Add the revision to a hash of the whole run. A test compares such hashes to check that the same random seed
+        // always gives the same run.
         self.add_to_hash(machine.revision().0);
         if machine.revision() != revision_before {
             if let Input::Request { ticket, .. } = &input
@@ -356,7 +360,8 @@ impl World {
             return Err(ExitReason::StorageFailure);
         }
         self.crash_point()?;
-        // Defect: the pipeline releases the responses now, so a crash can lose a change that a caller has seen.
+        // Defect: the batch is reported as synced before its sync has started. Its responses are then sent early, so a
+        // crash can lose a change that a caller has seen.
         if self.has_defect(ModelDefect::ReleasedBeforeSync) {
             process.pipeline.synced();
         }
@@ -444,7 +449,8 @@ impl World {
     fn report_storage_failure(&self, process: &mut CoordinatorProcess) {
         for (ticket, code) in process.pipeline.fail() {
             let Some((call_id, pending)) = process.pending.remove(&ticket) else { continue };
-            // This code promises the caller that its decision is durable despite the failure.
+            // This error code promises the caller that its commit or abort became durable before the failure. Check
+            // that promise.
             if code == Code::TransactionPreserverClosed {
                 self.hit_probe(Probe::PreserverClosedReported);
                 let result = self.oracle.borrow().check_preserver_closed(&pending);

@@ -63,7 +63,7 @@ pub struct State {
     /// The number of steps whose changes wait for the next batch.
     queued_steps: u8,
     now_ms: u64,
-    /// The furthest status that any response has reported for each transaction.
+    /// The most advanced status that any response has reported for each transaction.
     pub reported: BTreeMap<TxnId, ReportedStatus>,
     /// The unique id (incarnation) of the process that received each epoch. As in Kafka, a newer epoch fences older
     /// ones.
@@ -239,6 +239,7 @@ impl State {
         }
         // Send each response, or hold it until its revision is synced.
         for effect in effects {
+            // `observations_of` reduces the response to the facts that it reports, such as "this id is committed".
             if let Effect::Reply { after: required_revision, answer, .. } = effect {
                 self.send_or_hold(observations_of(request, answer), required_revision);
             }
@@ -300,8 +301,9 @@ impl State {
             _ => None,
         };
         let is_superseded = caller_epoch.is_some() && caller_epoch < self.epochs.keys().max().copied();
-        // A call with an older epoch than the newest reported one must not advance the transaction. An abort or the
-        // transaction's end is exempt, because the transaction may have timed out in the same step.
+        // A call is fenced if a response has already reported a newer epoch than the call's. It must not advance the
+        // transaction. But the coordinator first aborts a timed-out transaction on any call, even a fenced one. So a
+        // change to `ABORTING`, or the transaction's end, is not attributed to the call.
         let is_caused_by_call = after.is_some() && after != Some(TxnState::Aborting);
         if is_superseded && is_caused_by_call {
             self.record_violation(properties::OLD_EPOCHS_ARE_FENCED, describe);
@@ -441,8 +443,8 @@ impl State {
         };
         match (recover(), recover()) {
             (Ok((machine, effects)), Ok((second_machine, _))) => {
-                // Recovery must also have no effects, such as writes, which would change the input of the next
-                // recovery.
+                // Recovery must also request no effects, such as writes. A write would change the disk, so a recovery
+                // after another crash would start from different records.
                 let is_idempotent = machine.records() == second_machine.records() && effects.is_empty();
                 self.synced_revision = machine.revision();
                 self.machine = Some(machine);
