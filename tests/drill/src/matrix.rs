@@ -1,12 +1,12 @@
-//! The shared code of the `drill-*` programs that only launch an existing crash test, such as `drill-kafka`.
+//! The shared `main` of the `drill-*` programs that have no crash test of their own, such as `drill-kafka`.
 //!
-//! Those tests belong to the *kill matrix*, the test suite of `ratified-crash`, and are in
-//! `tests/crash/tests/matrix/drills`. A program runs these steps:
+//! Such a program is a command-line front end for tests in `tests/crash/tests/matrix/drills`. Those belong to the Cargo
+//! test target `matrix` of the crate `ratified-crash`. The program runs these steps:
 //!
-//! 1. Convert the command line to [`Settings`], and select a [`Scenario`], which is a list of those tests.
+//! 1. Convert the command line to [`Settings`], and select the tests to run (a [`Scenario`]).
 //! 2. Run each test with `cargo test`. An environment variable carries the settings.
-//! 3. Read the summary file that the test wrote. Its last line is the result, which must agree with Cargo's exit
-//!    status.
+//! 3. Read the summary file that the test wrote. Its last line is the result. Cargo's exit status is not enough,
+//!    because it is the same for a failed test and a failed build.
 //! 4. Print the summaries. Exit with 0 if the output is *exact*, which means that no row is lost, duplicated or wrong.
 //!    Exit with 1 if a test failed, and with 3 if one did not finish.
 
@@ -27,16 +27,17 @@ use crate::{
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
 
-/// One or more tests of the matrix.
+/// The tests that one run of a program launches.
 pub struct Scenario {
-    /// The features of `ratified-crash` that they need.
+    /// The Cargo features of `ratified-crash` that the tests need, separated by commas.
     pub features: String,
     /// Their paths below the module `drills`. They run in this order, until one fails.
     pub tests: Vec<String>,
 }
 
 impl Scenario {
-    /// Returns the scenario of a relay: a job that copies a topic to another topic and to PostgreSQL.
+    /// Returns the scenario of a relay: a job that copies a topic to another topic and to PostgreSQL. `feature` is the
+    /// Cargo feature of the message broker.
     pub fn relay(feature: &str, test: &str) -> Self {
         Self { features: format!("postgres,{feature}"), tests: vec![test.to_owned()] }
     }
@@ -48,7 +49,8 @@ impl Scenario {
         let mut texts = Vec::new();
         let mut is_exact = true;
         for test in &self.tests {
-            // A test that does not finish must not inherit the previous test's result.
+            // All tests write the same file. Empty it, so that a test that does not finish cannot inherit the previous
+            // result.
             fs::write(&file, "").map_err(CrashTestError::for_file(&file))?;
             let summary = self.run_test(test, settings)?;
             texts.push(summary.text);
@@ -113,7 +115,8 @@ impl cli::CheckResult for Summary {
     }
 }
 
-// The doc comment of `T`, the program's own options, is its help text. This struct must therefore have none.
+// `T` is the program's own options, and clap prints the doc comment of `T` as the program's help text. A doc comment on
+// this struct would compete with it, so it has none.
 #[derive(Parser)]
 #[command(max_term_width = 100)]
 struct CommandLine<T: Args> {
@@ -171,6 +174,7 @@ struct LakeArgs {
 pub async fn start_lake(format: &'static str) -> ExitCode {
     start(format, move |cli: LakeArgs, settings| {
         warn_of_ignored_input(cli.input.as_deref());
+        // `inputs` is the number of input rows, and `per_txn` is the number in each transaction.
         settings.inputs = cli.rows;
         settings.per_txn = cli.checkpoint_records;
         settings.spark = cli.spark;

@@ -10,7 +10,7 @@ use ratified_servers::program::{numbers, run, text};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_drill-cluster");
 
-/// The faults that end quickly. A "node" is a coordinator, and the "leader" is etcd's.
+/// The faults that end quickly, by their command-line names. A "node" is a coordinator, and the "leader" is etcd's.
 ///
 /// - `killed`, `ended`, `stopped`: the process gets SIGKILL, SIGTERM or SIGSTOP, respectively.
 /// - `answers-lost`: etcd's responses to a coordinator are lost.
@@ -36,7 +36,7 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
     let faults_text = faults.to_string();
     let seed = seed.to_string();
-    // `--pace` is the pause between commits, in milliseconds.
+    // Run one job, which pauses for 1000 ms (`--pace`) between commits.
     let light_load = ["--jobs", "1", "--pace", "1000", "--seed", &seed];
     let output =
         run(PROGRAM, dir.path(), &[&["--faults", &faults_text, "--kinds", kinds], &light_load[..], security].concat());
@@ -44,12 +44,15 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
     assert_eq!(output.status.code(), Some(0), "{report}");
     assert_eq!(numbers(&report, "faults survived"), [faults], "{report}");
     assert_eq!((numbers(&report, "lost"), numbers(&report, "duplicated")), (vec![0], vec![0]), "{report}");
-    // The jobs reject one input in a hundred, and store it as a *dead letter*. The run must cover that path too.
+    // The jobs reject one input record in a hundred, and store it separately as a *dead letter*. A count above zero
+    // shows that the run has also tested those.
     assert!(numbers(&report, "dead letters").iter().any(|count| *count > 0), "{report}");
     // A job "reopens" when it restarts itself after an error. The SDK's retries must hide every fault from it.
     assert_eq!(numbers(&report, "reopens of the jobs"), [0], "a failover must not interrupt a job: {report}");
+    // The report states its overall result.
     assert!(report.contains("exactly once; "), "{report}");
-    // The report must have the failover latency, labelled with the security mode that was requested.
+    // The report must have the median failover latency. That line also says whether etcd ran with authentication and
+    // TLS, which shows that `--secure` took effect.
     let failover = report.lines().find(|line| line.starts_with("failover p50 ")).unwrap();
     assert_eq!(failover.contains("with authentication and TLS"), !security.is_empty(), "{report}");
     println!("{failover}");
@@ -59,8 +62,9 @@ fn assert_survives(seed: u64, faults: u64, kinds: &str, security: &[&str]) {
 fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
     thread::scope(|scope| {
         for seed in 1..=CLUSTERS {
-            // Only one cluster uses TLS and authentication, which double the CPU time. TLS also keeps the test's proxy,
-            // which injects the network faults, from recognizing the responses to writes.
+            // Only one cluster uses TLS and authentication, for two reasons. They double the CPU time. They also weaken
+            // the fault `answers-lost`: the TCP proxy that injects it cannot see which encrypted request is a write, so
+            // it drops an arbitrary response instead of the response to a write.
             let security: &[_] = if seed == 1 { &["--secure"] } else { &[] };
             scope.spawn(move || assert_survives(seed, FAULTS_PER_CLUSTER, SHORT_FAULTS, security));
         }
@@ -69,6 +73,6 @@ fn slow_jobs_write_each_record_once_while_processes_links_and_clocks_fail() {
 
 #[test]
 fn slow_jobs_write_each_record_once_while_etcd_is_lost_full_or_cut_off_and_tokens_expire() {
-    // Seed 6, and ten faults: one of each kind.
+    // Random seed 6, and ten faults: one of each kind.
     assert_survives(6, 10, LONG_FAULTS, &["--secure"]);
 }

@@ -25,28 +25,32 @@ fn twelve_kills_lose_and_duplicate_nothing() {
     for name in ["lost", "duplicated", "corrupt or unexpected"] {
         assert_eq!(numbers(&report, name), [0], "{report}");
     }
-    // These rows have the count of one pass, and the total of all passes. Every pass must have the same counts, so the
-    // total is a multiple of the first number.
+    // These rows count the input records, and those of them that were written, filtered out and rejected. Each row has
+    // the count of one pass, and then the total of all passes. There are at least two passes over the same input, so
+    // the total must be a larger multiple of the first number.
     for name in ["records in", "out", "filtered", "rejected"] {
         let [one_pass, all_passes] = numbers(&report, name)[..] else { panic!("{report}") };
         assert!(one_pass > 0 && all_passes.is_multiple_of(one_pass) && all_passes > one_pass, "{name}: {report}");
     }
     // The report has a row for each step of a commit at which the job can be killed, and the row's last number is the
-    // total of the kills there. Each step must get a kill. The "renames" publish the job's files. The "ack" reports
-    // that to the coordinator, and the "pending entry" is the job's local record of the unfinished transaction.
+    // total of the kills there. Each step must get a kill.
     for point in [
         "after begin",
         "after pre_commit",
         "decided, before sink.commit",
+        // The job publishes two files by renaming them. Here it has published only the first.
         "between two renames of one commit",
+        // Both files are published, but the job has not acknowledged that to the coordinator.
         "visible, before the ack",
+        // The job has yet to remove the transaction from its local list of unfinished ones.
         "acked, before the pending entry is dropped",
         "at a random moment",
     ] {
         assert!(numbers(&report, point).last().is_some_and(|kills| *kills > 0), "{point}: {report}");
     }
+    // The row of totals must show all 12 kills.
     assert_eq!(numbers(&report, "all").last(), Some(&12), "{report}");
-    // Records the random seed for the report of the whole test run.
+    // This checks nothing. It adds the random seed to the statistics of the whole test suite.
     tally::seed("drill", 7);
 }
 
@@ -57,8 +61,9 @@ fn slow_detects_a_sink_that_publishes_before_the_decision() {
     // job writes the same records again.
     let output = run_with_sabotage(dir.path(), "eager");
     let report = text(&output);
-    // The restarted job may detect the undecided files itself, and stop before it duplicates anything. The crash test
-    // then cannot finish, and exits with 3.
+    // There are two valid results. Either the report shows duplicates (exit code 1), or the restarted job notices
+    // published files that the coordinator never committed, and stops with an error. The crash test then cannot finish
+    // (exit code 3).
     match output.status.code() {
         Some(1) => assert!(numbers(&report, "duplicated")[0] > 0, "{report}"),
         code => {
@@ -102,7 +107,7 @@ fn slow_an_unusable_checkpoint_size_is_reported() {
     }
 }
 
-/// Runs the crash test with a sink that has this defect.
+/// Runs the crash test with a planted defect in the job's sink. `sabotage` is the defect's name.
 fn run_with_sabotage(dir: &Path, sabotage: &str) -> Output {
     run(PROGRAM, dir, &["--dir", "drill", "--kills", "12", "--seed", "7", "--sabotage", sabotage])
 }

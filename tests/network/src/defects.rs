@@ -6,25 +6,29 @@
 pub enum SeededDefect {
     /// No bug.
     None,
-    /// The sink publishes records that are staged but not committed. After an abort, the job writes them again, so they
-    /// appear twice.
+    /// The sink publishes records as soon as they are staged, before their transaction commits. If it aborts instead,
+    /// the job writes them again, so they appear twice.
     PublishesStaged,
     /// The coordinator responds before its write is synced. A crash can then lose an outcome that it has reported.
     RepliesBeforeSync,
-    /// A restarted coordinator serves data that it read from its store, but that was never synced. A second crash can
-    /// then lose that data (KAFKA-21349).
+    /// A restarted coordinator does not make the data that it loads durable. That data can include a write that
+    /// survived the crash only in the page cache. The coordinator reports it to clients, and a second crash can still
+    /// lose it (as in KAFKA-21349).
     LoadNotRewritten,
     /// A participant acknowledges a commit or abort before applying it. If it crashes in between, it never applies the
     /// decision, because the coordinator does not repeat an acknowledged one.
     AcksBeforeApplied,
     /// The sink does not recognise a retried commit, and publishes its records again.
     CommitsTwice,
-    /// A stream engine starts a new attempt of a job while an older attempt is still opening its sinks. The older one
-    /// can then abort transactions that a completed checkpoint needs.
+    /// A stream engine starts a new attempt (execution) of a job while an older attempt is still opening its sinks.
+    /// Opening aborts the transactions that the attempt's restored checkpoint does not list. If the newer attempt has
+    /// completed a checkpoint meanwhile, the older one can abort that checkpoint's transactions, and lose their
+    /// records.
     ///
-    /// This defect is not in [`Self::ALL`], because the SDK has two guards against the loss. First, a sink fails to
-    /// open if the restored checkpoint does not list a transaction that was prepared for it (`RuntimeError::Unnamed`).
-    /// Second, if the engine numbers its attempts, the older attempt is fenced.
+    /// The SDK guards against that loss, so the simulation is not required to detect this defect, and [`Self::ALL`]
+    /// omits it. There are two guards. A sink fails to open (`RuntimeError::Unnamed`) if it finds a transaction that
+    /// was prepared for the restored checkpoint but is not listed in it. And if the engine numbers its attempts, the
+    /// older attempt is fenced.
     SupersededAttemptOpens,
 }
 

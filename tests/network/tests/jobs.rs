@@ -1,18 +1,16 @@
-//! Runs the job simulation in CI. `scripts/campaign jobs` runs more seeds.
+//! Runs the program `job-simulation` in CI. `scripts/campaign jobs` runs it with more random seeds.
 //!
-//! The program `job-simulation` runs whole jobs through random faults, and compares their output with a model. Each
-//! random seed selects a set of *choices*: properties of the job, and kinds of event such as a failover. A run of many
-//! seeds, a *campaign*, fails unless every pair of compatible choices occurs.
-//!
-//! `job-seeds.txt` lists regression seeds, which once found a bug. A code change can make a seed take a different path.
-//! Each entry therefore has patterns for the trace lines that prove that the seed still reaches the bug's scenario.
+//! The program runs whole jobs through random faults, and compares their output with a model. Each random seed selects
+//! a set of *choices*, such as "the job has state" and "an operator seeks the source". Bugs often need two choices
+//! together. A run of many seeds, a *campaign*, therefore fails unless every pair of compatible choices occurs in some
+//! seed.
 
 use std::process::Command;
 
-/// How many later seeds to try when a regression seed does not reach its scenario.
+/// How many of the following seeds to try if a seed in `job-seeds.txt` no longer reaches its scenario.
 const MAX_REPLACEMENTS: u64 = 300;
 
-/// Returns the output of a run that has passed.
+/// Runs `job-simulation`, asserts that it passes, and returns its output.
 fn simulate(args: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_job-simulation")).args(args).output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -43,7 +41,8 @@ fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
     // Split the patterns into the leading `!` patterns, the next pattern that must match, and the rest.
     let forbidden: Vec<_> = patterns.iter().map_while(|pattern| pattern.strip_prefix('!')).collect();
     let Some((next, later)) = patterns[forbidden.len()..].split_first() else { return true };
-    // Try each line that matches `next`, up to the first forbidden line.
+    // Try each line that matches `next`, and match the later patterns against the lines after it. Stop at the first
+    // forbidden line, because `next` must come before it.
     for (index, line) in trace.iter().enumerate() {
         if line_matches(line, next) && trace_matches(&trace[index + 1..], later) {
             return true;
@@ -57,6 +56,9 @@ fn trace_matches(trace: &[&str], patterns: &[&str]) -> bool {
 
 #[test]
 fn regression_seeds_still_reach_their_scenario_and_pass() {
+    // `job-seeds.txt` lists random seeds that once found a bug. A code change can make such a seed take a different
+    // path, so that it passes without testing anything. Each entry therefore has patterns for the lines of the run's
+    // trace that show the bug's scenario.
     for entry in include_str!("../job-seeds.txt").split("\n\n").filter(|entry| !entry.starts_with('#')) {
         let lines: Vec<_> = entry.lines().collect();
         // An entry is a line that names the rule under test, a line of replay arguments, and then the patterns.
@@ -65,7 +67,8 @@ fn regression_seeds_still_reach_their_scenario_and_pass() {
             panic!("not replay arguments: {arguments}")
         };
         let saved_seed: u64 = seed.parse().unwrap();
-        // If the saved seed no longer reaches the scenario, try the following seeds with the same choices.
+        // Replay the saved seed. If its trace no longer matches, try the following seeds with the same choices.
+        // `simulate` asserts that each of these runs passes.
         let found = (saved_seed..=saved_seed + MAX_REPLACEMENTS).find(|seed| {
             let trace = simulate(&["--trace", &seed.to_string(), "--choices", choices]);
             trace_matches(&Vec::from_iter(trace.lines()), patterns)

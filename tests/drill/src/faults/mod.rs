@@ -1,13 +1,12 @@
-//! Runs the kills of a [`CrashTest`].
+//! Runs a [`CrashTest`]: starts its job, kills it, restarts it, and repeats.
 //!
-//! The crate `ratified-crash` has a generic kill loop: start a job, kill it, restart it, and repeat. A kill comes at a
-//! random time, or while the job is held at a *kill point*, which is a named step of a commit. The loop controls the
-//! system under test through the trait `Subject`, which `PassRunner` implements here.
+//! A kill comes at a random time, or while the job is paused at a *kill point*, which is a named step of a commit. The
+//! kills are spread over several passes. A [`Pass`] is one run of the job through its whole input.
 //!
-//! The kills are spread over several passes. A [`Pass`] is one run of the job through its whole input, and `Subject`
-//! calls it a round.
+//! The loop itself is `scenario::run` in the crate `ratified-crash`. It calls back through the trait `Subject` to start
+//! processes and to check the output. `PassRunner` implements that trait here.
 //!
-//! * `targets.rs`: the kill points and processes from which the schedule is drawn.
+//! * `targets.rs`: what a test may kill, and when.
 //! * `stats.rs`: counts the kills for the report.
 //! * `progress.rs`: the progress bar.
 
@@ -33,7 +32,8 @@ use self::progress::Progress;
 pub use self::{stats::KillStats, targets::KillTargets};
 use crate::{CommonArgs, CrashTest, CrashTestError, Pass, Sabotage, other_error};
 
-/// The number of kills planned for one pass. It is low enough that a pass has a commit for each kill.
+/// The most kills that are planned for one pass. A kill at a kill point needs a commit, so this must stay below the
+/// number of commits in a pass.
 pub const KILLS_PER_PASS: usize = 25;
 /// The passes alternate between a coordinator in its own process and one that is embedded in the job. Both must occur.
 const MIN_PASSES: usize = 2;
@@ -59,9 +59,10 @@ impl Plan {
     pub fn run(&self, test: &mut dyn CrashTest) -> Result<KillStats, CrashTestError> {
         let start = Instant::now();
         let targets = test.kill_targets();
+        // Draw the schedule from the random seed. Each entry says which processes to kill, and when.
         let faults = targets.possible_faults();
-        // A kill at a random time comes after a delay of at most `longest`. With `origin: None`, that delay counts from
-        // the start of the job's process, so kills also hit its recovery.
+        // A kill at a random time comes after a delay of at most `longest`. `origin: None` counts that delay from the
+        // start of the job's process instead of from a kill point, so that kills also hit the job's recovery.
         let choices = Choices { points: targets.points, faults: &faults, origin: None, longest: targets.longest_delay };
         let schedule = plan(self.seed, self.kills, choices);
         let mut runner = PassRunner::new(self, test, self.kills)?;
@@ -125,12 +126,14 @@ impl<'a> PassRunner<'a> {
     }
 }
 
+/// The callbacks of the kill loop. The loop calls a pass a "round".
 impl Subject for PassRunner<'_> {
     fn trial(&mut self) -> &mut Trial {
         &mut self.trial
     }
 
-    /// Starts the job's process. `hold` is a kill point's name and a count, or `None` if the job is not to be held.
+    /// Starts the job's process. With `hold = Some((point, n))`, the job pauses when it reaches that kill point for the
+    /// nth time, so that the loop can kill it there.
     fn start_job(&mut self, hold: Option<(&str, u32)>) -> Result<JobProcess, CrashTestError> {
         let common = CommonArgs {
             data_dir: self.pass.dir.join("data"),
@@ -143,7 +146,6 @@ impl Subject for PassRunner<'_> {
             command.args([format!("--{name}"), value]);
         }
         let mut job = JobProcess::start(&mut command, &self.pass.dir.join("job.log"))?;
-        // Make the job block when it reaches this kill point for the `nth` time.
         if let Some((point, nth)) = hold {
             job.arm(point, nth);
         }
@@ -154,9 +156,11 @@ impl Subject for PassRunner<'_> {
         self.coordinator.as_mut()
     }
 
+    /// Kills and restarts an external server that the job uses, such as PostgreSQL. `server` is an index into
+    /// `KillTargets::servers`.
     fn crash_server(&mut self, server: usize, release: &mut dyn FnMut()) -> Result<(), CrashTestError> {
         self.test.crash_server(server)?;
-        // Let the job continue from the kill point at which it is held.
+        // The job may be paused at a kill point. Let it continue.
         release();
         Ok(())
     }
@@ -166,6 +170,7 @@ impl Subject for PassRunner<'_> {
         true
     }
 
+    /// Returns the flag that the loop suggests lowering if the passes have too few commits for the kills.
     fn checkpoint_setting(&self) -> &'static str {
         self.test.kill_targets().checkpoint_flag
     }
@@ -180,7 +185,8 @@ impl Subject for PassRunner<'_> {
         // Dropping the coordinator's process stops it.
         self.coordinator = None;
         self.stats.passes += 1;
-        // A job that reaches the end of its input reports a one-line summary before it exits.
+        // `trial.ended` is the job's last process. If it reached the end of its input, it reported a one-line summary
+        // before it exited.
         let summary = self.trial.ended.take().and_then(|mut job| job.summary.take());
         let summary = summary.ok_or_else(|| other_error("the job exited before the end of its input; see job.log"))?;
         self.test.check_pass(&self.pass, &summary)

@@ -17,21 +17,23 @@ use crate::{Fault, KillPoint, KillTargets, Pass};
 /// The processes that one kill hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Victim {
-    /// The processes that this fault kills.
+    /// The processes that this kind of kill names, such as the job for `Fault::KillJob`.
     KilledBy(Fault),
-    /// The job with its embedded coordinator.
+    /// A job that runs the coordinator inside its own process, so that both die together.
     Embedded,
 }
 
 /// The kills of a crash test, and the recovery work that they caused.
 #[derive(Debug, Clone, Default)]
 pub struct KillStats {
+    /// The kill points of the test, which are the rows of the table.
     points: Vec<KillPoint>,
+    /// The names of the external servers. `Fault::KillServer` has an index into this list.
     servers: Vec<&'static str>,
     /// The point and the victim of each kill. A kill at a random time has no point.
     kills: Vec<(Option<KillPoint>, Victim)>,
-    /// One entry for each commit that a restarted job finished for the killed one. `Committed::Already` means that the
-    /// sink had published the data before the kill.
+    /// One entry for each *replayed* commit: one that was decided before a kill, and that the restarted job applied to
+    /// the sink. The entry is `Committed::Already` if the sink had published the data before the kill.
     replays: Vec<Committed>,
     /// The number of times that the job exited with an error because a server was killed.
     exits: u64,
@@ -46,14 +48,17 @@ impl KillStats {
         Self { points: targets.points.to_vec(), servers: targets.servers.clone(), ..Self::default() }
     }
 
+    /// Counts a kill in its row (the kill point) and its column (the victim).
     pub(crate) fn record_kill(&mut self, planned: &PlannedFault, pass: &Pass) {
         let point = match &planned.moment {
-            // `word` is a kill point's short name.
+            // The schedule names a kill point by its short name, `word`. Look up the full entry.
             Moment::At { point, .. } => self.points.iter().copied().find(|known| known.word == point),
+            // The kill came after a random delay.
             Moment::After { .. } => None,
         };
-        // If the coordinator runs inside the job, a planned kill of the job, the coordinator or both hits the same
-        // process. `with_embedded_coordinator` maps all three to `KillJob`.
+        // In some passes, the coordinator runs inside the job. A kill of the job, of the coordinator or of both then
+        // hits the same process, and counts as `Embedded`. `with_embedded_coordinator` identifies these three kinds by
+        // mapping them to `KillJob`. A kill of an external server keeps its own column.
         let is_embedded =
             pass.has_embedded_coordinator() && planned.fault.with_embedded_coordinator() == Fault::KillJob;
         let victim = if is_embedded { Victim::Embedded } else { Victim::KilledBy(planned.fault) };
@@ -112,6 +117,7 @@ impl fmt::Display for KillStats {
             write!(f, "{count:>width$}", width = column_width(name))?;
         }
         writeln!(f, "{:>7}", self.count(|_, _| true))?;
+        // Below the table, the recovery work that the kills caused.
         let replayed = self.replays.len();
         let already = self.replays.iter().filter(|result| **result == Committed::Already).count();
         writeln!(f)?;

@@ -1,4 +1,4 @@
-//! The kill points and the processes from which a kill schedule is drawn.
+//! Describes what a crash test may kill, and when. The test draws its random schedule of kills from these choices.
 //!
 //! A crash test kills a job, its coordinator, or a *server*: a system that the job uses, such as PostgreSQL. The kill
 //! comes at a random time, or while the job is held at a *kill point*, which is a named step of a commit.
@@ -17,16 +17,16 @@ pub struct KillTargets {
     pub faults: &'static [Fault],
     /// The names of the servers that are killed.
     pub servers: Vec<&'static str>,
-    /// The longest delay from the job's start to a kill at a random time. It should be about the time that the job
-    /// needs for its first commits.
+    /// The longest delay from the job's start to a kill at a random time. Set it to about the time that the job needs
+    /// for its first commits, so that such kills hit both its recovery and its normal work.
     pub longest_delay: Duration,
-    /// The command-line flag that sets the checkpoint size. If the job finishes its input in too few commits for the
-    /// planned kills, the error message suggests lowering it.
+    /// The command-line flag that sets the checkpoint size. If the job keeps finishing its input before the next kill,
+    /// the test fails and suggests lowering this flag. Smaller checkpoints mean more commits at which to kill.
     pub checkpoint_flag: &'static str,
 }
 
 impl KillTargets {
-    /// Kills of the job, of its coordinator and of both.
+    /// Kills of the job, of its coordinator and of both. The job alone is listed twice, so it gets half of the kills.
     pub const JOB_AND_COORDINATOR: &[Fault] =
         &[Fault::KillCoordinator, Fault::KillJobAndCoordinator, Fault::KillJob, Fault::KillJob];
 

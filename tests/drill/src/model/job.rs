@@ -1,10 +1,11 @@
 //! The part of a crash test that runs inside the job's process.
 //!
-//! The test is the parent process. It must be able to hold the job at a *kill point*, which is a named step of a
-//! commit, and kill it there. `CommonArgs::start` therefore opens a channel to the parent (`Control`), and connects to
-//! a coordinator. The resulting `InstrumentedJob` adds the kill points to an unmodified example job.
+//! The test is the parent process. It must be able to pause the job at a *kill point*, which is a named step of a
+//! commit, and kill it there. The job's process supports that in three steps:
 //!
-//! To prove that the test can fail, the option `--sabotage` plants a defect in the job's sink.
+//! 1. `CommonArgs::start` connects to the parent and to a coordinator, and returns an `InstrumentedJob`.
+//! 2. `InstrumentedJob::run` runs an unmodified example job, with a hook at each kill point.
+//! 3. `InstrumentedJob::finish` reports to the parent that the job has reached the end of its input.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use ratified_coordinator::{Config, Coordinator, Handle};
 
 use crate::{Control, CrashTestError, InstrumentedSink, JobOptions, Sabotage, other_error};
 
-/// Short, because the coordinator is local and restarts quickly.
+/// The delays between retries of a request. They are short, because the coordinator is local and restarts quickly.
 const RETRY_DELAYS: RetryDelays = RetryDelays { first: Duration::from_millis(10), longest: Duration::from_millis(500) };
 
 /// The options of every job in a crash test.
@@ -73,7 +74,7 @@ impl CommonArgs {
 
 /// Puts an unmodified example job under the control of its crash test.
 pub struct InstrumentedJob {
-    /// Holds the job at the kill point that the parent has chosen.
+    /// The channel to the parent. It blocks the job at the kill point that the parent has chosen.
     pub control: Arc<Control>,
     /// The HTTP client that calls the coordinator.
     pub api: CoordinatorApi,
@@ -81,12 +82,14 @@ pub struct InstrumentedJob {
     embedded: Option<Handle>,
     /// The directory of the *pending store*, in which the SDK records the ids of unfinished transactions for recovery.
     pending_dir: PathBuf,
+    /// A defect to plant in the sink, which proves that the test can fail.
     sabotage: Option<Sabotage>,
 }
 
 impl InstrumentedJob {
-    /// Returns a function that wraps the output sink. The wrapper notifies the parent of each commit that it finishes
-    /// for a killed process, and has the planted defect if `--sabotage` selects one.
+    /// Returns a function that wraps the output sink. After a restart, the sink finishes the commits that the killed
+    /// process left behind. The wrapper reports each of those to the parent, which counts them. It also adds the
+    /// planted defect, if `--sabotage` selects one.
     pub fn sink_wrapper<S: TwoPhaseSink>(&self) -> impl Fn(S) -> InstrumentedSink<S> + Send + Sync + use<S> {
         let control = self.control.clone();
         let sabotage = self.sabotage;

@@ -1,6 +1,10 @@
-//! The system under test: an example job, the servers that it uses (such as PostgreSQL), and the reader of its output.
+//! The interface between the shared kill loop and each crash test.
 //!
-//! This file is the interface that each crash test implements. `job.rs` runs inside the job's process.
+//! A crash test runs an example job through its whole input several times, and each such run is a *pass*. During a
+//! pass, the loop repeatedly kills and restarts the job, its coordinator, or an external *server* that the job uses,
+//! such as PostgreSQL. The test implements `CrashTest` to set up each pass and to check its output.
+//!
+//! This file runs in the test's process. `job.rs` runs in the job's, which is a child process.
 
 mod job;
 
@@ -12,7 +16,7 @@ use crate::{CrashTestError, KillTargets, other_error};
 /// The job's command-line options, each as a name without its dashes and a value.
 pub type JobOptions = Vec<(&'static str, String)>;
 
-/// An example job with its servers and the reader of its output. Any error ends the crash test.
+/// The parts of a crash test that depend on its job. An error from any method ends the test.
 pub trait CrashTest {
     /// Returns the processes to kill, and the points at which to kill them.
     fn kill_targets(&self) -> KillTargets;
@@ -30,8 +34,11 @@ pub trait CrashTest {
         Err(other_error(format!("the crash test has no server {server}")))
     }
 
-    /// Reads and compares the output of a finished pass. A difference belongs in the report and is not an error.
-    /// `summary` is the line that the job passed to [`InstrumentedJob::finish`](crate::InstrumentedJob::finish).
+    /// Compares the output of a finished pass with the expected output. It must record a difference for the test's
+    /// report, and return an error only if it cannot make the comparison.
+    ///
+    /// `summary` is the job's last message to the test: the line that it passed to
+    /// [`InstrumentedJob::finish`](crate::InstrumentedJob::finish).
     fn check_pass(&mut self, pass: &Pass, summary: &str) -> Result<(), CrashTestError>;
 }
 
@@ -55,7 +62,8 @@ impl Pass {
         format!("pass_{}", self.number)
     }
 
-    /// Returns whether the coordinator runs inside the job. It does in even passes, and is a process in odd ones.
+    /// Returns whether the coordinator runs inside the job's process, as it does in even passes. In odd passes it is a
+    /// separate process, so that the test covers both deployments.
     pub(crate) fn has_embedded_coordinator(&self) -> bool {
         self.number.is_multiple_of(2)
     }

@@ -1,14 +1,12 @@
-//! A simulated program that calls the coordinator's API directly, without a sink. The trace calls it `ledger`.
+//! A simulated program that calls the coordinator's API directly, without a sink. It ends transactions in every
+//! possible way: by commit or abort, with or without a prepare, near a timeout, with two racing requests, and after a
+//! crash.
 //!
-//! It first opens its *client*, which is a name like a Kafka transactional id. That raises the client's epoch and
-//! fences its previous owner. It then ends transactions in every possible way: by commit or abort, with or without a
-//! prepare, near a timeout, with two racing requests, and after a crash.
+//! The program runs as the *client* `ledger`. A client is a name like a Kafka transactional id. Opening it raises its
+//! epoch and fences its previous owner, as `InitProducerId` does.
 //!
-//! The hosts `p-0` and `p-1` are the transactions' *participants*. They poll for each decision, and a transaction
-//! finishes only when its participants have acknowledged it.
-//!
-//! This file checks nothing itself. The *oracle* in `invariants/responses.rs` records every response, and reports any
-//! contradiction.
+//! This file checks nothing itself. The simulation's *oracle*, in `invariants/responses.rs`, records every response
+//! that the program receives, and reports a violation if two of them contradict each other.
 
 use std::time::Duration;
 
@@ -55,8 +53,8 @@ struct Session {
 pub async fn run(world: World, host: Host) {
     while !world.api_client().is_done {
         if let Err(error) = run_session(&world, host).await {
-            // An error is no violation here, because a late duplicate of the client's own request can cause one. The
-            // oracle catches the errors that must never occur.
+            // An error is no violation here, because the network may deliver a late duplicate of an earlier request,
+            // which can make a current request fail. The oracle catches the errors that must never occur.
             let code = error.code().map_or_else(|| "no answer".to_owned(), |code| format!("{code:?}"));
             world.trace(format!("ledger fails: {code}"));
             world.sleep_up_to(200).await;
@@ -69,7 +67,8 @@ pub async fn run(world: World, host: Host) {
 async fn run_session(world: &World, host: Host) -> Result<(), ApiError> {
     let coordinator = coordinator_api(world, host);
     let client: ClientName = CLIENT.parse().expect("a name");
-    // Only the first `open` may create the client. If the coordinator forgets it later, `open` must fail.
+    // Allow the coordinator to create the client only until one `open` has succeeded. If the coordinator later loses
+    // the client, `open` then fails instead of hiding the loss by creating it again.
     let create = !world.api_client().has_opened;
     // The incarnation is a random id that lets the coordinator tell a retry of this `open` from a new owner.
     let request = OpenRequest { incarnation: Incarnation::new(Uuid::new_v4()), owner: None, create, generation: None };
@@ -95,7 +94,9 @@ impl Session {
         }
     }
 
-    /// Decides each recorded transaction that has no outcome, and waits until all of them are finished.
+    /// Decides each recorded transaction that has no outcome, and waits until all of them are finished. A transaction
+    /// is finished once its *participants*, the hosts `p-0` and `p-1`, have applied and acknowledged its outcome (see
+    /// `participant.rs`).
     async fn finish_all(&self) -> Result<(), ApiError> {
         let unfinished: Vec<_> =
             self.world.api_client().txns.iter().filter(|txn| !txn.is_finished).map(|txn| txn.id).collect();
@@ -111,7 +112,8 @@ impl Session {
                     Ok(txn) if txn.state.outcome().is_none() => self.abort(id).await?,
                     // The transaction is decided, but a participant has yet to acknowledge it.
                     Ok(_) => {}
-                    // The `begin` may never have arrived. The oracle reports a violation if it had succeeded.
+                    // The id was recorded before its `begin` was sent, so that request may never have arrived. If the
+                    // `begin` did succeed, the coordinator has lost the transaction, and the oracle reports that.
                     Err(error) if error.code() == Some(Code::TxnNotFound) => break,
                     Err(error) => return Err(error),
                 }
@@ -156,12 +158,12 @@ impl Session {
                 self.commit(id, Some(self.epoch)).await?;
             }
             6 => {
-                // The commit races with the timeout of the prepared state.
+                // A prepared transaction has its own timeout, here 300 ms. The commit races with it.
                 self.prepare(id, Some(300)).await?;
                 self.world.sleep_up_to(600).await;
                 self.commit(id, None).await?;
             }
-            // The transaction stays open, until its timeout or `finish_all` aborts it.
+            // Plan 7: the transaction stays open, until its timeout or `finish_all` aborts it.
             _ => {}
         }
         Ok(())
@@ -179,6 +181,7 @@ impl Session {
         }
     }
 
+    /// Prepares a transaction. `timeout_ms` limits how long it may then stay undecided.
     async fn prepare(&self, id: TxnId, timeout_ms: Option<u64>) -> Result<(), ApiError> {
         let prepared_timeout_ms = timeout_ms.map(|ms| serde_json::from_value(ms.into()).expect("a timeout"));
         let request = PrepareRequest { epoch: Some(self.epoch), prepared_timeout_ms, ..Default::default() };
@@ -224,7 +227,8 @@ fn participant(number: u64) -> ParticipantName {
     format!("p-{number}").parse().expect("a name")
 }
 
-/// Treats the error that a transaction already has an outcome as a success. Races and timeouts cause it on purpose.
+/// Ignores the errors that say that the transaction is already committed or aborted. They are expected, because this
+/// program makes its requests race with each other and with timeouts.
 fn accept_any_outcome(response: Result<Txn, ApiError>) -> Result<(), ApiError> {
     match response {
         Err(error) => match error.code() {

@@ -1,14 +1,12 @@
-//! A simulated job under a checkpointing engine such as Flink. It has one to three workers, which each write through an
-//! [`EngineSink`]. Each *attempt* of the job restarts from the last completed checkpoint.
+//! A simulated job under a checkpointing engine such as Flink. This file plays the engine. The job has one to three
+//! workers, which each write through the SDK's real [`EngineSink`].
 //!
-//! A checkpoint prepares each worker's transaction, and the engine's notification of its completion commits them. These
-//! notifications may be lost or late. The workers of a failed attempt may keep running, and are then called *zombies*.
-//! The simulation assumes that the engine is otherwise correct:
+//! At a checkpoint, each worker prepares its transaction. When the engine notifies it that the checkpoint is complete,
+//! it commits. That notification may be lost or late. After a failure, the engine starts a new *attempt* of the job
+//! from the last completed checkpoint. The old workers may keep running, and are then called *zombies*.
 //!
-//! - It stores a completed checkpoint once, and only for its newest attempt.
-//! - It starts no attempt while an older one may still be opening its sinks. The last attempt to open a sink fences all
-//!   others. If that were the older attempt, it would not know the newest checkpoint, and could abort that checkpoint's
-//!   transactions. The planted defect [`SeededDefect::SupersededAttemptOpens`] breaks this rule.
+//! The engine is otherwise correct. It completes checkpoints only for its newest attempt, and starts no attempt while
+//! an older one may still be opening its sinks.
 
 use std::time::Duration;
 
@@ -79,6 +77,9 @@ struct Attempt {
 /// names it. A simulated failover changes the placement.
 pub async fn run(world: World, host: Host) {
     loop {
+        // Opening a sink fences its other owners, and aborts the transactions that the restored checkpoint does not
+        // list. If an old attempt opened late, it could therefore abort the transactions of a checkpoint that a newer
+        // attempt has completed. A new attempt waits to prevent that, unless the planted defect removes the wait.
         let must_wait_for_open =
             world.engine_job().opening_on.is_some() && world.defect != SeededDefect::SupersededAttemptOpens;
         if world.placement(JOB) != host || world.engine_job().is_done || must_wait_for_open {
@@ -111,18 +112,19 @@ async fn run_attempt(
 ) -> Result<(), RuntimeError> {
     world.count("engine attempts");
     let parallelism = 1 + world.random_below(3) as u32;
-    // As in a rescale, any new worker may inherit any element of the checkpoint.
+    // Each element of the checkpoint is a prepared transaction. Give each to a random worker, as a rescale may.
     let mut elements_by_worker = vec![Vec::new(); parallelism as usize];
     for bytes in &checkpoint.elements {
         let element = SnapshotElement::from_bytes(bytes)?;
         let worker = world.random_below(u64::from(parallelism)) as usize;
         elements_by_worker[worker].push(element);
     }
-    // Open the sinks of all workers concurrently. Each recovers its share of the checkpoint.
+    // Open the sinks of all workers concurrently. Each commits the transactions that it was given.
     let opens = elements_by_worker.into_iter().zip(0..).map(|(elements, index)| {
         let snapshot = Snapshot::from_elements(elements);
         let worker = Worker::new(index, parallelism).expect("a worker");
-        // Until a checkpoint has completed, each attempt is a first start, which may register with the coordinator.
+        // Until a checkpoint has completed, the coordinator may not know the job yet. Such an attempt declares a first
+        // start, which lets the SDK register the job.
         let builder = sink_builder(world, host, checkpoint.id == 0, worker);
         builder.open(sink_name(), Some(CheckpointId::new(checkpoint.id)), [snapshot])
     });
@@ -220,8 +222,8 @@ impl Attempt {
             let snapshot = Snapshot::from_bytes(&snapshot?.to_bytes())?;
             elements.extend(snapshot.elements().iter().map(SnapshotElement::to_bytes));
         }
-        // Sometimes the engine declines the checkpoint, and a later one then covers its records. The last checkpoint is
-        // therefore never declined.
+        // Sometimes the engine declines (abandons) the checkpoint. Its transactions stay prepared, and a later
+        // checkpoint commits them. The last checkpoint has no later one, so it is never declined.
         if !is_last && self.world.draw_fault_one_in(5) {
             self.world.count("checkpoints declined");
             for worker in &mut self.workers {
@@ -239,7 +241,8 @@ impl Attempt {
         }
         self.world.trace(format!("checkpoint {number} completes at {}", self.offset));
         for worker in &mut self.workers {
-            // An engine need not notify the completion of a savepoint. The next checkpoint then commits both.
+            // Skip the notification for a savepoint, as an engine may, and sometimes lose it otherwise. A later
+            // notification also commits this checkpoint's transactions.
             if is_savepoint || self.world.draw_fault_one_in(4) {
                 self.world.count("notifications lost");
             } else {
@@ -264,20 +267,22 @@ impl Attempt {
 /// Makes a late call on a worker of a failed attempt. Errors are expected, and the invariants catch any harm.
 async fn run_zombie(world: World, mut worker: EngineSink<MemorySink<Record>>) {
     world.sleep_up_to(1500).await;
-    // The zombie reports a completed checkpoint (0), writes (1), writes and prepares (2), or closes. The sleeps keep
-    // its sink alive, so that the sink's background work can run. In case 2, `STALE_OFFSET` also serves as a checkpoint
-    // id that the engine never completes.
+    // The sleeps below keep the sink alive, so that its background work can run.
     match world.random_below(4) {
         0 => {
+            // Receive the notification of the newest completed checkpoint.
             let newest = CheckpointId::new(world.engine_job().last_completed.id);
             drop(worker.checkpoint_completed(newest));
             world.sleep_up_to(1500).await;
         }
         1 => {
+            // Write a record.
             drop(worker.write(Record(JOB, STALE_OFFSET)).await);
             world.sleep_up_to(500).await;
         }
         2 => {
+            // Write a record, and prepare it for a checkpoint that never completes. `STALE_OFFSET` is reused as that
+            // checkpoint's id, because the engine's ids never get that high.
             drop(worker.write(Record(JOB, STALE_OFFSET)).await);
             drop(worker.pre_commit(Barrier::checkpoint(CheckpointId::new(STALE_OFFSET))).await);
         }

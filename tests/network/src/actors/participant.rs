@@ -1,8 +1,10 @@
 //! A simulated *participant*: a service that must apply the outcome of each transaction in which it takes part.
 //!
-//! It polls the coordinator for decisions, applies each one durably, and then acknowledges it. The coordinator repeats
-//! a decision until it is acknowledged, so a crash at any point must not lose one. `World` is the simulation's shared
-//! state, which survives crashes and draws the random faults.
+//! It polls the coordinator for decisions (commit or abort), applies each one durably, and then acknowledges it. The
+//! coordinator repeats a decision until it is acknowledged, so a crash at any point must not lose one.
+//!
+//! `World` is the simulation's shared state, which survives crashes. It draws the random faults, and `world.count`
+//! counts them, so that a test can check that each kind occurs.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,15 +40,17 @@ pub async fn run(world: World, host: Host) {
                 applied_all = false;
                 continue;
             }
-            // This planted defect swaps the two steps. A crash between them then loses the decision, because the
-            // coordinator does not repeat one that is acknowledged.
+            // A correct participant applies first and acknowledges second. The planted defect, a deliberate bug that
+            // the simulation must detect, swaps these steps. A crash between them then loses the decision, because the
+            // coordinator does not repeat an acknowledged one.
             let acknowledges_first = world.defect == SeededDefect::AcksBeforeApplied;
             if !acknowledges_first {
                 apply(&world, host, &decision, outcome).await;
             }
             maybe_crash(&world, host).await;
             let acked = coordinator.ack(&decision.client_name, decision.txn_id, &name, outcome).await;
-            // The SDK retries an acknowledgement until it gets a response, so an error is a rejection.
+            // The SDK retries an acknowledgement until it gets a response. An error therefore means that the
+            // coordinator has rejected the acknowledgement of its own decision, which must never happen.
             if let Err(error) = acked {
                 world.record_violation(format!("{host} may not acknowledge {}: {error}", decision.txn_id));
             }
@@ -55,7 +59,8 @@ pub async fn run(world: World, host: Host) {
                 apply(&world, host, &decision, outcome).await;
             }
         }
-        // Without a cursor, the next poll returns the skipped decisions again.
+        // The new cursor is past every decision of this response, including skipped ones. After a skip, drop the
+        // cursor, so that the next poll returns all unacknowledged decisions again.
         cursor = applied_all.then_some(response.cursor);
     }
 }
@@ -69,8 +74,9 @@ async fn maybe_crash(world: &World, host: Host) {
     }
 }
 
-/// Applies a decision by recording it in the simulation's `oracle`, whose entries are checked at the end of the run. A
-/// repeated decision must have the same outcome.
+/// Applies a decision. The participant has no real data, so this only records the outcome in the `oracle`, the
+/// simulation's record of what has happened. At the end of the run, `invariants/convergence.rs` compares these entries
+/// with the outcomes that the coordinator reported. A repeated decision must have the same outcome.
 async fn apply(world: &World, host: Host, decision: &Decision, outcome: Outcome) {
     world.sleep_up_to(60).await;
     let key = (decision.client_name.clone(), decision.txn_id);

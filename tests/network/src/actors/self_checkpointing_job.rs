@@ -4,9 +4,10 @@
 //! The job has two hosts, and runs on the one that `world.placement` names. After a failover the old host keeps running
 //! too, until the coordinator fences it.
 //!
-//! The random seed selects one of the SDK's two job APIs. A *named* job (`Job::named`) restarts itself after a
-//! temporary error, and sends bad records to a dead-letter sink. The lower-level `Job::new` is *unsupervised*: it
-//! returns every error, and `run` below starts the next attempt.
+//! The random seed selects one of the SDK's two job APIs:
+//!
+//! - `Job::named` (`run_named`) restarts the job after a temporary error, and sends bad records to a dead-letter sink.
+//! - The lower-level `Job::new` (`run_unsupervised`) returns every error, and `run` below starts the next attempt.
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ const BATCH_RECORDS: usize = 3;
 #[derive(Debug, Default)]
 pub struct SelfCheckpointingJobState {
     /// Whether an attempt has registered the job at the coordinator. Until then, each attempt sets `first_start`, which
-    /// permits that registration.
+    /// declares that the job is new, so that the SDK registers it.
     has_opened: bool,
     /// Whether an attempt has reached the end of the source.
     pub is_done: bool,
@@ -132,8 +133,8 @@ fn configure_sink<S>(options: JobSinkBuilder<S>, world: &World, host: Host, is_f
 /// Traces the error of an attempt, and records a violation if no injected fault can explain it.
 fn check_error(world: &World, host: Host, was_first_start: bool, error: &JobError) {
     world.trace(format!("{host} fails: {}", error_for_trace(error)));
-    // `ClientUnknown` means that the coordinator does not know the job. That is tolerated on a first start. After the
-    // job has registered, it means that the coordinator has lost data.
+    // `ClientUnknown` means that the coordinator does not know the job. That is tolerated if this attempt was a first
+    // start. Otherwise an earlier attempt has registered the job, so the coordinator must have lost data.
     let is_violation = match error {
         JobError::Runtime(RuntimeError::ClientUnknown { .. }) => !was_first_start,
         JobError::Runtime(error) => is_unexpected(error),
@@ -164,7 +165,8 @@ impl Source for SimSource {
     type Position = u64;
 
     async fn seek(&mut self, position: Option<&u64>) -> Result<(), Cause> {
-        // The SDK seeks only after it has registered the job and read its last committed position.
+        // The SDK seeks only after it has registered the job and read its last committed position. This call therefore
+        // proves that the job is registered.
         self.world.self_checkpointing_job().has_opened = true;
         self.next_offset = position.copied().unwrap_or_default();
         self.world.trace(format!("split goes on from {}", self.next_offset));
@@ -173,7 +175,8 @@ impl Source for SimSource {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<u64>, Cause> {
         self.world.sleep_up_to(150).await;
-        // Only `Job::named` recovers from a source's errors.
+        // Sometimes the source is down. This fault is injected only under `Job::named`, because `Job::new` does not
+        // recover from a source's errors.
         if self.world.job_variant.is_named() && self.world.draw_fault_one_in(30) {
             self.world.count("source outages");
             return Err(Cause::temporary("the source is down"));

@@ -1,8 +1,9 @@
-//! The bad input records of the simulated job in `actors/self_checkpointing_job.rs`. They must end up in the job's
-//! dead-letter sink instead of its output.
+//! The bad input records of the simulated job in `actors/self_checkpointing_job.rs`. The job must publish each as a
+//! *dead letter*: an entry in a second sink that holds the record and the reason for its rejection.
 //!
-//! The job's input is the offsets `0..RECORDS`, and fixed offsets are bad. An "unreadable" record fails to parse. A
-//! "forbidden" record parses, but the sink rejects it.
+//! The job's input records are just the numbers `0..RECORDS`, which are also their offsets. The function `destination`
+//! lists the bad ones. An "unreadable" record fails to parse. A "forbidden" record parses, but the output sink rejects
+//! it.
 
 use ratified_runtime::{BoxError, SinkError, job::DeadLetter};
 
@@ -31,8 +32,8 @@ pub enum JobVariant {
     Named {
         /// How the sink reports a bad record.
         rejection_point: RejectionPoint,
-        /// Whether the source can rewind. When the sink rejects a checkpoint, the job must write its good records
-        /// again. It rereads them from a source that can rewind, and otherwise keeps them in memory.
+        /// Whether the source can rewind. When the sink rejects a record, the job aborts the transaction and writes its
+        /// good records again. It rereads them if the source can rewind, and must otherwise keep them in memory.
         can_rewind: bool,
     },
 }
@@ -86,7 +87,8 @@ pub fn parse(offset: u64) -> Result<Record, BoxError> {
     if destination(offset) == UNREADABLE { Err(UNREADABLE.into()) } else { Ok(Record(JOB, offset)) }
 }
 
-/// Validates the records of a `write` or `pre_commit` call on behalf of the sink.
+/// Rejects a forbidden record on behalf of the simulated sink. The sink calls this from both `write` and `pre_commit`,
+/// and `current_call` says which. In each run, only one of the two rejects records.
 ///
 /// # Errors
 /// A record is forbidden, and `current_call` is this run's rejection point.
@@ -110,8 +112,8 @@ pub fn reject_forbidden(world: &World, current_call: RejectionPoint, records: &[
 /// Converts a dead letter into a record of its reason and the offset of its input.
 pub fn to_record(letter: &DeadLetter) -> Record {
     let reason = [UNREADABLE, FORBIDDEN].into_iter().find(|reason| letter.reason.contains(reason));
-    // A letter's content is its offset as text. The SDK also calls this function with a sample letter, which is never
-    // written. That letter has no offset, so it gets `RECORDS`, which is beyond the input.
+    // A letter's content is its input record as text, which is the offset. The SDK also calls this function with a
+    // sample letter that it never writes. That letter's content is not a number, so it gets the placeholder `RECORDS`.
     Record(reason.unwrap_or(UNEXPLAINED), letter.content.parse().unwrap_or(RECORDS))
 }
 
@@ -125,7 +127,8 @@ pub fn visible_offsets(world: &World) -> Vec<u64> {
 /// Checks that each input is published exactly once: a good one as output, and a bad one as a dead letter.
 pub fn check_final_state(world: &World) {
     // For each label, the published offsets must be exactly those that belong under it. None belongs under
-    // `UNEXPLAINED`.
+    // `UNEXPLAINED`. A run with `Job::new` has no bad records, so there every offset belongs in the output, under
+    // `JOB`.
     let belongs_in = |offset| if world.job_variant.is_named() { destination(offset) } else { JOB };
     for name in [JOB, UNREADABLE, FORBIDDEN, UNEXPLAINED] {
         let visible =

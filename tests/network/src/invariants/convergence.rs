@@ -33,8 +33,9 @@ pub fn check_final_state(world: &World) {
     if !visible.iter().copied().eq(0..RECORDS) {
         world.record_violation(format!("of {} are visible {visible:?}", engine_job::JOB));
     }
-    // All actors and transactions must have finished. In the message, `split` is the self-checkpointing job, `ledger`
-    // is the API client, and "live" lists the unfinished transactions.
+    // The faults have stopped, so all actors and transactions must have finished. The message uses the names from the
+    // trace: `split` is the self-checkpointing job, and `ledger` is the API client. "live" lists the unfinished
+    // transactions.
     if !has_converged(world) {
         let done_flags =
             (world.self_checkpointing_job().is_done, world.engine_job().is_done, world.api_client().is_done);
@@ -43,8 +44,9 @@ pub fn check_final_state(world: &World) {
             unfinished_txns(world)
         ));
     }
-    // Each outcome that a participant applied must equal the one that the coordinator reported. `reported` maps a
-    // transaction id to its outcome, if any. `applied` maps `(host, (client, transaction id))` to an outcome.
+    // Each outcome that a participant applied must equal the one that the coordinator reported. Both come from the
+    // *oracle*, the simulation's record of the run. `reported` maps a transaction id to its outcome, if any. `applied`
+    // maps `(participant, (client, transaction id))` to an outcome.
     let reported: BTreeMap<_, _> = api_client::reported_outcomes(world).into_iter().collect();
     let applied = world.oracle().applied.clone();
     for ((host, (_, id)), outcome) in &applied {
@@ -54,7 +56,8 @@ pub fn check_final_state(world: &World) {
             world.record_violation(format!("{host} has applied {outcome} of {id}, which was told otherwise"));
         }
     }
-    // `p-0` takes part in every transaction of the API client, so it must have applied each commit.
+    // No commit may be lost. `p-0` takes part in every transaction of the API client, so it must have applied each
+    // commit. `p-1` takes part in only some, so it is not checked.
     for (id, outcome) in &reported {
         let Some(outcome @ Outcome::Committed) = outcome else { continue };
         let has_applied = applied.iter().any(|((host, (_, applied_id)), applied_outcome)| {

@@ -1,10 +1,11 @@
-//! Checks each call that the SDK makes on the simulated sink. The hooks in `model/sink.rs` run these checks.
+//! Checks each commit and abort that the SDK performs on the simulated sink. `SinkHooks`, in `model/sink.rs`, calls
+//! these methods. A failed check records a violation, which fails the simulation run.
 //!
 //! - The SDK commits or aborts a transaction in the sink only after the coordinator has reported that outcome.
 //!   `world.oracle()` is the record of all reported outcomes.
-//! - The sink never receives both outcomes of a transaction.
+//! - The sink never receives both a commit and an abort of one transaction.
 //! - The sink publishes no record twice.
-//! - The sink publishes no record of a *zombie*, which is a worker that keeps running after its attempt has failed.
+//! - The sink publishes no record of a *zombie*: a worker that keeps running after its job has failed.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,9 @@ impl SinkHooks {
             // A retried commit is legal. It is counted to prove that the simulation covers it.
             world.count("commits repeated");
         }
-        // This deliberate bug publishes a retried commit's records again. `check_visible` must detect that.
+        // This is not a check, but a planted defect that `check_visible` must detect. `contents.committed` lists the
+        // published transactions with their records. If this commit is a retry, the list already has its entry.
+        // Appending a copy publishes those records twice.
         if world.defect == SeededDefect::CommitsTwice {
             self.state().memory.with_contents(|contents| {
                 let earlier = contents.committed.iter().find(|(known, _)| *known == txn_key(txn)).cloned();
@@ -66,7 +69,8 @@ impl SinkHooks {
                 self.world.record_violation(format!("{record:?} is visible twice after {}", last_txn.txn_id));
             }
             let Record(_, offset) = record;
-            // Only zombies write offsets beyond the end of the source.
+            // The source has the offsets `0..RECORDS`. Zombies write a higher one on purpose, so that their records can
+            // be recognized here.
             if offset >= RECORDS {
                 self.world.record_violation(format!("{record:?} of an attempt that was given up is visible"));
             }

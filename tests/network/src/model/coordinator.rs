@@ -1,14 +1,15 @@
-//! The coordinator as a process of the network simulation, with its real HTTP router, store recovery and group commit.
+//! Runs the coordinator as a process of the network simulation. Its HTTP router, recovery and group commit are the real
+//! code. Only its disk, its clock and the loop that drives them are simulated.
 //!
-//! At startup, `load` rebuilds the coordinator's state from the simulated disk. Each request then takes this path:
+//! At startup, `load` rebuilds the coordinator's state from the disk. Each request then takes this path:
 //!
 //! 1. The HTTP router (`Frontend`) queues it in an `Inbox`.
-//! 2. The `Writer` passes it to the `Pipeline`, which is the real group commit. The pipeline applies the request to the
-//!    state machine, and adds its changes to a batch.
+//! 2. The loop (`Writer`) passes it to the `Pipeline`, which is the group commit. The pipeline applies the request to
+//!    the state machine, adds the changes to a batch, and holds back the response.
 //! 3. The writer writes and syncs that batch. The pipeline then *releases* the response, and the writer sends it.
 //!
-//! The writer also runs the *sweeps*, which are the periodic scans for timeouts and expired outcomes. The real
-//! coordinator's writer uses two threads. The one in this file does the same work with tasks, on the simulated clock.
+//! The real coordinator's writer uses two threads. The one in this file does the same work with tasks, so that it runs
+//! on the simulated clock.
 
 use std::{
     collections::BTreeMap,
@@ -43,6 +44,7 @@ use super::{
 use crate::defects::SeededDefect;
 
 const BATCH_CAPACITY: BatchCapacity = BatchCapacity { requests: 8, bytes: 1 << 20 };
+/// How often the writer runs each *sweep*: a scan of the state for timed-out transactions or for expired data.
 const SWEEP_PERIODS: Periods = Periods { timeouts_ms: 1000, expiry_ms: 300_000, gc_ms: 300_000 };
 
 /// The clock of one coordinator process. Its *uptime* is the total running time of all coordinator processes on this
@@ -51,6 +53,7 @@ struct SimClock {
     world: World,
     /// The simulated time at which this process began to load.
     started_ms: u64,
+    /// The uptime of the earlier processes. `load` reads it from the store and passes it to `resume`.
     earlier_uptime_ms: AtomicU64,
 }
 
@@ -71,8 +74,9 @@ impl Clock for SimClock {
 pub(crate) fn new_frontend() -> Frontend {
     let mut config = Config::local("not-used");
     config.server_names = vec!["coordinator".parse().expect("a DNS name")];
-    // The first metrics recorder of a process busy-waits for 200 ms to calibrate its clock. Simulated time stands still
-    // here, so the wait ends only under a clock that advances at each reading.
+    // `Frontend::new` creates a metrics recorder, and the first one in a process busy-waits for 200 ms to calibrate its
+    // clock. Simulated time does not advance during a busy wait, so that wait would never end. `with_racing_clock`
+    // substitutes a clock that advances at each reading.
     with_racing_clock(|| Frontend::new(&config)).expect("the configuration names no token file")
 }
 
@@ -93,13 +97,14 @@ pub(crate) async fn run_writer(frontend: Frontend, world: World) {
     let clock =
         Arc::new(SimClock { world: world.clone(), started_ms: world.now_ms(), earlier_uptime_ms: AtomicU64::new(0) });
     let mut disk = Disk(world.clone());
-    // A load needs two ids that are random in production. The nonce distinguishes this start from all others. The
-    // cluster id names the store if it is new.
+    // A load needs two ids, which are random in production but must be reproducible here. The nonce distinguishes this
+    // start from all others, so it is the current time. The cluster id names the store if it is new.
     let nonce = LoadNonce::new(Uuid::from_u128(world.now_ms().into()));
     let drawn = RandomIds { cluster_id: Uuid::from_bytes([7; 16]), nonce };
     match load(&mut disk, Limits::default(), BATCH_CAPACITY, clock.as_ref(), drawn) {
         Ok(loaded) => {
-            // The load count is the number of starts on this store, like an owner epoch.
+            // `history` records the coordinator's starts on this store. The load count is their number, like an owner
+            // epoch.
             world.trace(format!("coordinator load {}", loaded.history.store_id().max_load_count()));
             // The queue holds at most 100 requests and 1 MiB.
             let inbox = Arc::new(Inbox::new(clock.clone(), 100, 1 << 20));
@@ -178,7 +183,7 @@ impl Writer {
     async fn serve(&mut self) -> Result<std::convert::Infallible, StoreError> {
         loop {
             self.send_released();
-            // Take as many queued requests as fit in the next batch.
+            // Take as many queued requests (`turn.arrivals`) as fit in the next batch.
             let capacity = self.pipeline.remaining_capacity();
             let turn = self.inbox.take(capacity);
             // If a sync has ended, the pipeline can release the responses that waited for it.
@@ -187,8 +192,9 @@ impl Writer {
                 sync_result?;
                 self.pipeline.synced();
             }
-            // Apply the sweeps that are due, and then the requests. `deadline` is the state machine's next timeout.
-            // `sweep_at` is the arrival of the oldest queued request, so that time in the queue cannot cause a timeout.
+            // Apply the sweeps that are due, if the batch has space. `deadline` is the next time at which something
+            // times out. The sweeps run as of `sweep_at`, the arrival time of the oldest queued request. A commit that
+            // arrived in time therefore cannot lose to its timeout by waiting in the queue.
             if capacity.requests > 0 {
                 let deadline = self.pipeline.machine().next_deadline();
                 for sweep in self.sweeps.take_due(turn.sweep_at.uptime, deadline) {
@@ -196,6 +202,7 @@ impl Writer {
                     self.pipeline.step(turn.sweep_at, Input::Sweep(sweep), 0)?;
                 }
             }
+            // Apply the requests, and remember where to send each response.
             let is_idle = turn.arrivals.is_empty();
             for arrival in turn.arrivals {
                 let ticket = Ticket(self.next_ticket);
@@ -227,7 +234,8 @@ impl Writer {
         let Some(batch) = self.pipeline.seal()? else { return Ok(()) };
         self.world.count("batches");
         self.disk.write(self.claim, batch)?;
-        // This planted defect reports the sync too early, which releases responses that a crash can still undo.
+        // This planted defect reports the batch as synced before it is. The pipeline then releases its responses, so a
+        // crash can lose a change that a client has seen confirmed.
         if self.world.defect == SeededDefect::RepliesBeforeSync {
             self.pipeline.synced();
         }
@@ -235,6 +243,7 @@ impl Writer {
             self.world.count("killed before the sync");
             self.world.request_crash(COORDINATOR);
         }
+        // Sync in a separate task, which takes a random time. Meanwhile the writer fills the next batch.
         let world = self.world.clone();
         let inbox = self.inbox.clone();
         let mut disk = self.disk.clone();
@@ -252,8 +261,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Sends the responses that the pipeline has released. A sweep does a limited amount of work per turn, so this also
-    /// schedules the unfinished ones for the next turn.
+    /// Sends the responses that the pipeline has released, and ignores the log events among them. A sweep does only a
+    /// limited amount of work per turn, so this also schedules the unfinished sweeps for the next turn.
     fn send_released(&mut self) {
         for release in self.pipeline.take_released() {
             if let Release::Reply(ticket, response) = release {

@@ -1,11 +1,11 @@
-//! The coordinator's simulated store: a log of write batches that survives the coordinator's process. It models three
-//! ways to lose data:
+//! The coordinator's simulated store: a log of write batches, each of which sets or deletes some keys. It survives
+//! crashes of the coordinator, but can lose data in the ways that a real disk can:
 //!
 //! - A crash may lose batches that were written but not synced.
 //! - An unsynced batch that survives one crash is still not durable, like data in the page cache. The next crash may
-//!   lose it. `load`, which reads the whole store when the coordinator starts, must therefore rewrite it.
-//! - In a compaction, the coordinator writes every current record again in new batches. The disk then deletes all
-//!   batches from before the compaction's start. A record that the compaction missed is lost.
+//!   lose it. `load`, which reads the whole store when the coordinator starts, must therefore rewrite it durably.
+//! - To compact the log, the coordinator writes every current key again in new batches. The disk then deletes all older
+//!   batches. If the coordinator missed a key, that key is lost.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,8 @@ use crate::defects::SeededDefect;
 /// Encoded keys and their values.
 type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The extra bytes that the log may hold before it needs a compaction. It is small, so that a run has several.
+/// The coordinator compacts the log to keep it below a multiple of the live data plus this many bytes. The value is
+/// small, so that a run has several compactions.
 const SLACK_BYTES: u64 = 4000;
 
 /// The contents of the disk.
@@ -33,7 +34,8 @@ pub struct DiskState {
     /// The batches that are written but not yet durable, oldest first. They follow `durable_batches`.
     tail: Vec<TailBatch>,
     /// How many batches at the start of `tail` survived a crash without being synced. An earlier process wrote them, so
-    /// this process's syncs do not cover them.
+    /// this process's syncs do not cover them. `load` makes them durable and resets this to 0, unless the planted
+    /// defect `LoadNotRewritten` is active.
     inherited_batches: usize,
     /// The number of the last batch that this process wrote, or 0 before the first.
     last_batch_number: u64,
@@ -53,7 +55,8 @@ impl DiskState {
         let synced_count = self.tail.iter().take_while(|written| written.is_synced).count();
         for TailBatch { batch, .. } in self.tail.drain(..synced_count) {
             apply(&mut self.durable, &batch);
-            // Only the batch that finishes a compaction has this field. It is the number of the first batch to keep.
+            // `rewritten_since` is set only in the last batch of a compaction, and is the number of the compaction's
+            // first batch. Delete the batches before that one, and rebuild the entries from the rest.
             let compacted_since = batch.rewritten_since;
             self.durable_batches.push(batch);
             if let Some(first_kept) = compacted_since {
@@ -112,7 +115,7 @@ impl DiskState {
         unfinished.collect()
     }
 
-    /// Counts one operation, and fails it if the injected fault is due.
+    /// Fails if the injected disk error is due. Otherwise counts down the operations that remain before it.
     fn fail_if_due(&mut self) -> Result<(), StoreError> {
         match &mut self.successes_before_failure {
             Some(0) => Err(StoreError::indeterminate("write or sync", "input/output error")),
@@ -150,9 +153,10 @@ impl Store for Disk {
         }
         let mut disk = self.0.disk();
         disk.fail_if_due()?;
-        // The planted defect skips this rewrite. A second crash can then lose data that the coordinator has served.
+        // The entries may include unsynced batches, and the coordinator is about to report them to clients. Make them
+        // durable first. The planted defect skips this step, so that a second crash can lose data that a client has
+        // seen.
         if self.0.defect != SeededDefect::LoadNotRewritten {
-            // The coordinator is about to serve these entries, so they must become durable first.
             let changes = entries.iter().map(|(key, value)| Change { key: key.clone(), value: Some(value.clone()) });
             disk.durable_batches = vec![Batch { changes: changes.collect(), ..Batch::default() }];
             disk.durable = entries;
@@ -162,6 +166,7 @@ impl Store for Disk {
         Ok(())
     }
 
+    /// Appends a batch without syncing it. `_claim` is the writer's fencing token, which this disk does not check.
     fn write(&mut self, _claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let mut disk = self.0.disk();
         disk.fail_if_due()?;

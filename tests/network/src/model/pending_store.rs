@@ -1,10 +1,10 @@
-//! The simulated local disks of the jobs' hosts.
+//! Simulates the local disks on which the jobs keep their pending logs.
 //!
-//! The SDK keeps a *pending log* on such a disk. It records a transaction's id there before it begins the transaction,
-//! so that a restarted job can finish it. A log belongs to one *client*, which is a job's name at the coordinator.
+//! A *pending log* lists a job's unfinished transactions. The SDK adds a transaction's id before it begins the
+//! transaction, so that a restarted job can find and finish it. There is one log for each *client*, which is a job's
+//! name at the coordinator.
 //!
-//! The log is synced only when an id is added (`begin` and `begin_at_least_once`). A crash may undo all changes since
-//! the last sync, or lose the host's whole disk.
+//! Only adding an id syncs the log. A crash may undo all changes since the last sync, or lose the host's whole disk.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -24,6 +24,7 @@ pub struct PendingDisks(BTreeMap<(Host, ClientName), LogState>);
 struct LogState {
     /// The contents at the last sync.
     durable: PendingContents,
+    /// The contents including the unsynced changes.
     current: PendingContents,
 }
 
@@ -41,7 +42,8 @@ struct OpenLog {
     key: (Host, ClientName),
 }
 
-/// Applies a crash to the host's disk, which loses everything, its unsynced changes, or nothing.
+/// Applies a crash to the host's disk. One crash in eight loses the whole disk. Half of the others lose the unsynced
+/// changes, and the rest lose nothing.
 pub fn on_host_crash(world: &World, host: Host) {
     if world.draw_fault_one_in(8) {
         world.count("job disks lost");
@@ -74,6 +76,7 @@ impl PendingLog for OpenLog {
         self.with_log(|log| log.current.clone())
     }
 
+    // Adds a transaction and syncs the log. The sleep is the duration of the sync.
     async fn begin(&self, id: TxnId) -> Result<(), PendingError> {
         self.world.sleep_up_to(6).await;
         self.with_log(|log| {
@@ -83,7 +86,8 @@ impl PendingLog for OpenLog {
         Ok(())
     }
 
-    // Records a transaction whose output is written at least once instead of exactly once.
+    // Like `begin`, for a transaction whose output is written at least once instead of exactly once. The log lists
+    // those separately.
     async fn begin_at_least_once(&self, id: TxnId) -> Result<(), PendingError> {
         self.world.sleep_up_to(6).await;
         self.with_log(|log| {

@@ -41,30 +41,35 @@ struct Cli {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    // This executable is both the test (`Cli::run`) and, in a child process, the job under test (`JobArgs::run`).
     cli::start("earthquakes", Cli::run, model::JobArgs::run).await
 }
 
 impl Cli {
-    /// Runs the steps that the top of this file lists. Blocks the thread.
+    /// Runs the steps that the top of this file lists, and blocks the thread meanwhile. `plan` has the options that all
+    /// crash tests share: the working directory, the number of kills and the random seed.
     fn run(self, plan: Plan, _: Handle) -> Result<Report<EarthquakesFindings>, CrashTestError> {
-        // One kill must come between the rename of the events' file and that of the dead letters' file. That needs a
-        // checkpoint with both an event and a dead letter.
+        // The job publishes a commit by renaming two files: first the valid lines (events), then the dead letters. One
+        // kill must come between those renames. That needs a checkpoint with at least two lines, one for each file.
         if self.checkpoint_records < 2 {
             let message =
                 "--checkpoint-records must be at least 2, so that the test can kill a commit between two renames";
             return Err(other_error(message));
         }
+        // Step 1.
         let input = plan.dir.join(INPUT);
         let catalogue = fs::read(&self.input).map_err(CrashTestError::for_file(&self.input))?;
         fs::write(&input, insert_malformed_lines(&catalogue, plan.seed)).map_err(CrashTestError::for_file(&input))?;
-        // Step 2. `Written` is the content of the output files, and the tally counts the kept, filtered and rejected
-        // lines.
+        // Step 2. `without_sink` computes the content of the output files in memory. It also returns a tally: the
+        // numbers of lines that are kept, filtered out and rejected.
         let (mut expected, expected_tally) = Written::without_sink(&input).map_err(other_error)?;
-        // The job under test writes its dead letters in another format than the example does.
+        // `expected.rejects` has the malformed lines in the example's own format. The job under test stores them in the
+        // format of `model/dead_letters.rs`, so expect that instead.
         expected.rejects = dead_letters::expected_lines(&input).map_err(other_error)?;
         let findings = EarthquakesFindings::new(expected_tally);
         let mut test = EarthquakesTest { cli: self, input, expected, findings };
 
+        // Check that a run without kills writes the expected output.
         let uninterrupted = plan.dir.join("uninterrupted");
         plan.run_uninterrupted(&mut test, &uninterrupted)?;
         test.findings.is_uninterrupted_exact = read_output(&uninterrupted)? == test.expected;
@@ -87,6 +92,7 @@ impl CrashTest for EarthquakesTest {
         faults::kill_targets()
     }
 
+    /// Returns the job's command-line options for this pass.
     fn job_options(&mut self, pass: &Pass) -> Result<JobOptions, CrashTestError> {
         Ok(vec![
             ("input", self.input.display().to_string()),
@@ -109,6 +115,7 @@ fn read_output(pass_dir: &Path) -> Result<Written, CrashTestError> {
     let output = output_dir(pass_dir);
     let mut written = Written::read(&output).map_err(other_error)?;
     let dead_letters = Written::read(&model::dead_letters_dir(&output)).map_err(other_error)?;
+    // The job keeps its dead letters in a separate directory. Merge them in, so that one value holds all its output.
     written.rejects.extend(dead_letters.rejects);
     Ok(written)
 }

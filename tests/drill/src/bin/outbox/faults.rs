@@ -1,16 +1,18 @@
 //! Chooses where the crash test kills the example service `outbox`, its coordinator and PostgreSQL.
 //!
-//! For each order, the service prepares a *half message*, which stays invisible until it is committed. It then commits
-//! the order in PostgreSQL, and then commits the message. The test holds the service at a *kill point*, one of these
-//! steps, and then injects a kill.
+//! The service must publish one message for each order that it stores in PostgreSQL. It first prepares a *half
+//! message*, which consumers cannot see yet, as in RocketMQ. It then commits the order in PostgreSQL, and finally
+//! commits the message. The test pauses the service after one of these steps, a *kill point*, and kills one or more of
+//! the processes.
 
 use std::time::Duration;
 
 use ratified_drill::{KillPoint, KillTargets};
 
 const POINTS: [KillPoint; 7] = [
+    // The message's transaction has begun.
     KillPoint::BEGUN,
-    // The message is staged in the sink.
+    // The sink has stored the message, which is still invisible.
     KillPoint::PRE_COMMITTED,
     // The coordinator has recorded the message as prepared.
     KillPoint::PREPARED,
@@ -30,10 +32,12 @@ pub(crate) fn kill_targets() -> KillTargets {
         points: &POINTS,
         faults: KillTargets::WITH_SERVERS,
         servers: vec!["PostgreSQL"],
-        // The longest random delay of a kill: about the time from the service's start to its first commits.
+        // Other kills come at a random time, at most this long after the service starts. By about then it has made its
+        // first commits.
         longest_delay: Duration::from_millis(300),
-        // If a run has too few commits for its kills, the error suggests lowering this flag. Other tests name their
-        // checkpoint size here. This service commits each order separately, so only the number of kills can be lowered.
+        // If the service keeps finishing its orders before the next kill, the test fails and suggests lowering this
+        // flag. The field normally names the flag for the checkpoint size, but this service has no checkpoints. It
+        // commits each order separately.
         checkpoint_flag: "--kills",
     }
 }

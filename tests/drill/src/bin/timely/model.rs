@@ -1,8 +1,8 @@
-//! The child process of the Timely crash test. It runs the example dataflow, which commits once per *epoch*: a batch of
-//! input events.
+//! Runs the example for Timely Dataflow, a stream engine, as a child process of its crash test. The dataflow commits
+//! once per *epoch*, which here is Timely's term for a batch of input events.
 //!
-//! The parent process, which is the test, must be able to hold the dataflow at a chosen step of a commit and kill it
-//! there. The example is unmodified: this file only adds those *kill points* to each worker's sink.
+//! The test, which is the parent process, must be able to pause the dataflow at a *kill point*, a named step of a
+//! commit, and kill it there. This file adds the kill points to each worker's sink, and leaves the example unmodified.
 
 use std::{error::Error, path::PathBuf};
 
@@ -41,17 +41,20 @@ impl JobArgs {
         let instrumented = common.start().await?;
         let flow = Flow { input, passes, epoch_events, workers, dir: dir.clone() };
         let api = instrumented.api.clone();
-        // `wrap` makes a sink notify the parent of each commit that it finishes for a killed process. `apply_options`
-        // adds the kill points, and the directory in which the SDK records unfinished transactions.
+        // After a restart, a sink finishes the commits that the killed process left behind. `wrap` makes it report each
+        // of those to the parent, which counts them.
         let wrap = instrumented.sink_wrapper();
+        // `apply_options` adds the kill points, and the directory in which the SDK records unfinished transactions.
         let apply_options = instrumented.sink_options();
         let sink_for_worker = move |worker| {
             let builder = EngineSinkBuilder::new(wrap(sink(&dir)?), api.clone());
-            // The SDK registers an unknown job only on a declared first start, because the coordinator might have lost
-            // its data. A kill may come before that registration, so every start is declared as the first. That is safe
-            // here, because the test never loses the coordinator's data.
+            // A job that the coordinator does not know is either new, or the coordinator has lost its data. In the
+            // second case, starting over would duplicate output. `first_start(true)` declares that the job is new, so
+            // that the SDK registers it. This process cannot know whether its killed predecessor got that far, so it
+            // always sets the option. That is safe here, because the test never loses the coordinator's data.
             Ok(apply_options(builder).worker(worker).first_start(true))
         };
+        // The dataflow blocks its thread. Its workers use this handle to call the asynchronous SDK.
         let tokio = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || flow.run(&tokio, sink_for_worker)).await??;
         // The parent needs a summary line as the sign of completion, but ignores its text.

@@ -7,14 +7,14 @@
 //!    lost, duplicated or late.
 //! 5. After a failure, the engine starts another attempt. The old workers may keep running as zombies.
 //!
-//! A *rewind* is an attempt that restores an older checkpoint than the newest, or none. The SDK must reject it if later
-//! output is already committed.
+//! An attempt normally restores the newest checkpoint. A *rewind* restores an older one, or none. If later output is
+//! already committed, a rewind would duplicate it, so the SDK must reject the rewind.
 //!
-//! A job *halts* when it fails permanently. That fails the simulation run, unless an earlier event justifies it, such
-//! as a rewind or an outcome that an operator has forced. `halt_reason` lists these cases.
+//! If no further attempt can succeed, the job *halts*. That is a violation, which fails the simulation run, unless an
+//! earlier event justifies it. `halt_reason` lists these cases.
 //!
-//! Two helpers appear throughout. `world.draw_fault(n)` injects a fault with a probability of n in 1,000, and the run's
-//! random configuration, `world.mix`, selects the kinds of fault. `world.hit_probe` counts a rare path for coverage.
+//! `world.draw_fault(n)` is true with a probability of n in 1,000. `world.mix` is the run's random configuration, which
+//! enables the kinds of fault. `world.hit_probe` counts a rare path for the coverage report.
 
 pub mod messages;
 pub mod recovery;
@@ -102,7 +102,7 @@ pub struct EngineState {
     pub attempt: u64,
     /// The workers of the current attempt.
     pub workers: Vec<WorkerHandle>,
-    /// The workers of earlier attempts that were not killed.
+    /// The workers of earlier attempts that were not killed, and may still be running.
     pub zombies: Vec<ProcessId>,
     /// Whether the engine ever abandoned an attempt without killing or closing its workers.
     pub had_zombies: bool,
@@ -213,8 +213,9 @@ async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
             stop_workers(&world, &job);
             return;
         };
-        // If the SDK rejected a rewind, the engine gives that rewind up. If it failed for another reason, such as a
-        // killed worker, the next attempt picks a random checkpoint again.
+        // Decide whether the next attempt tries a rewind again, from a newly drawn checkpoint. It does if this rewind
+        // failed for an unrelated reason, such as a killed worker. If the SDK rejected the rewind, the engine gives it
+        // up.
         retry_rewind = is_rewind && !failure.as_ref().is_some_and(is_rewind_rejection);
         if world.mix.process_faults && world.draw_fault(300) {
             abandon_as_zombies(&world, &job);
@@ -296,7 +297,8 @@ fn stop_workers(world: &World, job: &EngineJob) {
     for worker in workers {
         let closes_gracefully = world.draw_fault(500);
         if closes_gracefully {
-            // The worker runs until it handles the command, so it must be killed when the faults stop.
+            // The worker keeps running until it handles the command. List it as a zombie, so that the simulation kills
+            // it when the faults stop.
             job.state.borrow_mut().zombies.push(worker.process);
             worker.deliver(world, Command::Close);
         } else {
@@ -335,19 +337,23 @@ fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: boo
         elements.any(|element| element.client == *client && element.txn_id == id)
     };
     let (reason, is_justified) = match failure {
+        // A write to the sink failed, or a newer worker fenced this one. Another attempt may succeed.
         Failure::Sink | Failure::Superseded => return None,
+        // The sink has lost the records of a committed transaction. Nothing justifies that.
         Failure::LostBySink(key) => (format!("{key:?} is lost by the sink"), false),
-        // The next attempt can still restore the newest checkpoint.
+        // The SDK has correctly rejected a rewind. The next attempt can still restore the newest checkpoint.
         Failure::Runtime(_) if is_rewind && is_rewind_rejection(failure) => return None,
         Failure::Runtime(error) => {
             let is_justified = match &**error {
-                // The committed output is ahead of the newest checkpoint. An earlier rewind can cause this, and so can
-                // an *overridden* transaction: one that an operator or a replaced attempt has decided.
+                // The committed output is ahead of even the newest checkpoint, so no checkpoint can be restored. An
+                // earlier rewind can cause this. So can an *overridden* transaction: one that was decided against the
+                // current attempt's will, by an operator or by a worker of an outdated attempt.
                 RuntimeError::Rewound { .. } | RuntimeError::SinkAhead { .. } => {
                     state.was_rewound || oracle.has_overridden_txn(&job.sink_name)
                 }
-                // A completed checkpoint lists a transaction that has aborted, so its records are lost. The abort is
-                // justified if it was overridden, followed a rewind, or may have been a timeout.
+                // A completed checkpoint lists a transaction that has aborted, so its records are lost. That is
+                // justified if the transaction was overridden, if the job was rewound, or if this run lets prepared
+                // transactions time out.
                 RuntimeError::TxnAborted { client, txn_id, .. } if is_checkpointed(client, *txn_id) => {
                     let was_overridden = oracle.was_overridden(&(client.clone(), *txn_id));
                     was_overridden || state.was_rewound || world.mix.prepared_timeouts
@@ -361,7 +367,8 @@ fn halt_reason(world: &World, job: &EngineJob, failure: &Failure, is_rewind: boo
                 }
                 // A client can be unknown only if it was deleted (*forgotten*), by an operator or for being idle.
                 RuntimeError::ClientUnknown { .. } => oracle.has_forgotten_client(&job.sink_name),
-                // No snapshot lists a prepared transaction. A zombie that prepares late can cause this.
+                // The coordinator has a prepared transaction that the restored checkpoint should list, but does not. A
+                // zombie that prepares late can leave one behind, and so can a rewind.
                 RuntimeError::Unnamed { .. } => state.had_zombies || state.was_rewound,
                 // No completed checkpoint lists the transaction, so the next attempt writes its records again.
                 RuntimeError::TxnAborted { .. }
@@ -428,9 +435,11 @@ async fn run_attempt(
                     }
                 }
             }
-            // `Opened` means that a worker's recovery has succeeded, so it has accepted the rewind. Once all workers
-            // have, the checkpoints after the restored one are obsolete. The condition then stays true for the rest of
-            // the attempt. Every later report therefore also discards the checkpoints that this attempt has completed.
+            // A worker reports `Opened` only if the SDK has accepted the restored checkpoint. Once all workers have,
+            // the rewind has taken effect, and the checkpoints after the restored one are obsolete.
+            //
+            // This condition stays true for the rest of the attempt, so the call repeats at every later report. It then
+            // also discards the checkpoints that this attempt has completed.
             if is_rewind && opened_count == worker_count {
                 discard_checkpoints_after(world, job, restored_id);
             }
@@ -482,8 +491,8 @@ fn trigger_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>) -> PendingCheckpoi
     PendingCheckpoint { id, snapshots: BTreeMap::new(), deadline: world.now() + CHECKPOINT_TIMEOUT_MS }
 }
 
-/// Stores a checkpoint and notifies the workers. Closes them once the source is exhausted and all their transactions
-/// have finished.
+/// Stores a checkpoint and notifies the workers. It also closes them if the job is finished: the checkpoint is at the
+/// end of the source, and lists no unfinished transaction.
 fn complete_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>, pending: PendingCheckpoint) {
     let id = pending.id;
     let mut checkpoint = Checkpoint { id, positions: BTreeMap::new(), elements: Vec::new() };

@@ -1,8 +1,9 @@
-//! Chooses where the crash test kills the `earthquakes` job and its coordinator. The test holds the job at a *kill
-//! point*, a named step of a commit, and then injects a kill.
+//! Chooses where the crash test kills the `earthquakes` job and its coordinator. The test pauses the job at a *kill
+//! point*, a named step of a commit, and then kills the job, the coordinator or both.
 //!
-//! The job publishes its events and its *dead letters* (rejected input lines) in one transaction. It applies the commit
-//! by renaming their staged files, one after the other. `malformed_input.rs` adds the lines that it must reject.
+//! One transaction of the job writes two files: one of earthquake events, and one of *dead letters*, the input lines
+//! that it has rejected. `malformed_input.rs` adds such lines to the input. The job publishes the two files by renaming
+//! them, one after the other, so a kill can leave a commit half published.
 
 pub(crate) mod malformed_input;
 
@@ -14,13 +15,14 @@ use ratified_drill::{KillPoint, KillTargets};
 pub(crate) const BETWEEN_RENAMES: KillPoint = KillPoint::new("between-renames", "between two renames of one commit");
 
 const POINTS: [KillPoint; 6] = [
+    // The transaction has begun.
     KillPoint::BEGUN,
-    // The records are staged in the sink.
+    // The files are written, but not yet published.
     KillPoint::PRE_COMMITTED,
     // The coordinator has recorded the commit.
     KillPoint::DECIDED,
     BETWEEN_RENAMES,
-    // The sink has applied the commit.
+    // Both files are published.
     KillPoint::APPLIED,
     // The job has acknowledged that to the coordinator.
     KillPoint::ACKED,
@@ -31,10 +33,13 @@ pub(crate) fn kill_targets() -> KillTargets {
     KillTargets {
         points: &POINTS,
         faults: KillTargets::JOB_AND_COORDINATOR,
+        // The job uses no external server, such as a database, that the test could kill.
         servers: Vec::new(),
-        // The longest random delay of a kill: about the time from the job's start to its first commits.
+        // Other kills come at a random time, at most this long after the job starts. By about then it has made its
+        // first commits.
         longest_delay: Duration::from_millis(150),
-        // An error suggests lowering this flag if a run has too few commits for its kills.
+        // If the job keeps finishing its input before the next kill, the test fails and suggests lowering this flag.
+        // Smaller checkpoints mean more commits at which to kill.
         checkpoint_flag: "--checkpoint-records",
     }
 }

@@ -26,17 +26,19 @@ impl JobSource for EventSource {
         }
     }
 
-    /// Borrows the row, or returns `None` for a malformed line.
+    /// Like `value`, but borrows the row. Returns `None` for a malformed line.
     fn value_ref(row: &Row) -> Option<&Row> {
         (!matches!(row, Row::Rejected(_))).then_some(row)
     }
 
-    /// Builds the dead letter of a row that was valid here but is rejected later, for example by the sink. The job
-    /// replaces the empty position with the source's.
+    /// Builds the dead letter of a well-formed row that a later step rejects, for example the sink. The first argument
+    /// of `DeadLetter::new` is the row's position in the input. It is left empty, and the SDK fills it in from the
+    /// source.
     fn dead_letter(row: &Row, reason: String) -> DeadLetter {
         DeadLetter::new("", format!("{row:?}"), reason)
     }
 
+    /// Hands the example's source to the SDK's `Runner`, which runs the job on it.
     async fn run(self, job: Runner<CatalogueSource>) -> Result<(), JobError> {
         job.run(self.0).await
     }
@@ -52,7 +54,7 @@ pub(crate) fn to_line(letter: &DeadLetter) -> String {
     format!("{}\t{:?}\t{:?}\n", letter.position, letter.reason, letter.content)
 }
 
-/// Returns the dead letters that the job must write for this catalogue.
+/// Returns the expected content of the job's dead-letter files: one line for each malformed line of `input`.
 pub(crate) fn expected_lines(input: &Path) -> Result<Vec<u8>, CatalogueError> {
     let mut catalogue = Catalogue::open(input)?;
     let mut lines = String::new();

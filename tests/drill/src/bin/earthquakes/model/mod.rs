@@ -1,8 +1,8 @@
-//! The `earthquakes` job in a child process. The example is unmodified: the test only wraps its sinks.
+//! Runs the example job `earthquakes` as a child process of its crash test. The job reads a CSV file of earthquakes. It
+//! writes the valid events to one file sink, and the rejected lines, its *dead letters*, to another.
 //!
-//! The job writes valid events to one sink, and rejected lines, its *dead letters*, to another. `InstrumentedJob`,
-//! which `common.start()` returns, connects this process to the parent test. The parent can then hold it at a *kill
-//! point*, a named step of a commit, and kill it there.
+//! The test, which is the parent process, must be able to pause the job at a *kill point*, a named step of a commit,
+//! and kill it there. This file adds the kill points, and leaves the example's own code unmodified.
 
 pub(crate) mod dead_letters;
 
@@ -46,18 +46,22 @@ pub(crate) struct JobArgs {
 impl JobArgs {
     /// Runs the job to the end of its input, and reports its counts to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
+        // Connect to the parent process and to the coordinator. `instrumented` adds the standard kill points.
         let instrumented = self.common.start().await?;
-        // The dead letters are published after the events, so their rename is a kill point in the middle of a commit.
+        // Add one more kill point. A file sink publishes a file by renaming it, and a commit publishes the events
+        // before the dead letters. When the dead-letter sink is about to rename, the commit is therefore half
+        // published.
         let control = instrumented.control.clone();
-        // A file sink publishes a file by renaming it. `job::REJECTS` is the name under which this one publishes.
+        // `job` is the example's module, and `job::REJECTS` is its file name prefix for rejected lines.
         let dead_letter_sink =
             FileSink::raw(dead_letters_dir(&self.output), job::REJECTS.parse()?).on_step(move |step| {
                 if matches!(step, FileStep::Rename { .. }) {
-                    // Reports that the job has reached this kill point, and blocks if the test has chosen it.
+                    // Report this kill point to the parent, and block if the parent has chosen it for a kill.
                     control.pass(BETWEEN_RENAMES);
                 }
                 Ok(())
             });
+        // Limit a batch to the size of one checkpoint.
         let batch_size =
             usize::try_from(self.checkpoint_records).map_or(BATCH_RECORDS, |records| records.min(BATCH_RECORDS));
         let job = Job::named(CLIENT)
@@ -68,7 +72,9 @@ impl JobArgs {
             .checkpoint_records(self.checkpoint_records)
             .batch_records(batch_size);
         let summary = instrumented.run(job).await?;
-        // The source's final position includes the line counts (`tally`) of the whole input, across all restarts.
+        // The source keeps its line counts (`tally`) in its position, which each commit stores and each restart
+        // restores. The final position therefore has the counts of the whole input, including the lines that killed
+        // processes read.
         let report = summary.last_attempt::<Position>().ok_or("the job was stopped before it opened")?;
         let Tally { lines, kept, filtered, rejected } = report.position.tally;
         Ok(instrumented.finish(&format!("{lines} {kept} {filtered} {rejected}")).await?)

@@ -1,12 +1,13 @@
 //! Adds dead letters to the example `orders` for its crash test. A *dead letter* is a record that a sink has rejected,
 //! and that the job stores with the reason instead of failing.
 //!
-//! The job reads a CSV file of purchased items, groups them into shopping baskets, and writes those to PostgreSQL. The
-//! test adds baskets with week 99 to the input, and a constraint that makes PostgreSQL reject them. Their dead letters
-//! go to the job's table of rejected rows.
+//! The job reads a CSV file of purchased items, groups them into shopping baskets, and writes those to PostgreSQL. Each
+//! basket has the week of the year in which it was bought. To cause dead letters, the test adds baskets with week 99 to
+//! the input, and a constraint that makes PostgreSQL reject them. The job stores their dead letters in its table of
+//! rejects.
 //!
-//! Malformed CSV rows end up in that same table, but they are not dead letters. The source returns them beside a
-//! basket, in one record called a `Unit`, and the job writes them as ordinary output.
+//! One record of the source is a `Unit`: at most one basket, and any malformed CSV rows that were read with it. The job
+//! writes those rows to the table of rejects too, but as ordinary output and not as dead letters.
 
 use async_trait::async_trait;
 use orders::{Basket, OrderSource, Reject, SchemaName, TableRow, Unit};
@@ -20,11 +21,12 @@ impl JobSource for BasketSource {
     type Source = OrderSource;
     type Value = Unit;
 
-    /// Accepts every record. Only the sink rejects any.
+    /// Accepts every record as it is read. A dead letter arises only later, when PostgreSQL rejects a basket.
     fn value(unit: Unit) -> Result<Unit, DeadLetter> {
         Ok(unit)
     }
 
+    /// Like `value`, but borrows the record.
     fn value_ref(unit: &Unit) -> Option<&Unit> {
         Some(unit)
     }
@@ -35,6 +37,7 @@ impl JobSource for BasketSource {
         DeadLetter::new(format!("line {line}"), format!("{unit:?}"), reason).with_line(line)
     }
 
+    /// Hands the example's source to the SDK's `Runner`, which runs the job on it.
     async fn run(self, job: Runner<OrderSource>) -> Result<(), JobError> {
         job.run(self.0).await
     }
@@ -46,7 +49,8 @@ pub(crate) fn to_row(letter: &DeadLetter) -> TableRow {
     TableRow::Reject(Reject { line, why: letter.reason.clone(), text: letter.content.clone() })
 }
 
-/// Returns SQL that makes the table of baskets reject an impossible week. It takes no lock if the constraint exists.
+/// Returns SQL that makes the table of baskets reject a week above 53. The job runs it at every start. It checks for
+/// the constraint first, so that a restart does not need the table lock of `ALTER TABLE`.
 pub(crate) fn week_constraint_sql(schema: &SchemaName) -> String {
     format!(
         "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conrelid = '{schema}.basket'::regclass AND conname = 'week') \

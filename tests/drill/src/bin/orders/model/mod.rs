@@ -1,9 +1,8 @@
 //! Runs the example job `orders` in a child process of its crash test. The job writes the sums of each shopping basket
 //! to PostgreSQL (`Tables`), and the basket's items to an object store (`Lake`).
 //!
-//! The parent process must be able to hold the job at a *kill point*, a named step of a commit, and kill it there.
-//! `common.start()` therefore returns an `InstrumentedJob`, which connects this process to the parent and adds the kill
-//! points. The example's own code is unmodified.
+//! The test, which is the parent process, must be able to pause the job at a *kill point*, a named step of a commit,
+//! and kill it there. This file adds the kill points, and leaves the example's own code unmodified.
 
 mod dead_letters;
 
@@ -48,21 +47,25 @@ pub(crate) struct JobArgs {
 impl JobArgs {
     /// Runs the job to the end of its input, and reports the number of rows read to the parent process.
     pub(crate) async fn run(self) -> Result<(), Box<dyn Error>> {
+        // Connect to the parent process and to the coordinator. `instrumented` adds the standard kill points.
         let instrumented = self.common.start().await?;
         let database = Database::new(&self.postgres)?;
         let tables = Tables::new(database.clone(), self.schema.clone());
         let lake = Lake::new(self.store)?;
-        // Create the tables, and add a constraint that rejects the baskets which the test inserted with week 99.
+        // Create the tables. The test has added baskets with the impossible week 99 to the input, so also add a
+        // constraint that makes PostgreSQL reject those.
         tables.make().await.map_err(|error| format!("PostgreSQL: {error}"))?;
         database
             .run(&dead_letters::week_constraint_sql(&self.schema))
             .await
             .map_err(|error| format!("PostgreSQL: {error}"))?;
-        // Combine both destinations in one sink. The hook adds kill points between PostgreSQL and the object store.
+        // Combine both destinations in one sink, which prepares and commits in PostgreSQL first. The hook adds two kill
+        // points: after PostgreSQL has prepared, and after it has committed. At each, the object store has yet to do
+        // the same.
         let postgres_sink = tables.sink()?.on_step(postgres_step_hook(&instrumented));
         let sink = job::sink(postgres_sink.build()?, lake.sink()?.build()?)?;
-        // The empty closure is the source's progress callback. A second PostgreSQL sink, with a name of its own, stores
-        // the rejected baskets as dead letters.
+        // Build the job. It stores the baskets that PostgreSQL rejects (*dead letters*) through a second PostgreSQL
+        // sink, which has a name of its own. The empty closure is the source's progress callback.
         let job = Job::named(CLIENT)
             .source(BasketSource(OrderSource::new(&self.input, Arc::new(|_| {}))))
             .flat_map(job::transform)
@@ -71,7 +74,9 @@ impl JobArgs {
             .checkpoint_records(self.checkpoint_baskets)
             .batch_records(usize::try_from(self.checkpoint_baskets.min(BATCH_BASKETS))?);
         let summary = instrumented.run(job).await?;
-        // The source's final position includes the row count of the whole input, across all restarts.
+        // The source keeps its row count (`tally.rows`) in its position, which each commit stores and each restart
+        // restores. The final position therefore has the count of the whole input, including the rows that killed
+        // processes read.
         let report = summary.last_attempt::<OrderPosition>().ok_or("the job was stopped before it opened")?;
         Ok(instrumented.finish(&report.position.tally.rows.to_string()).await?)
     }

@@ -1,9 +1,10 @@
-//! Activates the defects that `defects.toml` plants in the coordinator's state machine, to prove that the simulation
-//! finds them.
+//! Switches on a planted defect: a deliberate bug in the coordinator's state machine (`ratified_core`), which the
+//! simulation must find. `defects.toml` describes each defect as an edit of the source code.
 //!
-//! The real sources contain no such defects. A tool copies the workspace, inserts each defect behind a runtime switch,
-//! and replaces the stub `src/defects/core_defect.rs` with this file. This file compiles only in that copy, because
-//! only the copy has the switch, `ratified_core::seeded`.
+//! The real sources contain none of these edits. `defects/workspace_copy.rs` copies the workspace, and applies all
+//! edits to the copy, each behind a runtime switch. In the copy, this file replaces the stub
+//! `src/defects/core_defect.rs`. It compiles only there, because only the copy has the module with the switch,
+//! `ratified_core::seeded`.
 
 use super::source_edits::listed_defects;
 
@@ -12,8 +13,8 @@ use super::source_edits::listed_defects;
 pub struct CoreDefect(usize);
 
 impl CoreDefect {
-    /// Returns the defects for which `defects.toml` records a random seed that finds them. Ordinary tests catch the
-    /// others.
+    /// Returns the defects that the simulation must find. For each, `defects.toml` has a `seed`: the random seed of a
+    /// simulation run that finds it. The other defects in that file are left to ordinary tests.
     pub fn all() -> impl Iterator<Item = Self> {
         listed_defects()
             .into_iter()
