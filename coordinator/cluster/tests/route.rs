@@ -1,5 +1,6 @@
-//! Property tests of routing. A request that spans partitions must return what one unpartitioned coordinator would,
-//! however the partitions page their responses and whenever they respond.
+//! Property tests of routing. A cluster divides its clients among partitions, and each partition is served by one node,
+//! its *owner*. A listing or a poll goes to all partitions, and their responses are merged. The merge must lose
+//! nothing, however the partitions page their responses and whenever they respond.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test harness: a failure here is a failed test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +50,7 @@ fn client_page(
 }
 
 proptest! {
+    /// Lists clients by name. A page token is a name, so the same token is valid for every partition.
     #[test]
     fn listing_by_name_returns_each_item_once_and_in_order(
         numbers in vec(0_u16..1000, 0..80),
@@ -69,6 +71,7 @@ proptest! {
                 let scan_limit = scan_limits[usize::from(partition.number())];
                 client_page(&clients_in(partition), token.as_deref(), size, scan_limit)
             };
+            // Request the page after `token` from every partition, and merge these into one page.
             let merged = merge_by_name(partitions.all().map(page_of).collect(), size).unwrap();
             prop_assert!(merged.items.len() <= size);
             listed.extend(merged.items.into_iter().map(|item| item.client_name));
@@ -85,13 +88,15 @@ proptest! {
 }
 
 proptest! {
-    /// Lists items by *rank*, a sort key such as a time. Each partition has its own opaque page token, and may return
-    /// fewer items than were requested.
+    /// Lists items by *rank*, a sort key such as a time. Each partition has its own opaque page token, so the token of
+    /// a merged page combines one token for each partition.
     #[test]
     fn listing_by_rank_returns_each_item_once_and_starts_with_the_lowest_rank(
         // The rank and the partition of each item.
         placements in vec((0_u16..20, 0_usize..5), 0..60),
+        // The page size that the caller requests.
         size in 1_usize..12,
+        // For each partition, the most items that it returns at once, even if more were requested.
         scan_limits in vec(1_usize..12, 5),
     ) {
         let partitions = Partitions::new(5).unwrap();
@@ -120,12 +125,15 @@ proptest! {
                 tokens.iter().map(|(partition, token)| (partition, token.map(str::to_owned))).collect();
             let request =
                 |partition: Partition, size| (partition, page_of(partition, starts[&partition].as_deref(), size));
-            // Request a full page from each partition. A token marks only the end of a page, so a page cannot be used
-            // in part. `allocate_page` returns the pages that fit in the merged page (`whole`), and for the others the
-            // number of items that fit (`again`). Request those again with that smaller size.
+            // Request `size` items from each partition. Together that can be more than the merged page holds, but a
+            // partition's page cannot be cut short, because its token would then skip the dropped items. So
+            // `allocate_page` computes each partition's share of the merged page. It keeps the pages that fit
+            // completely (`whole`). The other partitions with a share (`again`) get a second request, for just that
+            // many items.
             let full_pages = starts.keys().map(|partition| request(*partition, size)).collect();
             let PageAllocation { whole: mut pages, again: shares } = allocate_page(full_pages, size);
             pages.extend(shares.into_iter().map(|(partition, share)| request(partition, share)));
+            // Advance each partition's token past the page that is used, and merge the items.
             let mut items = BTreeMap::new();
             for (partition, page) in pages {
                 tokens.advance(partition, page.next_page_token);
@@ -153,8 +161,9 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A participant polls all partitions for commit and abort decisions. A partition may not respond, may have more
-    /// decisions than fit, or may get a new owner. The participant can then receive a decision twice, but misses none.
+    /// A participant (a sink that applies transactions' outcomes) polls all partitions for commit and abort decisions.
+    /// A partition may not respond, may have more decisions than fit in a response, or may get a new owner. The
+    /// participant can then receive a decision twice, but must miss none.
     #[test]
     fn participant_receives_every_decision_of_each_partition_in_order(
         // For each poll and partition: the number of new decisions in hundreds, and a dice roll from 0 to 9. On 0, the
@@ -162,10 +171,11 @@ proptest! {
         polls in vec(vec((0_u8..4, 0_u8..10), 3), 0..6),
     ) {
         let partitions = Partitions::new(3).unwrap();
-        // Each partition's number of decisions, and its load number, which grows with each new owner.
+        // For each partition: its number of decisions, and its owner's epoch (`load`), which grows with each new owner.
         let mut states: BTreeMap<_, (u64, u64)> = partitions.all().map(|partition| (partition, (0, 1))).collect();
         // The highest decision number received from each partition.
         let mut received: BTreeMap<_, u64> = BTreeMap::new();
+        // The participant's position in each partition's sequence of decisions.
         let mut cursors = Cursors::default();
         // Sixteen final polls without new decisions or faults (a roll of 9) let the participant catch up.
         let quiet_polls = vec![vec![(0, 9); 3]; 16];
@@ -185,6 +195,7 @@ proptest! {
             if responses.is_empty() {
                 continue;
             }
+            // `turn` rotates which partition comes first in the merged response, so that none is starved.
             let merged = cursors.clone().merge_decisions(responses, turn);
             // Each decision's client name is `p<partition>.<number>`. The numbers may repeat, but must not skip.
             for decision in &merged.decisions {
@@ -203,23 +214,29 @@ proptest! {
         }
     }
 
-    /// Here every reachable node responds that it is not the owner. The router must give up after two such responses,
-    /// whereas a failed connection does not count. A request that another node forwarded is never forwarded again.
+    /// A node forwards a request to the node that it believes to be the owner. Here every node that it reaches responds
+    /// that it is not the owner. The router must give up after two such responses, whereas a failed connection does not
+    /// count. A request that came from another node is never forwarded again.
     #[test]
     fn request_is_forwarded_to_at_most_two_reachable_nodes(
-        // For each poll of the cluster: the partition's location, and whether its owner is reachable.
+        // For each time that the node reads the cluster's state: where the partition is (decoded below), and whether
+        // its owner is reachable.
         polls in vec((0_u8..4, any::<bool>()), 1..40),
         was_forwarded in any::<bool>(),
     ) {
         let mut router = RequestRouter::new(was_forwarded);
+        // The number of forwards that reached a node.
         let mut delivered = 0;
         for (poll_count, (location, is_reachable)) in polls.into_iter().enumerate() {
+            // The partition is served by another node, has no owner, is being loaded here, or is served here. `loads`
+            // is the owner's epoch.
             let location = match location {
                 0 => PartitionLocation::There(Owner { url: String::new(), loads: poll_count as u64 }),
                 1 => PartitionLocation::Nowhere,
                 2 => PartitionLocation::Loading,
                 _ => PartitionLocation::Here,
             };
+            // `false` means that the request's deadline has not passed.
             match router.next(&location, poll_count as u64, false) {
                 RoutingStep::Wait => {}
                 RoutingStep::Forward(_) => {
@@ -245,9 +262,9 @@ proptest! {
 
 /// Returns the response to a poll of a partition that has `decision_count` unacknowledged decisions.
 ///
-/// Each decision is identified by its client name, `p<partition>.<number>`. `load` is the epoch of the partition's
-/// owner. A cursor is `<load>.<number>`, and a cursor from another owner restarts the poll from the first decision. A
-/// response has at most 400 decisions.
+/// The decisions are numbered from 1, and each carries its number in its client name, `p<partition>.<number>`. `load`
+/// is the epoch of the partition's owner. A cursor is `<load>.<last number returned>`. A cursor from another owner
+/// restarts the poll from the first decision. A response has at most 400 decisions.
 fn poll_partition(partition: Partition, decision_count: u64, load: u64, cursor: Option<&str>) -> DecisionsAnswer {
     let after: u64 = match cursor.map(|cursor| cursor.split_once('.').unwrap()) {
         Some((cursor_load, number)) if cursor_load == load.to_string() => number.parse().unwrap(),

@@ -10,8 +10,8 @@
 //! directories, it fails and leaves the previous backup in place. Without either option, it warns and names the jobs
 //! that the backup cannot restore.
 //!
-//! Jobs delete superseded snapshots. To prevent that during the copy, the command leaves a marker beside the snapshots.
-//! If the command is killed, the marker expires within ten minutes.
+//! A running job deletes its superseded snapshots. To prevent that during the copy, `JobBackup::write`, which does the
+//! copying, leaves a marker beside the snapshots. If the command is killed, the marker expires within ten minutes.
 
 use std::{fs, path::Path};
 
@@ -44,7 +44,8 @@ pub(crate) async fn run(
     for dir in &state.state_store {
         backup = backup.state_store(StateDirectory::new(dir));
     }
-    // Back up the coordinator inside a job's process if there is one, and otherwise the one at `--url`.
+    // A job can run its own coordinator inside its process. If a `--state-dir` belongs to such a job, back up that
+    // coordinator. Otherwise back up the one at `--url`.
     let embedded_api = embedded_coordinator_api(state)?;
     let report = backup.write(embedded_api.as_ref().unwrap_or(api), file).await?;
     // `incomplete` names the stateful jobs whose snapshots are not in the backup.
@@ -86,8 +87,9 @@ fn embedded_coordinator_api(state: &JobStateArgs) -> Result<Option<CoordinatorAp
     if state.state_dir.len() > 1 {
         return Err(usage_error("so back it up without other state directories"));
     }
-    // The job leaves its coordinator's address in the file `url`, and the bearer token in `token`. A running job also
-    // holds an exclusive lock on the file `lock`. If that lock is free, the address may be stale.
+    // The job writes its coordinator's address to the file `url`, and the bearer token to `token`. The address is valid
+    // only while the job runs. A running job holds an exclusive lock on the file `lock`, so a failure to take a shared
+    // lock shows that it is running.
     let is_running = fs::File::open(dir.join("lock")).is_ok_and(|lock| lock.try_lock_shared().is_err());
     let url = match fs::read_to_string(dir.join("url")) {
         Ok(url) if is_running => url,

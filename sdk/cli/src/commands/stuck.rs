@@ -5,8 +5,8 @@
 //! that client's *owner*. A transaction can be stuck because its owner is gone. It can also be stuck after the
 //! decision, because a *participant*, such as a sink, has not acknowledged the commit or abort.
 //!
-//! The coordinator reports what each transaction waits for, and the operator's options. Each option is a `Choice`. Its
-//! field `choice` is the kind, such as ABORT, and `means` is a sentence that describes the effect.
+//! With each transaction (`StuckItem`), the coordinator reports what it waits for, and what the operator can do about
+//! it. This file only formats that report.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
     text::{Table, format_duration, or_dash},
 };
 
-/// The most participants that a row names. It only counts the others.
+/// The most participants that a row lists by name. The rest appear as "and N more".
 const MAX_PARTICIPANTS_SHOWN: usize = 3;
 
 pub(crate) async fn run(api: &CoordinatorApi, printer: Printer, args: &StuckArgs) -> Result<(), Failure> {
@@ -93,12 +93,13 @@ fn format_waiting_for(item: &StuckItem) -> String {
         // The transaction is open, so its job has yet to prepare or end it.
         Some(WaitsForKind::Job) => "its job".to_owned(),
         Some(WaitsForKind::JobCommit) => match &item.waits_for.deciding_sink {
-            // This sink's own commit decides the outcome. The job must look up there whether that commit happened, and
-            // report the result to the coordinator.
+            // In this mode the transaction counts as committed exactly if one sink, `deciding_sink`, has committed it.
+            // The job must look that up in the sink and report it to the coordinator, which "settles" it.
             Some(sink) => format!("its job to settle it in {sink}"),
             None => "its job to commit".to_owned(),
         },
-        // A check-back: the coordinator requests the outcome from a group of producers.
+        // As in RocketMQ's check-back, the coordinator requests the outcome from the group of processes that sent the
+        // transaction.
         Some(WaitsForKind::Check) => {
             let group = item.txn.check_back.as_ref().map_or("its group", |check_back| check_back.group.as_str());
             format!("a check result from {group}")
@@ -110,7 +111,8 @@ fn format_waiting_for(item: &StuckItem) -> String {
             let suffix = if omitted > 0 { format!(" and {omitted} more") } else { String::new() };
             format!("acknowledgement from {}{suffix}", shown.join(", "))
         }
-        // The coordinator was restored from a backup, so the client is blocked until `ratify accept`.
+        // The coordinator was restored from a backup and may have lost commits. The client is blocked until an operator
+        // accepts that risk with `ratify accept`.
         Some(WaitsForKind::Accept) => "an operator to accept the restore".to_owned(),
         // A newer coordinator sent a kind that this release does not know.
         None => item.waits_for.kind.to_string(),
@@ -127,6 +129,7 @@ fn format_owner(item: &StuckItem) -> String {
 
 /// One of the operator's options, which the coordinator may suggest for several transactions.
 struct NextStep<'a> {
+    /// The option. Its field `choice` is the kind, such as ABORT, and `means` is a sentence that describes the effect.
     choice: &'a Choice,
     /// The first transaction that has this option.
     first_item: &'a StuckItem,
@@ -173,6 +176,7 @@ impl NextStep<'_> {
             ChoiceKind::Abort => Some(format!("ratify resolve abort {subject}")),
             ChoiceKind::Accept if self.txn_count > 1 => Some("ratify accept CLIENT".to_owned()),
             ChoiceKind::Accept => Some(format!("ratify accept {}", item.txn.client_name)),
+            // Retiring a participant makes the coordinator stop waiting for its acknowledgement.
             ChoiceKind::Retire => Some(format!("ratify retire {}", item.waits_for.participants.first()?)),
         }
     }
@@ -228,6 +232,7 @@ next steps, safest first:
 
     #[test]
     fn next_step_shared_by_several_transactions_is_listed_once() {
+        // Both transactions offer ABORT. Its description must appear once, and its command must have placeholders.
         let text = format_next_steps(&[prepared_item("orders.0", "a"), prepared_item("orders.1", "b")]);
         assert_eq!(text.matches("its data is thrown away").count(), 1);
         assert!(text.contains("ratify resolve abort CLIENT TRANSACTION --reason TEXT"), "{text}");
@@ -235,6 +240,8 @@ next steps, safest first:
 
     #[test]
     fn restored_transaction_suggests_the_accept_command() {
+        // After a restore of the coordinator, the only option is ACCEPT. Its command names the client, but no
+        // transaction.
         let mut restored = prepared_item("orders.0", "restore");
         restored.waits_for.kind = WaitsForKind::Accept.into();
         restored.choices = vec![Choice::new(ChoiceKind::Accept, "its job goes on".to_owned())];

@@ -1,9 +1,9 @@
-//! Configures and opens one *instance* (process) of a service that sends half messages. All its instances form a
-//! *group*.
+//! Configures and opens one process of a service that sends half messages. Each such process is an *instance* with its
+//! own name, and together they form a *group*.
 //!
 //! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
-//! that commits. If its sender does not report the outcome, the coordinator requests it from the group with a *check*
-//! (`check_back.rs`).
+//! that commits. If its sender does not report the outcome, the coordinator sends a *check* to any instance of the
+//! group, whose callback looks the outcome up (`check_back.rs`).
 //!
 //! `open` fences the previous process with the same instance name, resumes that process's messages, and starts the
 //! background tasks.
@@ -181,7 +181,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     }
 
     async fn open_instance(self) -> Result<HalfMessages<S>, HalfError> {
-        // An ordered sink needs each transaction to be visible before the next begins, but messages overlap.
+        // An ordered sink needs each transaction to be visible before the next begins. Each half message is its own
+        // transaction, and many are in progress at once.
         if self.sink.capabilities().is_ordered {
             let why = "the sink needs ordered transactions, which half messages cannot guarantee; use Job or JobSink";
             return Err(HalfError::Sink { call: "sink.is_ordered", error: SinkError::unusable(why) });
@@ -189,13 +190,14 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         let settings = self.validate_settings()?;
         let group = self.group.to_string();
         let instance = self.instance_name;
+        // At the coordinator, the instance is a *client* (like a Kafka `transactional.id`) named `<group>~<instance>`.
         let client = format!("{group}~{instance}").parse().map_err(|why| HalfError::Name { group, instance, why })?;
 
-        // This clone keeps its own record of which coordinator database it has seen, so that other users of the same
-        // `CoordinatorApi` cannot affect its detection of a replaced database.
+        // A `CoordinatorApi` remembers the identity of the coordinator's database, to detect a replaced one. Give this
+        // instance its own copy of that memory, so that other code which shares the API cannot change it.
         let coordinator = self.coordinator.with_own_store_tracker();
-        // Opening the client raises its epoch, a counter by which the coordinator rejects (fences) the previous
-        // process. The incarnation is a random id of this `open`, by which the coordinator recognises a retry of it.
+        // Opening the client raises its epoch, and the coordinator then rejects (fences) the previous process. The
+        // incarnation is a random id by which the coordinator recognises a retry of this request.
         let mut request = OpenRequest::new(Incarnation::new(Uuid::new_v4()));
         // `owner` describes this process, for the error that the fenced process receives.
         request.owner = this_process().try_into().ok();
@@ -215,8 +217,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             committer,
             coordinator,
             settings,
-            // New transaction ids must exceed all that this client has used, including those whose outcomes the
-            // coordinator has already evicted.
+            // New transaction ids must exceed all that this client has used: the newest that the coordinator still
+            // stores, and the highest whose outcome it has already deleted (`evicted_through`).
             ids: Mutex::new(IdSource::above(opened.newest_txn_id.into_iter().chain(opened.evicted_through))),
             apply_queue: watch::Sender::new(ApplyQueue::new()),
             takeover_pool: WorkerPool::new(MAX_CONCURRENT_TASKS),
@@ -227,6 +229,8 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
         // The previous process's decisions are queued first, so that they are published before any new message.
         let unfinished = instance.sort_by_decision_order(opened.unfinished).await?;
         let report = instance.resume_unfinished(unfinished, self.check_callback.as_ref());
+        // Start the background tasks. They fetch decisions that were made elsewhere, apply decisions to the sink, take
+        // over from stalled instances, and respond to checks.
         let mut tasks = vec![
             OwnedTask::spawn(instance.clone().poll_decisions()),
             OwnedTask::spawn(instance.clone().run_apply_queue()),

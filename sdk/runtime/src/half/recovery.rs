@@ -1,10 +1,11 @@
-//! Resumes the unfinished half messages of a previous process, when a process opens under the same name.
+//! Resumes the half messages that a process left unfinished, when its successor opens under the same name.
 //!
-//! A *half message* is staged in a sink before a local database transaction, and is published only if that commits.
-//! Each named process of the sending service is an *instance*, and together they form a *group*.
+//! A *half message*, as in RocketMQ, is staged in a sink before a local database transaction, and is published only if
+//! that commits. Each message is one transaction at the coordinator, which returns the unfinished ones on opening.
 //!
-//! Decided messages are queued for the sink. Each undecided one gets a *check*: the application's callback looks up the
-//! outcome of the local transaction. Normally the coordinator requests a check, but recovery runs it at once.
+//! - A message that is already decided is queued, to be committed or aborted in the sink.
+//! - An undecided message gets a *check*: the application's callback looks up the outcome of the local transaction. The
+//!   coordinator would request that check after a delay, but recovery runs it at once.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,8 +17,9 @@ use crate::connector::TwoPhaseSink;
 impl<S: TwoPhaseSink> Instance<S> {
     /// Sorts the transactions in the order in which they were decided, so that they are published in that order.
     ///
-    /// The order comes from the coordinator's list of the group's unacknowledged decisions, of which only the first
-    /// page is read. Transactions that are not on that page follow by id, which is the order in which they were sent.
+    /// The coordinator lists unacknowledged decisions in that order, for all processes of the service (`group`). Only
+    /// the first page of that list is read. Transactions that are not on it come last, sorted by id, which is the order
+    /// in which they were sent.
     pub(super) async fn sort_by_decision_order(&self, mut unfinished: Vec<Txn>) -> Result<Vec<Txn>, HalfError> {
         if unfinished.len() > 1 {
             let page = self.coordinator.decisions(&self.group, None, None).await?;
@@ -30,7 +32,7 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(unfinished)
     }
 
-    /// Queues the decided messages, starts a check for each prepared one, and returns the counts of both.
+    /// Queues the decided messages, starts a check for each prepared (staged but undecided) one, and counts both kinds.
     pub(super) fn resume_unfinished(
         self: &Arc<Self>,
         unfinished: Vec<Txn>,
@@ -41,9 +43,11 @@ impl<S: TwoPhaseSink> Instance<S> {
             let id = HalfId::new(txn.client_name.clone(), txn.txn_id);
             if let Some(outcome) = txn.state.outcome() {
                 report.decided += 1;
+                // `None` makes a commit wait for all commits queued before it, which keeps the sorted order.
                 self.enqueue_decision(DecidedMessage { id, outcome, epoch: self.epoch, payload: txn.payload }, None);
             } else if txn.state == TxnState::Prepared {
                 report.unknown += 1;
+                // Without a callback, the message waits for the coordinator to send its check to another process.
                 if let Some(callback) = check_callback {
                     self.spawn_check(next_check(txn), callback);
                 }
@@ -55,7 +59,8 @@ impl<S: TwoPhaseSink> Instance<S> {
 
 /// Builds the check that the coordinator would send next for this transaction.
 fn next_check(txn: Txn) -> Check {
-    // The transaction is still undecided, so every earlier result of a check was "unknown".
+    // A check carries its attempt number. The transaction is still undecided, so every earlier result was "unknown",
+    // and the count of those results gives the number of earlier attempts.
     let earlier_checks = txn.check_back.as_ref().map_or(0, |check_back| check_back.unknown_answers);
     let mut check = Check::new(txn.client_name, txn.txn_id, earlier_checks + 1);
     check.labels = txn.labels.unwrap_or_default();

@@ -1,9 +1,12 @@
 //! Stages a participant's records for one transaction, and makes them durable before the transaction commits.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
-//! `flush` is the participant's prepare in this two-phase commit. It saves the sink's *handle*, which identifies the
-//! staged records, so that a later process can commit them. The handle goes to the *pending store*, the participant's
-//! local record of its unfinished transactions.
+//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. Its
+//! share of the transaction is a *branch*, as in XA. `write` stages records, and `flush` is the prepare step of the
+//! two-phase commit.
+//!
+//! To commit the records, the sink needs its *handle*, which identifies them. `flush` saves the handle in
+//! `pending_log`, the participant's durable list of unfinished transactions, so that a new process can commit them
+//! after a crash.
 
 use std::{fmt, sync::Arc};
 
@@ -44,6 +47,7 @@ impl<S: TwoPhaseSink> Branch<S> {
     /// See [`ParticipantError`]. An error fails the branch permanently: notify the owner so that it aborts.
     pub async fn write(&self, records: Vec<S::Record>) -> Result<(), ParticipantError> {
         let mut state = self.start_call().await?;
+        // Without a writer and a handle, the branch can no longer stage, which is reported as an abort.
         let StagingState { writer: Some(writer), handle: Some(handle), .. } = &mut *state else {
             return Err(self.aborted_error());
         };
@@ -61,6 +65,7 @@ impl<S: TwoPhaseSink> Branch<S> {
         let StagingState { writer: Some(writer), handle: Some(handle), .. } = &mut *state else {
             return Err(self.aborted_error());
         };
+        // First make the records durable in the sink, and then save the handle that refers to them.
         let flushed = writer.pre_commit(&self.joined.txn, handle).await;
         let flushed = flushed.map_err(|error| ParticipantError::Sink { call: "sink.pre_commit", error });
         let saved = match flushed {
@@ -74,10 +79,10 @@ impl<S: TwoPhaseSink> Branch<S> {
         Ok(())
     }
 
-    /// Stores the handle durably in the pending store.
+    /// Stores the handle durably in the transaction's entry of `pending_log`.
     ///
-    /// The store's `attach` adds data to a transaction's entry, but does not sync it to disk. Its `begin` records a
-    /// transaction id, and syncs everything. This method therefore calls `begin` again for the same id, only to sync.
+    /// `attach` adds the handle to the entry, but does not sync it to disk. `begin` records a transaction id and then
+    /// syncs everything, so it is called a second time for this id, only for that sync.
     async fn save_handle(&self, handle: S::Handle) -> Result<(), ParticipantError> {
         let txn_id = self.joined.txn.txn_id;
         self.shared.pending_log.attach(txn_id, self.joined.encode_entry(Some(handle))?).await?;

@@ -1,14 +1,14 @@
-//! Looks up each of a participant's joined transactions at the coordinator, and finishes those that it can.
+//! Finishes a participant's transactions by looking each one up at the coordinator.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides. It
-//! *joins* by recording the transaction in its local *pending store*, and then registering at the coordinator. It then
-//! stages records, *flushes* them to make them durable, and polls the coordinator for the decision.
+//! A *participant* is a sink that takes part in a transaction that another client begins and decides. It *joins* by
+//! recording the transaction in its local pending store (`pending_log`), and then registering at the coordinator. It
+//! stages records, makes them durable with `flush`, and polls the coordinator for the decision.
 //!
-//! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It therefore
-//! misses a transaction in these cases:
+//! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. Polling alone
+//! would therefore leave a transaction in the pending store for ever in these cases:
 //!
-//! * The join ended before the participant had registered.
-//! * An operator has *retired* the participant, so that the transaction was decided without it.
+//! * The process crashed, or the join failed, before the participant had registered.
+//! * An operator has *retired* the participant, that is, told the coordinator to stop waiting for it.
 //! * The coordinator no longer knows the transaction.
 //!
 //! The lookup covers these. It runs at `open`, and whenever a poll returns no decision.
@@ -34,7 +34,8 @@ use crate::{
 /// A copy of a joined transaction's state, taken before the request to the coordinator.
 struct LocalState {
     phase: Phase,
-    /// `false` for a transaction that an earlier process joined, or whose join was abandoned.
+    /// Whether this process has begun the transaction in the sink, which it does at the end of a successful join. It is
+    /// `false` if an earlier process joined, or if the join failed or was cancelled.
     has_writer: bool,
 }
 
@@ -46,9 +47,9 @@ impl<S: TwoPhaseSink> Shared<S> {
     pub(super) async fn recover(&self, timeout: Duration) -> Result<ParticipantReport, ParticipantError> {
         let mut report = ParticipantReport::default();
         for (txn_id, entry) in self.pending_log.contents().entries {
-            // The entry has only the id, and lacks the client and the sink's handle. A flush stores those durably, so
-            // the process crashed before it flushed. Drop the entry. If the participant had registered, a poll still
-            // reports the decision.
+            // Without data, the entry has only the transaction's id, and a lookup would also need its client. A flush
+            // syncs that data, so the process crashed before it flushed, and nothing needs committing. Drop the entry.
+            // If the participant had registered, a poll still reports the decision.
             let Some(entry) = entry else {
                 self.pending_log.remove(txn_id).await?;
                 continue;
@@ -79,11 +80,13 @@ impl<S: TwoPhaseSink> Shared<S> {
         for joined in txns {
             match self.reconcile(&joined, &mut report, limit).await {
                 Ok(()) => {}
-                // The sink may succeed later, and the client's later transactions must not be applied before this one.
+                // The sink still fails at the time limit. Stop here, because the client's later transactions must not
+                // be applied before this one. The background task retries them.
                 Err(ParticipantError::Sink { call, error: error @ SinkError::Retry { .. } }) => {
                     tracing::warn!(participant = %self.name, call, %error, "recovery continues in the background");
                     break;
                 }
+                // A failure of the coordinator or of the pending store would affect the other transactions too.
                 Err(error @ (ParticipantError::Coordinator(_) | ParticipantError::Pending(_))) => return Err(error),
                 Err(error) => {
                     first_error.get_or_insert(error);
@@ -158,21 +161,23 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
         // The transaction is undecided, and the coordinator does not list this participant.
         match local.phase {
-            // The join ended before it had registered. Nothing is staged, and the coordinator does not wait for it.
+            // No join has completed in this process, and nothing was flushed. The join therefore ended before it had
+            // registered. The coordinator does not wait for this participant, so drop the transaction.
             Phase::Open if !local.has_writer => {
                 report.never_joined.push((client.clone(), txn_id));
                 self.forget_finished(txn_id).await
             }
-            // The join did register, so an operator has since removed the participant from the transaction.
+            // The participant got as far as staging, so it had registered. An operator must have retired it since.
             _ => Err(ParticipantError::Retired { participant: self.name.clone() }),
         }
     }
 
-    /// Handles a transaction whose outcome the coordinator does not have.
+    /// Handles a transaction that the coordinator does not know, or whose outcome it has deleted.
     ///
     /// If the sink holds no flushed records of it, the outcome was applied earlier or there is nothing to commit, so
-    /// the transaction is dropped. Otherwise nobody knows whether to publish those records. The `on_forgotten` policy
-    /// then chooses between failing, and dropping the transaction while its records stay staged.
+    /// the transaction is dropped. If it does hold some, nobody knows whether to publish them. The setting
+    /// `on_forgotten` then chooses between failing, and dropping the transaction while its records stay staged in the
+    /// sink.
     async fn reconcile_forgotten(
         &self,
         joined: &JoinedTxn<S>,

@@ -1,9 +1,12 @@
 //! Planted defects: deliberate bugs in the simulated coordinator nodes. Each one removes a safety rule of the protocol,
 //! and an invariant must detect the result.
 //!
-//! In the correct protocol, a node takes a partition by writing its *claim*, a unique etcd value that names the owner.
-//! Every later write is conditional on (*compares*) the claim. The node then *loads* the partition's data. Its first
-//! append, the *load record*, stores its *load number*, which is an owner epoch like a Raft term.
+//! In the correct protocol, a node takes over a partition in three steps:
+//!
+//! 1. It writes its *claim*, a unique etcd value that names the owner. Each later write is an etcd transaction that
+//!    compares the stored claim with this one, so a newer claim fences the node.
+//! 2. It *loads* the partition: it reads the records from etcd, and replays the partition's log over them.
+//! 3. It appends its *load number*, an owner epoch like a Raft term, to the log. Then it serves requests.
 
 use ratified_cluster::etcd::{Compare, Op, Revision, Txn};
 
@@ -14,16 +17,17 @@ use crate::model::task::TaskKind;
 pub(crate) enum Defect {
     /// Appends and compactions do not compare the claim, so a fenced owner can still write.
     NoClaimCompare,
-    /// Writes compare the claim's revision instead of its value. A restored etcd reuses revisions, so a new claim can
-    /// get the old claim's revision, and etcd then accepts the old owner's delayed writes.
+    /// Writes compare the claim's revision (etcd's global write counter at the time of the claim) instead of its value.
+    /// A restored etcd reuses revisions, so a new claim can get the old claim's revision, and etcd then accepts the old
+    /// owner's delayed writes.
     ComparesRevision,
     /// A node reuses its load number and the random part of its claim, so two of its claims have the same value. A
     /// delayed write from its earlier ownership then passes the compare.
     EqualClaims,
     /// A load reads at a revision from before the claim, and can miss the previous owner's last writes.
     ReadsBeforeClaim,
-    /// An owner serves requests before its load record is durable. If it then crashes, users have seen a load number
-    /// that the next owner has no record of, which looks like data loss.
+    /// An owner serves requests before the append of its load number is durable. Responses carry that number, and users
+    /// send it back. If the append is lost, the next owner does not know the number, and reports data loss.
     ServesBeforeLoadRecord,
     /// An owner assumes that a timed-out append was not applied, and reuses its log position. If that append was
     /// applied after all, the owner finds an entry that it did not expect.
@@ -34,17 +38,20 @@ pub(crate) enum Defect {
     /// A large batch of changes takes several log entries. A load applies the first entries of a batch whose owner
     /// crashed before it wrote the last, so the batch is no longer atomic.
     LoadsIncompleteBatch,
-    /// An append does not require the previous log entry to exist. After compaction has deleted an entry, a delayed
-    /// duplicate can then write it again.
+    /// An append requires only that its log position is free, and not that the previous entry exists. Compaction frees
+    /// old positions, so a delayed duplicate of an old append can then write its entry again.
     NoPredecessorCompare,
-    /// A compaction includes the batch that is still being appended, so it stores changes that may never reach the log.
+    /// A compaction copies the log's changes into the records, and then truncates the log. With this defect it also
+    /// copies the batch that is still being appended, so it stores changes that may never reach the log.
     CompactsUnacknowledged,
     /// A compaction truncates the log before it has written the compacted records, so a crash in between loses them.
     TruncatesEarly,
-    /// A compaction's writes do not compare the count of compaction writes, so a delayed duplicate can revert a record.
+    /// A compaction's writes are normally conditional on a counter that each of them advances, so that each applies
+    /// only once. Without that condition, a delayed duplicate can overwrite a record with an older value.
     NoCompactionCountCompare,
-    /// An owner treats a successful append as proof of ownership even for requests that arrived after the append began.
-    /// It may have been fenced in between, and then returns stale state.
+    /// A successful append proves that the node was still the owner at some time after the append began. This defect
+    /// also accepts it as proof for requests that arrived later. The node may have been fenced before they arrived, and
+    /// then returns stale state.
     ConfirmsByEarlierAppend,
     /// A node forwards a request that another node forwarded to it, so nodes with different views can form a loop.
     ForwardsTwice,
@@ -56,7 +63,8 @@ pub(crate) enum Defect {
     /// An owner accepts a poll cursor from another owner, which numbered the commit and abort decisions differently.
     /// The poll then skips some decisions.
     CursorOfOtherLoad,
-    /// A response reports its load number for the wrong partition, whose owner then has no record of that number.
+    /// A response attributes its load number to the wrong partition. The user sends that number to that partition's
+    /// owner, which does not know it, and reports data loss.
     WrongStoreId,
 }
 
@@ -87,15 +95,15 @@ impl Defect {
 
 /// Changes `txn` into the transaction that a node with this defect would send.
 ///
-/// `revision_before_claim` is the revision at which the node decided to claim the partition, or `None` if the partition
-/// had no previous owner.
+/// `kind` is the operation that `txn` belongs to. `revision_before_claim` is the etcd revision at which the node
+/// decided to claim the partition, or `None` if the partition had no previous owner.
 pub(crate) fn apply_defect(
     defect: Option<Defect>,
     kind: TaskKind,
     revision_before_claim: Option<Revision>,
     txn: &mut Txn,
 ) {
-    // `r` is the cluster's key prefix. `r/fold/` holds the count of compaction writes.
+    // `r` is the cluster's key prefix in etcd. `r/fold/` holds the counter of compaction writes.
     match (defect, kind) {
         (Some(Defect::NoClaimCompare), TaskKind::Append | TaskKind::Compact) => drop_compares(txn, "r/claims/"),
         // Only the condition on the previous entry is dropped. The one that requires a free position stays.

@@ -1,9 +1,11 @@
 //! Faults that a correct cluster must survive: an unreliable network, crashes, pauses, expired leases and a restored
 //! etcd.
 //!
-//! The simulation has coordinator *nodes*, which *claim* partitions in etcd, and *users*, which send requests and
-//! record the responses in a history. A run ends with a *final phase*, in which no new faults occur and the cluster
-//! must recover.
+//! The simulation has coordinator *nodes*, which keep their state in etcd, and *users*, which send them requests and
+//! record the responses in a history. A node holds an etcd lease while it is alive, and takes a partition by writing a
+//! *claim*, the etcd value that names the partition's owner.
+//!
+//! A run ends with a *final phase*, in which no new faults occur and the cluster must recover.
 
 use ratified_cluster::{
     Partitions,
@@ -21,7 +23,7 @@ use crate::{
     },
 };
 
-/// The revision at which the cluster was bootstrapped.
+/// The etcd revision (its global write counter) at which the empty cluster was created. No restore goes back further.
 const BOOTSTRAP_REVISION: Revision = Revision(2);
 
 impl Simulation {
@@ -32,13 +34,15 @@ impl Simulation {
     pub(crate) fn restore_etcd(&mut self) {
         let partitions: Vec<_> = Partitions::new(2).unwrap().all().collect();
         let partition = partitions[self.rng.below(partitions.len())];
-        // A claim is the etcd value that names a partition's owner. `mod_revision` is the revision of its last write.
+        // `mod_revision` is the revision at which the claim was last written.
         let Some(claim_revision) = self.etcd.mod_revision(&keys().claim(partition)) else { return };
-        // Go back about as many revisions as the new nodes need to claim the partition. The new claim may then have the
-        // same revision as the old one, which exposes fencing that compares revisions instead of values.
+        // Go back 3 to 8 revisions, which is about as many writes as the new nodes make before they claim the
+        // partition. The new claim may then get the same revision as the old one. If fencing wrongly compared the
+        // claim's revision instead of its value, etcd would then accept the old owner's delayed appends.
         let target = claim_revision.0.saturating_sub(3 + self.rng.below(6) as u64);
         let Some(leases) = self.etcd.restore(Revision(target.max(BOOTSTRAP_REVISION.0))) else { return };
-        // The restored leases belong to nodes that no longer run, so `inject_fault` will expire them.
+        // The restore brings back the leases of old nodes. `self.leases` is keyed by node number, and these get their
+        // lease id as a stand-in. `inject_fault` expires each lease whose key is not a running node's number.
         self.leases = leases.into_iter().map(|lease| (lease.0 as u128, lease)).collect();
         // Of the old nodes' requests, keep only the appends, and deliver them late.
         self.delayed.append(&mut self.in_flight);
@@ -65,6 +69,7 @@ impl Simulation {
             return;
         }
         let request = self.in_flight.swap_remove(self.rng.below(self.in_flight.len()));
+        // 4% of the requests do not arrive now.
         if self.network_fails(40) {
             // Delay half of these requests, and lose the others.
             if self.rng.chance_per_mille(500) {
@@ -74,12 +79,12 @@ impl Simulation {
         }
         let is_write = request.txn.then.iter().any(|op| !matches!(op, Op::Range { .. }));
         if is_write && self.network_fails(200) {
-            // Deliver a duplicate later.
+            // Duplicate 20% of the writes. The copy arrives later.
             self.delayed.push(request.clone());
         }
         let result = self.apply_to_etcd(&request);
         if self.network_fails(60) {
-            // Lose the response.
+            // Lose 6% of the responses, although etcd has executed the request.
             return;
         }
         if let Some(node) = self.cluster.nodes.get_mut(&request.node) {
@@ -95,6 +100,7 @@ impl Simulation {
     /// Injects a random fault, or lets the cluster recover from an earlier one.
     pub(crate) fn inject_fault(&mut self) {
         let Some(node_number) = self.random_node() else { return };
+        // A node that has crashed, but whose lease has not expired yet.
         let crashed_node = self.leases.keys().find(|number| !self.cluster.nodes.contains_key(*number)).copied();
         match self.rng.below(10) {
             // The lease of a crashed node expires.

@@ -1,10 +1,11 @@
 //! What the simulated users have observed so far. Each new response is checked against this history.
 //!
-//! There are three kinds of user. *Clients* decide transactions and read their outcomes. One *participant* polls for
-//! all decisions. One user lists the clients.
+//! There are three kinds of user. *Clients* commit or abort transactions and read their outcomes. One *participant*
+//! polls for all those decisions, as a sink would. One user repeatedly lists the clients, page by page.
 //!
-//! A run ends with a *final phase* without faults. It lasts until a client has read every known outcome again, the
-//! participant has received every decision, and one more listing has finished.
+//! A run ends with a *final phase* without faults, which checks that the cluster has recovered and lost nothing. The
+//! phase is complete when every known outcome has been read again by a client and received by the participant, and one
+//! more listing has reached its last page.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,21 +22,23 @@ type TxnKey = (ClientName, u8);
 pub(crate) struct History {
     /// The outcome of each decided transaction: `true` if it committed.
     pub(crate) outcomes: BTreeMap<TxnKey, bool>,
-    /// The highest epoch of each client.
+    /// The highest epoch of each client. As with a Kafka producer, each opening of a client must raise its epoch.
     pub(crate) epochs: BTreeMap<ClientName, u64>,
-    /// Every epoch that was returned, with its client.
+    /// Every epoch that was returned, with its client. This detects an epoch that is issued twice.
     pub(crate) issued_epochs: BTreeSet<(ClientName, u64)>,
-    /// The highest load number of each partition. A load number grows with each new owner, like a leader epoch.
+    /// For each partition, the highest epoch of an owning node (its *load number*) that any response has reported.
     pub(crate) loads: BTreeMap<Partition, u64>,
     /// The transactions whose decision the participant has received.
     pub(crate) delivered_decisions: BTreeSet<(ClientName, TxnId)>,
-    /// The transactions whose outcome was returned to a client. The final phase clears this when it begins.
+    /// The transactions whose outcome was returned to a client. `begin_final_checks` clears the set, so from then on it
+    /// has the outcomes that were read again in the final phase.
     pub(crate) reread_outcomes: BTreeSet<TxnKey>,
     /// The number of client listings that reached their last page. The final phase resets this when it begins.
     pub(crate) listings: u64,
 }
 
-/// A snapshot of the history when a request was sent. The response must be at least this recent.
+/// What the users already knew when a request was sent. The response must be at least this recent. It is not compared
+/// with the current history, because a concurrent request may have returned newer state in the meantime.
 pub(crate) struct HistoryAtSend {
     /// Whether the request's transaction had committed, or `None` if no outcome was known.
     pub(crate) outcome: Option<bool>,
@@ -63,7 +66,7 @@ impl History {
         self.reread_outcomes.contains(txn) && self.delivered_decisions.contains(&(client.clone(), txn_id(*number)))
     }
 
-    /// Requires every outcome to be read again, and the clients to be listed again.
+    /// Starts the final phase: forgets the earlier reads and listings, so that they must be repeated.
     pub(crate) fn begin_final_checks(&mut self) {
         self.reread_outcomes.clear();
         self.listings = 0;

@@ -13,15 +13,15 @@ use crate::model::{
 };
 
 impl User {
-    /// Ends the pending request with its response.
+    /// Ends the pending request with its response. `merged` combines the responses of all partitions that took part.
     ///
     /// # Errors
     /// The response violates an invariant.
     pub(crate) fn check_response(&mut self, merged: MergedResponse, history: &mut History) -> Result<(), String> {
         // `at_send` is the history when the request was sent. The response must be at least that recent.
         let Some((_, at_send)) = self.request.take() else { return Ok(()) };
-        // The response reports the load number of each owner that took part. That is an owner epoch, so it must not
-        // decrease.
+        // For each partition, the response reports the owning node's epoch, its *load number*. It must not be lower
+        // than one that a user had seen before the request was sent.
         for (partition, load) in merged.loads {
             let min_load = at_send.loads.get(&partition).copied().unwrap_or_default();
             if load < min_load {
@@ -35,6 +35,7 @@ impl User {
             return Ok(());
         }
         let Some(call) = self.call.take() else { return Ok(()) };
+        // Only a user that acts as a client has a client name. `txn` below is a transaction's number in that client.
         let client = self.client.clone();
         match (merged.response, &client, call) {
             // Opening a client must return an epoch that is higher than before, and that no other user got.
@@ -48,7 +49,8 @@ impl User {
                 let highest_epoch = history.epochs.entry(client.clone()).or_default();
                 *highest_epoch = epoch.max(*highest_epoch);
             }
-            // An outcome must agree with any earlier one.
+            // A read (`Get`) or a commit or abort (`Decide`) returned an outcome. Note that it was read, because the
+            // end of the run requires that of every outcome. It must agree with any earlier outcome of the transaction.
             (Response::Outcome(is_committed), Some(client), Call::Get(txn) | Call::Decide(txn, _)) => {
                 history.reread_outcomes.insert((client.clone(), txn));
                 history.check_outcome((client.clone(), txn), is_committed)?;
@@ -72,7 +74,7 @@ impl User {
     /// Checks that a page continues the listing in order, and that a finished listing has every expected client.
     fn check_page(&mut self, page: List<ClientItem>, history: &mut History) -> Result<(), String> {
         for item in &page.items {
-            // Names must strictly increase. `mark` is the item's position in the list, which is its name.
+            // Names must strictly increase, also across pages. `item.mark()` returns the item's name.
             if self.listed.last().is_some_and(|last| *last >= item.client_name) {
                 return Err(format!("{} is listed out of order, after {:?}", item.mark(), self.listed));
             }

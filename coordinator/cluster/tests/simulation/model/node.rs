@@ -1,10 +1,10 @@
-//! A simulated coordinator process. It runs the real etcd operations of `ratified-cluster`, each as a *task*
-//! (`task.rs`).
+//! A simulated coordinator process. It runs the real etcd operations of `ratified-cluster`. Each running operation is a
+//! *task* (`task.rs`), whose driver produces one etcd request at a time and consumes the response.
 //!
-//! 1. It polls etcd continuously for a *view* of the cluster: the live nodes and the owner of each partition.
-//! 2. From each view, it computes which partitions to claim or release.
-//! 3. After a successful claim, it loads the partition and serves it. That period of ownership is a *term*
-//!    (`ownership_term.rs`).
+//! 1. The node polls etcd continuously for a *view* of the cluster: the live nodes and the owner of each partition.
+//! 2. From each view, it computes which partitions to claim or release. To *claim* one is to write the etcd value that
+//!    names its owner.
+//! 3. After a successful claim, it loads the partition's data and serves it (`ownership_term.rs`).
 //! 4. It releases a partition to rebalance, or when one of the partition's tasks is fenced or times out.
 //!
 //! A run may enable one `Defect`: a deliberate bug that the simulation must detect. A correct node has none.
@@ -39,14 +39,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// A partition that the node is claiming, loading or serving.
 struct HeldPartition {
-    /// Distinguishes this ownership term from the node's earlier terms of the same partition.
+    /// Identifies this period of ownership (*term*). Tasks carry the id, so that the result of a task from an earlier
+    /// term of the same partition is ignored.
     term_id: u64,
-    /// The revision of the view that led to the claim, or `None` if the partition had no previous owner. Only the
-    /// defect `ReadsBeforeClaim` uses this.
+    /// The etcd revision of the view that led to the claim, or `None` if the partition had no previous owner. The
+    /// planted defect `ReadsBeforeClaim` loads at this revision, and so misses the previous owner's last writes.
     revision_before_claim: Option<Revision>,
-    /// The revision of etcd's response to the claim. Only the defect `ComparesRevision` uses this.
+    /// The revision of etcd's response to the claim. The planted defect `ComparesRevision` makes writes conditional on
+    /// this instead of the claim's value.
     claim_revision: Revision,
-    /// `None` until the partition is loaded.
+    /// The state with which the node serves the partition. `None` until the partition is loaded.
     term: Option<OwnershipTerm>,
 }
 
@@ -61,7 +63,8 @@ pub(crate) struct Node {
     pub(crate) number: u128,
     pub(crate) url: String,
     pub(crate) is_paused: bool,
-    /// Whether the node must register as a member, because it is new or its latest view does not list it.
+    /// Whether the node must get an etcd lease and register as a member, because it is new or its latest view does not
+    /// list it. The simulation does that on the node's behalf.
     pub(crate) needs_lease: bool,
     /// The number of views that the node has read.
     pub(crate) poll_count: u64,
@@ -79,7 +82,7 @@ pub(crate) struct Node {
     last_id: u64,
     tasks: BTreeMap<u64, Task>,
     held: BTreeMap<Partition, HeldPartition>,
-    /// The fencing token of each partition that is being loaded.
+    /// For each partition that is being loaded, the fencing token: the claim on which every write is conditional.
     loading_tokens: BTreeMap<Partition, FencingToken>,
 }
 
@@ -120,8 +123,8 @@ impl Node {
         self.last_id
     }
 
-    /// Returns the value that makes a claim unique. With the defect `EqualClaims`, the node always returns the same
-    /// one.
+    /// Returns the value that makes a claim unique. With the planted defect `EqualClaims`, the node always returns the
+    /// same one, so a write from its earlier term can pass as one from its current term.
     fn next_nonce(&mut self) -> LoadNonce {
         let id = if self.defect == Some(Defect::EqualClaims) { 0 } else { self.next_id() };
         LoadNonce::new(Uuid::from_u128(self.number * 1_000_000 + u128::from(id)))
@@ -277,7 +280,7 @@ impl Node {
         }
         let Some(held) = self.held.get_mut(&partition) else { return };
         match (result, &mut held.term) {
-            // A finished load starts the term, unless it has already started.
+            // A finished load starts the term. A second load result for the same term is ignored.
             (TaskResult::Loaded(_), Some(_)) => {}
             (TaskResult::Loaded(loaded), term) => {
                 let token = self.loading_tokens.remove(&partition);
@@ -295,9 +298,11 @@ impl Node {
     fn on_view(&mut self, rng: &mut Rng, view: View) {
         self.poll_count += 1;
         self.needs_lease = !view.members.contains_key(&self.id());
+        // `busy` is the partitions that this node holds, and `loading` counts those that it does not serve yet.
         let busy = self.held.keys().copied().collect();
         let loading = self.held.values().filter(|held| !held.is_serving()).count();
-        // A real node rebalances once the membership has been stable for a while. This one does so at random.
+        // `is_calm` allows rebalancing. A real node sets it once the membership has been stable for a while. This one
+        // sets it at random, for one view in five.
         let is_calm = rng.chance_per_mille(200);
         for change in assign(&view, &LocalNode { node: self.id(), busy: &busy, loading, is_calm }) {
             match change {
@@ -313,7 +318,8 @@ impl Node {
         match self.held.get(&partition) {
             Some(held) if held.term.as_ref().is_some_and(OwnershipTerm::is_idle) => self.release(partition),
             Some(_) => {}
-            // etcd names this node as the owner, but the node has no token. Release the claim that the view shows.
+            // etcd names this node as the owner, but the node does not hold the partition, for example because the
+            // response to its claim was lost. It has no fencing token, so release the claim that the view shows.
             None => {
                 let nonce = self.next_nonce();
                 let release = ReleasePartition::from_view(keys(), partition, view.claims[&partition].clone(), nonce);
@@ -326,7 +332,8 @@ impl Node {
         let mut claim_view = view.clone();
         if self.defect == Some(Defect::EqualClaims) {
             // The new claim's epoch, `loads`, is derived from the view's revision and from the previous claim's epoch.
-            // Zero both, so that all claims of this node are equal, and a newer one does not fence an older one.
+            // This planted defect zeroes both, so the node's new claim can equal its old one, and then does not fence
+            // it.
             claim_view.revision = Revision(0);
             if let Some(claim) = claim_view.claims.get_mut(&partition) {
                 claim.record.loads = 0;
@@ -348,6 +355,7 @@ impl Node {
             return;
         };
         let Some(term_id) = self.held.get(&partition).map(|held| held.term_id) else { return };
+        // The simulated cluster has two partitions. `self.partitions` is wrong under the defect `WrongPartitionCount`.
         let partitions = Partitions::new(2).unwrap();
         let load = LoadPartition::new(token.as_ref().clone(), partitions, LAYOUT);
         self.loading_tokens.insert(partition, *token);
@@ -373,8 +381,8 @@ impl Node {
             error => return Err(format!("{kind:?} failed: {error}")),
         };
         let Some(partition) = partition else { return Ok(()) };
-        // With the planted defects `SeqReused` and `SeqSkipped`, the owner guesses whether a timed-out append was
-        // applied, and keeps the partition.
+        // A correct owner cannot know whether a timed-out append was applied, so it releases the partition. With the
+        // planted defects `SeqReused` and `SeqSkipped`, it guesses instead, and keeps the partition.
         if is_timeout
             && kind == TaskKind::Append
             && let Some(term) = self.held.get_mut(&partition).and_then(|held| held.term.as_mut())

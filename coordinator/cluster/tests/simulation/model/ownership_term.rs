@@ -1,15 +1,16 @@
 //! An *ownership term*: the period in which one simulated node serves one partition. It starts when the node has loaded
 //! the partition's data from etcd, and ends when the node releases the partition.
 //!
-//! 1. The owner has a *load number*, which grows with each owner like a leader epoch. It appends that number to the
-//!    partition's log as the *load record*, and starts to serve once that is durable.
+//! 1. The owner appends its *load number*, an owner epoch like a Raft term, to the partition's log in etcd. It starts
+//!    to serve once that append is durable.
 //! 2. It applies each request to the in-memory state machine, and holds the response back.
 //! 3. It appends the changes to the log, one batch at a time, and compacts the log when it is long.
 //! 4. It returns a response once the batch that the response depends on is durable.
 //!
-//! If a newer owner could have changed the state in a response, the response also needs *confirmation* that this node
-//! was still the owner after the request arrived. Any append that starts later provides that. So does a read of the
-//! *claim*, the etcd value that names the owner.
+//! Another node may have taken the partition without this one noticing, so a response could be stale. Most responses
+//! therefore also wait for *confirmation* that this node was still the owner after the request arrived. etcd accepts an
+//! append only from the owner, so any successful append that started after the request confirms it. So does a read of
+//! the *claim*, the etcd value that names the owner.
 //!
 //! A run may enable one `Defect`: a deliberate bug that the simulation must detect. A correct owner has none.
 
@@ -50,7 +51,7 @@ struct PendingResponse {
 
 /// An append that has started and not finished.
 struct RunningAppend {
-    /// A copy of the append operation in its initial state. Defects use it to fake the append's success.
+    /// A copy of the append operation in its initial state. Planted defects use it to fake the append's success.
     machine: AppendBatch,
     batch: Batch,
     /// The number of requests handled before the append started. Its success confirms ownership for those.
@@ -62,7 +63,7 @@ pub(crate) struct OwnershipTerm {
     log: Log,
     state_machine: StateMachine,
     defect: Option<Defect>,
-    /// Whether the term accepts requests, which it does once the load record is durable.
+    /// Whether the term accepts requests, which it does once its load number is durable.
     pub(crate) is_serving: bool,
     /// The number of requests handled so far.
     request_count: u64,
@@ -90,8 +91,10 @@ pub(crate) struct OwnerRequest<'a> {
 
 impl OwnershipTerm {
     pub(crate) fn new(token: FencingToken, loaded: Loaded, defect: Option<Defect>) -> Self {
+        // `loads` is this owner's load number. `record_load` queues it as the first change to append.
         let mut state_machine = StateMachine::new(loaded.records, token.claim().loads);
         state_machine.record_load();
+        // Every batch that was loaded from etcd is durable.
         let durable_batch = state_machine.next_batch - 1;
         Self {
             token,
@@ -112,9 +115,10 @@ impl OwnershipTerm {
     /// Applies a request to the state machine, and holds its response back.
     pub(crate) fn handle_request(&mut self, request: &OwnerRequest<'_>) {
         self.request_count += 1;
-        // Reject a caller that has seen a load number of which this owner has no record (`StoreChanged`). Either data
-        // was lost, or the number belongs to a newer owner that has fenced this one. In the second case the
-        // confirmation fails, so the caller never gets the rejection.
+        // A caller sends back the highest load number that it has seen. Each owner stores its number before it serves,
+        // so an unknown number has two explanations. Either etcd lost data, which `StoreChanged` reports. Or the number
+        // is that of a newer owner, which has fenced this one. The response waits for confirmation, which fails in the
+        // second case, so the caller gets `StoreChanged` only after a real loss.
         let is_unknown_load = request.known_load.is_some_and(|load| !self.state_machine.has_load(load));
         let StepResult { response, required_batch, needs_confirmation } = if is_unknown_load {
             let required_batch = self.state_machine.newest_batch();
@@ -159,7 +163,8 @@ impl OwnershipTerm {
             && self.state_machine.pending_changes.is_empty()
     }
 
-    /// Returns the append, compaction and confirmation that are due, and marks them as running.
+    /// Returns the etcd operations that are due (append, compaction, confirmation), and marks them as running. The
+    /// caller in `node.rs` runs them, and reports their success to the `on_` methods below.
     pub(crate) fn start_tasks(&mut self) -> Vec<(TaskKind, Box<dyn AnyDriver>)> {
         let mut tasks = Vec::new();
         // Append the pending changes as one batch, unless an append is running or the log is too long.
@@ -225,7 +230,7 @@ impl OwnershipTerm {
             _ => append.request_count,
         };
         self.confirmed_requests = self.confirmed_requests.max(confirmed);
-        // The term's first batch contains the load record.
+        // The term's first batch contains the load number, so that is durable after any append.
         self.is_serving = true;
     }
 
@@ -268,6 +273,7 @@ impl OwnershipTerm {
 /// Returns the result that an append would have if etcd applied all of its entries, without sending any.
 fn fake_success(mut machine: AppendBatch) -> Appended {
     loop {
+        // `answer` feeds the operation a response to its next etcd request, here always a success.
         let response = TxnResponse { revision: Revision(0), succeeded: true, results: Vec::new() };
         if let Progress::Done(appended) = machine.answer(response).unwrap() {
             return appended;

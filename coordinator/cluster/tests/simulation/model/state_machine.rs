@@ -1,20 +1,17 @@
 //! A small stand-in for the coordinator's state machine of one partition. A *client*, like a Kafka `transactional.id`,
 //! has an epoch and a few transactions, each of which is decided once.
 //!
-//! Changes are written to the partition's log in numbered *batches*. Each new owner *loads* the partition from etcd
-//! under a new load number, which acts as a leader epoch.
-//!
-//! The state is a map of text records:
+//! The state is a map of text records. The node that owns the partition writes changes to a log in etcd, in numbered
+//! *batches*. Each new owner *loads* the records from etcd under a new *load number*, an owner epoch like a Raft term.
 //!
 //! | Key | Value |
 //! |---|---|
 //! | `p<client>` | The client's epoch |
 //! | `c<client>/<txn>` | `true` if the transaction committed, `false` if it aborted |
-//! | `mloads/<number>` | Empty. The key records that a load with this number took place |
+//! | `mloads/<number>` | Empty. The key records that an owner had this load number |
 //! | `mbatch` | The number of the newest batch |
 //!
-//! The first letter is a tag for `LAYOUT`: `p` is a client's record with its own etcd key, `c` is a record in a
-//! client's cell, and `m` is metadata of the partition.
+//! The first letter of a key only selects the record's place in etcd. See `LAYOUT`.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -25,7 +22,11 @@ use uuid::Uuid;
 
 use crate::faults::Defect;
 
-/// Maps a key to its client. After compaction, the outcomes of one client share one etcd value, the client's *cell*.
+/// Says where log compaction stores each record in etcd:
+///
+/// - `p`: under its own key, which belongs to the client.
+/// - `c`: in the client's *cell*, a single etcd value that holds all its outcomes.
+/// - `m`: under its own key, which belongs to the partition.
 pub(crate) const LAYOUT: Layout = Layout(|key| {
     let name_len = |key: &[u8]| key.iter().position(|byte| *byte == b'/').unwrap_or(key.len());
     match key.split_first() {
@@ -65,7 +66,7 @@ pub(crate) enum Response {
     Absent,
     Clients(List<ClientItem>),
     Decisions(DecisionsAnswer),
-    /// The caller has seen a load that this store has no record of, so the store has lost data.
+    /// The caller sent a load number from an earlier response, and no record of that number exists, so data was lost.
     StoreChanged,
     /// The call may or may not have been applied. The caller must retry it.
     Unknown,
@@ -76,7 +77,8 @@ pub(crate) struct StepResult {
     pub(crate) response: Response,
     /// The batch that must be durable first.
     pub(crate) required_batch: u64,
-    /// Whether a newer owner could have changed this state, so that the node must first confirm its ownership.
+    /// Whether a newer owner could have changed this state. The node must then check in etcd that it is still the owner
+    /// before it responds. `ownership_term.rs` enforces both conditions.
     pub(crate) needs_confirmation: bool,
 }
 
@@ -85,7 +87,8 @@ pub(crate) struct StateMachine {
     records: BTreeMap<Bytes, Bytes>,
     /// The batch that last wrote each key. Keys that are unchanged since the load have no entry.
     batch_of_key: BTreeMap<Bytes, u64>,
-    /// The keys of the decided transactions, in the order in which polls return them. Each load rebuilds this order.
+    /// The keys of the decided transactions, in the order in which polls return them: first those that were loaded,
+    /// sorted by key, and then the newer ones in the order of their decisions.
     decided_keys: Vec<Bytes>,
     /// The number of the current load.
     load: u64,
@@ -160,6 +163,7 @@ impl StateMachine {
             }
             Call::Decide(txn, is_commit) => {
                 let key = format!("c{name}/{txn}");
+                // The first decision wins. A later one only gets the stored outcome.
                 if !self.records.contains_key(key.as_bytes()) {
                     self.put(key.clone(), is_commit.to_string());
                     self.decided_keys.push(key.clone().into());
@@ -203,8 +207,9 @@ impl StateMachine {
     /// Returns the next decisions. A cursor is `<load>.<position in decided_keys>`.
     fn poll_decisions(&self, cursor: Option<&str>, defect: Option<Defect>) -> DecisionsAnswer {
         let (cursor_load, position) = cursor.map_or(("0", "0"), |cursor| cursor.split_once('.').unwrap());
-        // Each owner orders the decisions differently, so a cursor from another load restarts the poll from the
-        // beginning. The planted defect continues at the cursor's position, and so can skip decisions.
+        // A new owner sorts the decisions by key, so a position from an earlier owner now means another decision. A
+        // cursor from another load therefore restarts the poll from the beginning. The planted defect continues at the
+        // cursor's position, and so can skip decisions.
         let accepts_cursor = cursor_load == self.load.to_string() || defect == Some(Defect::CursorOfOtherLoad);
         let start = if accepts_cursor { position.parse().unwrap() } else { 0 };
         let keys: Vec<_> = self.decided_keys.iter().skip(start).take(PAGE_SIZE).collect();

@@ -4,14 +4,13 @@
 //! that commits. Each process of the sending service is an *instance*, and together they form a *group*. An instance
 //! applies the decisions of its own messages:
 //!
-//! 1. A decision enters the queue (`queue.rs`). It comes from `commit` or `rollback`, from recovery, or from polling
-//!    the coordinator.
+//! 1. A decision enters the queue (`queue.rs`). It comes from the application's `commit` or `rollback`, from recovery
+//!    after a restart, or from polling the coordinator.
 //! 2. When the queue's order allows it, a task commits or aborts the message in the sink, and retries temporary errors.
-//!    A commit needs the sink's *handle*, which identifies the staged records. The coordinator stores the handle as the
-//!    transaction's payload.
-//! 3. The task acknowledges the decision, so that the coordinator can finish the transaction.
+//! 3. The task acknowledges the decision in the group's name, so that the coordinator can finish the transaction.
 //!
-//! `takeover.rs` runs steps 2 and 3 for the messages of a stalled instance.
+//! If an instance stalls, another one runs steps 2 and 3 for it (`takeover.rs`). Two instances can therefore apply the
+//! same decision.
 
 mod queue;
 mod takeover;
@@ -40,14 +39,16 @@ pub(super) struct DecidedMessage {
     pub(super) outcome: Outcome,
     /// The epoch of the sending process. Epochs number the successive processes of an instance, for fencing.
     pub(super) epoch: Epoch,
-    /// The payload of the prepare request: the sink's encoded handle, which identifies the staged records. A commit
-    /// needs it, so it is fetched from the coordinator if it is `None`.
+    /// The encoded *handle* by which the sink finds the message's staged records. The sender stored it at the
+    /// coordinator as the transaction's payload. A commit needs it, and fetches it from there if it is `None`.
     pub(super) payload: Option<Payload>,
 }
 
 impl<S: TwoPhaseSink> Instance<S> {
-    /// Queues one of this instance's own messages. `called_at` is the queue's end at the time when the application
-    /// called `commit`, or `None` if the decision has another source. See [`ApplyQueue::push`].
+    /// Queues the decision of one of this instance's own messages.
+    ///
+    /// `called_at` is where the queue ended when the application called `commit`. The message waits only for the
+    /// commits before that position. It is `None` if the decision has another source. See [`ApplyQueue::push`].
     pub(super) fn enqueue_decision(&self, message: DecidedMessage, called_at: Option<QueuePosition>) {
         self.apply_queue.send_modify(|queue| queue.push(message.id.txn_id, message.outcome, called_at, message));
     }
@@ -58,8 +59,9 @@ impl<S: TwoPhaseSink> Instance<S> {
         let mut queue_changes = self.apply_queue.subscribe();
         let mut running = JoinSet::new();
         let error = loop {
-            // Start every decision that may run now, and then wait for the queue to change or a task to end. `reported`
-            // only makes sure that warnings are printed, even if the program has set up no logging.
+            // Start every decision that may run now, and then wait for the queue to change or a task to end. The queue
+            // is in a `watch` channel, and `send_if_modified` gives mutable access to it. `reported` only makes sure
+            // that warnings are printed, even if the program has set up no logging.
             self.apply_queue.send_if_modified(|queue| {
                 while running.len() < MAX_CONCURRENT_TASKS
                     && let Some(message) = queue.start_next()
@@ -87,7 +89,8 @@ impl<S: TwoPhaseSink> Instance<S> {
     /// Applies and acknowledges one queued decision, and records each step in the queue.
     async fn apply_and_acknowledge(self: Arc<Self>, message: DecidedMessage) -> Result<(), HalfError> {
         let txn_id = message.id.txn_id;
-        // A commit without its handle is fetched from the coordinator first. That may show that it is already finished.
+        // If a commit lacks its handle, fetch the transaction from the coordinator. The response may show that nothing
+        // is left to apply, and the decision is then only removed from the queue.
         let lacks_handle = message.outcome == Outcome::Committed && message.payload.is_none();
         let unapplied = if lacks_handle { self.fetch_unapplied_decision(&message.id).await? } else { Some(message) };
         if let Some(message) = unapplied {
@@ -127,9 +130,9 @@ impl<S: TwoPhaseSink> Instance<S> {
             Ok(committed) => committed,
             Err(error) => match self.fetch_unapplied_decision(&message.id).await? {
                 Some(_) => return Err(error),
-                // Another instance has applied and acknowledged the decision. A sink must recognise a repeated commit
-                // only until that commit is acknowledged, so this repetition was allowed to fail, and the error is
-                // harmless.
+                // The decision is no longer waiting, so another instance has applied and acknowledged it, and this
+                // attempt was a repetition. A sink may forget a commit once it is acknowledged, and then fail a
+                // repetition of it. The error is therefore harmless.
                 None => Some(Committed::Already),
             },
         };
@@ -185,8 +188,9 @@ impl<S: TwoPhaseSink> Instance<S> {
         Ok(())
     }
 
-    /// Queues this instance's messages that were decided elsewhere: by a timeout, an operator, or a check, in which the
-    /// coordinator requests the outcome from any instance of the group.
+    /// Polls the coordinator for this instance's messages that were decided elsewhere, and queues them. A timeout or an
+    /// operator can decide a message. So can a check-back, in which the coordinator requests the outcome of the local
+    /// transaction from any instance of the group.
     pub(super) async fn poll_decisions(self: Arc<Self>) {
         let mut cursor = None::<String>;
         loop {

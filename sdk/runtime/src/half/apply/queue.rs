@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use ratified_protocol::{Outcome, TxnId};
 
-/// Only the first `WINDOW` positions, counted from the oldest unacknowledged decision, may start.
+/// A decision may start only if it is fewer than `WINDOW` positions after the oldest unacknowledged one.
 ///
 /// After a crash, an unacknowledged commit is applied again, and the sink must recognise it as a repetition. The window
 /// limits how many newer commits can have reached the sink by then, and so how many the sink must remember.
@@ -22,8 +22,8 @@ const WINDOW: u64 = 32;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct QueuePosition(u64);
 
-/// The unacknowledged decisions, each with a work item `T`. The coordinator's `max_unfinished_per_client` bounds their
-/// number.
+/// The unacknowledged decisions, each with the value `T` that the caller needs to apply it. The queue has no limit of
+/// its own: the coordinator's setting `max_unfinished_per_client` bounds their number.
 pub(crate) struct ApplyQueue<T> {
     entries: BTreeMap<QueuePosition, Entry<T>>,
     positions: BTreeMap<TxnId, QueuePosition>,
@@ -52,15 +52,19 @@ impl<T> ApplyQueue<T> {
 
     /// Adds a decision, unless it is already queued.
     ///
-    /// `called_at` is the queue's end at the time when the application called `commit`. It is `None` for a decision
-    /// from a poll or from recovery, and such a commit waits for all commits that are queued before it.
+    /// `called_at` is the value of `end()` when the application called `commit`. The commits before that position were
+    /// queued before this call began, so this commit waits for them. Those at or after it overlapped with the call.
+    ///
+    /// `called_at` is `None` if the decision came from polling the coordinator or from recovery. The time of the call
+    /// is then unknown, so a commit waits for all commits that are already queued.
     pub(super) fn push(&mut self, id: TxnId, outcome: Outcome, called_at: Option<QueuePosition>, work: T) {
         let is_commit = outcome == Outcome::Committed;
         // No commit lies before position 0, so an abort never waits for one.
         let wait_until = if is_commit { called_at.unwrap_or(self.end) } else { QueuePosition(0) };
         if let Some(entry) = self.entry(id) {
-            // Polling the coordinator can report a decision before the application's `commit` returns, so it arrives
-            // here twice. The entry keeps the earlier position, which waits for fewer commits.
+            // A poll can report a decision before the application's `commit` returns, so it arrives here twice. The
+            // poll had to assume a wait for all earlier commits, whereas the call knows its real start. Keep the lower
+            // `wait_until`, so that overlapping commits still run concurrently.
             entry.wait_until = entry.wait_until.min(wait_until);
             return;
         }
@@ -73,8 +77,8 @@ impl<T> ApplyQueue<T> {
     pub(super) fn start_next(&mut self) -> Option<T> {
         let (oldest, _) = self.entries.first_key_value()?;
         let window = ..QueuePosition(oldest.0 + WINDOW);
-        // `published_until` is the position of the oldest unpublished commit. An entry may start if all commits that it
-        // waits for lie before that position.
+        // Every commit before `published_until` is published. An entry may start if its `wait_until` is not beyond
+        // that, and it has not started yet.
         let first_unpublished = self.entries.range(window).find(|(_, entry)| entry.is_unpublished_commit);
         let published_until = first_unpublished.map_or(self.end, |(position, _)| *position);
         for (_, entry) in self.entries.range_mut(window) {
@@ -130,7 +134,8 @@ mod tests {
     fn consecutive_commits_wait_for_each_other_and_aborts_do_not() {
         let mut queue = ApplyQueue::new();
         for (n, outcome) in [(7, Outcome::Committed), (8, Outcome::Aborted), (3, Outcome::Committed)] {
-            // Each call starts after the previous one was queued. The work item is the transaction's number.
+            // Each call starts after the previous one was queued. The numbers are arbitrary transaction ids, and also
+            // serve as the work items that `start_all` returns.
             queue.push(id(n), outcome, Some(queue.end()), n);
         }
         // The first commit and the abort start at once. Commit 3 must wait until commit 7 is published.
@@ -146,7 +151,8 @@ mod tests {
         // A poll reports three commits (`None`), so each waits for the one before it.
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
         assert_eq!(start_all(&mut queue), [0]);
-        // The three `commit` calls return. They all began when the queue was empty, so they overlapped.
+        // The three `commit` calls return. They all began when the queue was empty, so they overlapped, and 1 and 2
+        // need not wait any longer. Commit 0 has already started, and must not start again.
         (0..3).for_each(|n| queue.push(id(n), Outcome::Committed, Some(called_at), n));
         assert_eq!(start_all(&mut queue), [1, 2]);
     }
@@ -154,6 +160,7 @@ mod tests {
     #[test]
     fn a_missing_acknowledgement_holds_back_everything_past_the_window() {
         let mut queue = ApplyQueue::new();
+        // Queue 100 commits, each of which waits for the one before it.
         (0..100).for_each(|n| queue.push(id(n), Outcome::Committed, None, n));
         assert_eq!(start_all(&mut queue), [0]);
         // Decision 0 is published but not acknowledged, so the window stays in place while the next ones finish.

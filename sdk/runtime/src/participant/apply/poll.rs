@@ -1,16 +1,11 @@
 //! A participant's background task: long-polls the coordinator for decisions, and applies them to the sink.
 //!
-//! A *participant* is a sink that takes part in a transaction that another client, the *owner*, begins and decides.
-//! `Shared` is the participant's state.
+//! A *participant* is a sink that takes part in a transaction that another client begins and decides. `Shared` is the
+//! participant's state.
 //!
-//! The work for one client is a *batch*: a future that this task drives while it waits for the next response. Each
-//! client has at most one batch in progress. Its decisions are therefore applied in order, and a client whose commit is
-//! slow delays no other.
-//!
-//! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It misses a
-//! transaction if the participant crashed before it registered, if an operator retired the participant, or if the
-//! coordinator no longer knows the transaction. When a poll returns no decisions, the batches therefore *reconcile*:
-//! they look up each unfinished transaction at the coordinator (`reconcile.rs`).
+//! The task groups the decisions by that client, and applies each group in a future called a *batch*. It drives the
+//! batches while it waits for the next response. Each client has at most one batch in progress, so its decisions are
+//! applied in order, and a client whose commit is slow delays no other.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +25,7 @@ use crate::{
     participant::{ParticipantError, Shared},
 };
 
-/// Applies the decisions of one client, or reconciles its transactions. It returns that client and the result.
+/// Applies the decisions of one client, or looks up its unfinished transactions. Returns that client and the result.
 type Batch<'a> = Pin<Box<dyn Future<Output = (ClientName, Result<(), ParticipantError>)> + Send + 'a>>;
 
 /// The batches in progress, at most one per client.
@@ -39,7 +34,9 @@ struct Batches<'a> {
     running: FuturesUnordered<Batch<'a>>,
     /// The clients that have a batch in `running`.
     busy: BTreeSet<ClientName>,
-    /// The busy clients for which a poll returned decisions. Those were skipped, and must be fetched again.
+    /// The clients for which a poll returned decisions while they were busy. Those decisions were dropped, and the
+    /// poll's cursor has moved past them. They are fetched again, by a poll from the start, when the client's batch
+    /// ends.
     skipped: BTreeSet<ClientName>,
 }
 
@@ -116,7 +113,7 @@ impl<S: TwoPhaseSink> Shared<S> {
         // Save the identity of the coordinator's database, so that a restart notices if it was replaced or rolled back.
         self.record_store_identity().await?;
         if response.decisions.is_empty() {
-            // Use the idle time to check that the coordinator still waits for this participant in each transaction.
+            // There is nothing to apply, so use the time to look for transactions that a poll cannot report.
             self.start_reconciling(batches);
         } else {
             self.start_applying(response.decisions, batches);
@@ -139,7 +136,12 @@ impl<S: TwoPhaseSink> Shared<S> {
         }
     }
 
-    /// Starts a batch for each idle client. The batch looks up the client's unfinished transactions at the coordinator.
+    /// Starts a batch for each client that is not busy, which looks up its unfinished transactions at the coordinator.
+    ///
+    /// A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It is not
+    /// waiting if the participant crashed before it registered in the transaction, if an operator has removed the
+    /// participant, or if the transaction is no longer stored. Without the lookup (`reconcile.rs`), the participant
+    /// would wait for such a transaction for ever.
     fn start_reconciling<'a>(&'a self, batches: &mut Batches<'a>) {
         for (client, txns) in self.joined_by_client() {
             if !batches.busy.contains(&client) {

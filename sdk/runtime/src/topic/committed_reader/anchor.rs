@@ -1,12 +1,9 @@
-//! Lets a topic reader detect that its log was restored or recreated under the same id, even if it has grown again.
+//! Lets a topic reader detect that its log was restored from a backup, or recreated under the same id.
 //!
-//! The log is a sequence of frames (atomically appended batches). The reader remembers the position and checksum of a
-//! frame that it has read, called an *anchor*. Before it trusts new frames, it checks that the log still has that
-//! frame.
-//!
-//! The reader also stores an anchor with its *cursor*, the position up to which it has delivered messages. That anchor
-//! must not lie after the cursor. The reader fetches frames ahead of the cursor, so `Anchors` keeps their checksums
-//! until the cursor reaches them.
+//! The log is a sequence of frames (atomically appended batches). Suppose that a reader has read frames 1 to 10, the
+//! log is restored to frame 7, and writers then append 8 to 12. The log looks merely longer, and the reader would miss
+//! the new frames 8 to 10. To prevent that, it remembers the position and checksum of frame 10, called an *anchor*, and
+//! checks that the log still has that frame before it trusts later ones.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -18,9 +15,10 @@ use crate::{
     topic::log::{Bounds, Log, ReadFrame},
 };
 
+/// Bounds the memory of `Anchors`.
 const MAX_ANCHORS: usize = 100_000;
-/// The delay before the bounds are checked again. A replica can serve a frame just before its leader includes it in the
-/// bounds, which would briefly look like a log that has shrunk.
+/// The delay before the log's bounds are fetched again. A replica can serve a frame just before its leader includes it
+/// in the bounds. The log then briefly seems to end before a frame that was read, as if it had been restored.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// A frame that was read. Frames contain a random writer id, so a frame that replaces it has another checksum.
@@ -55,7 +53,8 @@ impl Anchor {
         match log.get(self.at).await? {
             Some(frame) if checksum(&frame) == self.checksum => Ok(()),
             Some(_) => Err(SinkError::lost(rollback_message(self.at))),
-            // A replica may lag, so this error is temporary.
+            // The position is within the bounds, so the replica that responded may lag. `determinate` creates a
+            // temporary error, and the caller retries.
             None => Err(SinkError::determinate(format!("the frame at {} is not readable yet", self.at))),
         }
     }
@@ -65,7 +64,11 @@ pub(super) fn rollback_message(at: Position) -> String {
     format!("the topic no longer contains the data read at position {at}: it was restored or recreated")
 }
 
-/// The checksums of the frames that were read, from the last one at or before the reader's cursor onwards.
+/// The anchors of the frames that the reader has fetched.
+///
+/// The reader stores an anchor with its *cursor*, the position up to which it has delivered messages. That anchor must
+/// not lie after the cursor, because a restore that loses only later frames is no loss to this reader. The reader
+/// fetches ahead of the cursor, so this keeps an anchor for each frame until the cursor has passed it.
 #[derive(Debug, Default)]
 pub(super) struct Anchors(BTreeMap<Position, u32>);
 
@@ -74,7 +77,7 @@ impl Anchors {
         Self(anchor.iter().map(|anchor| (anchor.at, anchor.checksum)).collect())
     }
 
-    /// Drops the anchors that the cursor no longer needs, and adds one for each frame.
+    /// Drops the anchors that precede the newest one at or before `cursor`, and adds one for each frame.
     pub(super) fn add(&mut self, cursor: Position, frames: &[ReadFrame]) {
         if let Some(oldest) = self.newest_at_or_before(cursor) {
             self.0 = self.0.split_off(&oldest.at);

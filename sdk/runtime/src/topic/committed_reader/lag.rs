@@ -29,7 +29,8 @@ impl TopicLag {
     async fn count(&self, committed: Option<&TopicPosition>) -> Result<u64, SinkError> {
         let log = self.topic.log().as_ref();
         let bounds = log.bounds().await?;
-        // Start at the job's position, or at the oldest frame. Gaps are missing ranges that the reader skips.
+        // Start at the job's position, or at the oldest frame. `gaps` are ranges of lost frames that the reader skips,
+        // so the count skips them too.
         let gaps = committed.map(|position| position.gaps.clone()).unwrap_or_default();
         let cursor = committed.map(TopicPosition::cursor).unwrap_or(Cursor::before(bounds.first));
         let decode = |at: Position, bytes: &[u8]| Frame::decode(bytes).map_err(|damaged| damaged.at(at));
@@ -42,9 +43,10 @@ impl TopicLag {
             }
             for (at, _, bytes) in frames {
                 sampled_bytes += bytes.len();
-                // A transaction may have its commit marker here, but messages before the job's position. `count_frame`
-                // returns each such transaction. Instead of reading its messages, fetch its prepare record, which
-                // stores their number.
+                // A reader in commit order delivers a whole transaction when it reaches the commit marker. If the
+                // marker is in this frame, the transaction's messages are unread, even if they lie before the job's
+                // position, where this scan does not see them. `count_frame` returns each such transaction with the
+                // location of its *prepare record*, which stores its number of messages.
                 for (txn_id, prepare_record) in backlog.count_frame(at, &decode(at, &bytes)?) {
                     // If that record is in a gap, the reader will skip the transaction, so it does not count.
                     if gaps.end_of(prepare_record.at).is_none()

@@ -1,17 +1,15 @@
 //! A topic as the source of a job: it delivers the messages of committed transactions, and skips aborted ones.
 //!
-//! [`Reader`] is the state machine that turns frames (the log's atomic batches) into messages. This file fetches the
-//! frames that it needs. The state machine's *cursor* says how far it has delivered: a frame (`at`), an `item` in that
-//! frame, and the number of that item's messages to `skip`.
+//! The log consists of *frames*: batches of items that are appended atomically. [`Reader`] is a state machine without
+//! I/O that turns frames into messages, and this file fetches the frames that it requests. Its *cursor* says how far it
+//! has delivered: a frame (`at`), an `item` in that frame, and the number of that item's messages to `skip`.
 //!
 //! A *trim* deletes the oldest frames. A reader with a consumer name records its progress in the log, like a Kafka
-//! consumer's committed offset, so that trims keep its unread messages. If a reader meets a missing range, a *gap*, it
-//! fails. It skips a gap only if that lies before its start, or if an operator has accepted the loss.
+//! consumer's committed offset, so that trims keep its unread messages.
 //!
 //! - `position.rs`: the position that a job stores with each commit.
-//! - `anchor.rs`: detects a restored or recreated log by an *anchor*, the position and checksum of a frame read
-//!   earlier.
-//! - `relocate.rs`: the positions for the operator commands `seek` and `accept`.
+//! - `anchor.rs`: detects a log that was restored or recreated.
+//! - `relocate.rs`: the positions for the operator commands `seek` and `accept` (continue after data loss).
 //! - `lag.rs`: counts the unread messages.
 //! - `dead_letter.rs`: converts a message to a dead letter and back.
 
@@ -61,7 +59,8 @@ const BLOCKED_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between a named consumer's progress records while its reads find no messages.
 const IDLE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// A read within this time after a large read skips the check for a replaced log, which costs an additional fetch.
+/// A read within this time after a large read skips the check for a replaced log, which costs an additional fetch. The
+/// reader is then catching up, and its throughput matters.
 const SKIP_CHECKSUM_WITHIN: Duration = Duration::from_millis(100);
 
 /// Reads committed messages in commit order or [log order](Self::order). A gap, or a replaced or restored log, is an
@@ -99,13 +98,14 @@ pub struct TopicReader {
     consumer: Option<ClientName>,
     order: Order,
     is_bounded: bool,
-    /// The last `seek` had no stored position, so it chose the oldest message. The job must commit that choice.
+    /// The last `seek` had no stored position, so it chose the oldest message. The job must commit that choice, or a
+    /// restart after a trim would silently start at a later message.
     chose_start: bool,
     reader: Reader,
     /// For a bounded reader, the end of the log at the last `seek`.
     end: Option<Position>,
     progress: Progress,
-    /// The checksums of frames that were read, by which the reader detects a replaced log.
+    /// The positions and checksums of frames that were read. If the log no longer has such a frame, it was replaced.
     anchors: Anchors,
     /// When the last read of the log completed, if it was large. The reader is then working through a backlog.
     last_large_read: Option<Instant>,
@@ -118,7 +118,7 @@ pub struct TopicReader {
 struct Progress {
     /// The position after the last frame from which messages were delivered.
     delivered: Position,
-    /// The position that the caller acknowledged last.
+    /// The position that the caller last passed to `acknowledge`, after it had committed its results up to there.
     acknowledged: Position,
     /// The position that was last recorded in the log, and the time of the last attempt to record one.
     recorded: Option<(Position, Instant)>,
@@ -190,6 +190,7 @@ impl TopicReader {
     async fn record_progress_if_due(&mut self, interval: Duration) -> Result<(), Cause> {
         let Progress { delivered, acknowledged, recorded, .. } = self.progress;
         if let Some((position, last_attempt)) = recorded {
+            // `acknowledged` also advances over frames without messages. Capping it at `delivered` ignores those.
             let is_up_to_date = position >= acknowledged.min(delivered);
             if is_up_to_date || last_attempt.elapsed() < interval {
                 return Ok(());
@@ -218,6 +219,7 @@ impl TopicReader {
         // takes precedence over that of the read.
         let bounds = log.bounds().await?;
         let frames = frames?;
+        // Check that the log still has the newest frame that was read earlier (the anchor).
         if let Some(anchor) = self.anchors.newest() {
             anchor.check_within_bounds(log, bounds).await?;
             // The checksum costs a fetch, so it is checked only if there are new frames, and not during a run of large
@@ -229,7 +231,8 @@ impl TopicReader {
         }
         let bytes: usize = frames.iter().map(|(_, _, frame)| frame.len()).sum();
         self.last_large_read = (bytes >= READ_BYTES / 2).then(Instant::now);
-        // The placeholder for a gap is not in the log, so it cannot be an anchor.
+        // A *gap* is a range of lost frames that the reader may skip. There, `read_past_gaps` has returned a made-up
+        // frame, which is not in the log and so cannot be an anchor.
         if self.reader.gaps().end_of(from).is_none() {
             self.anchors.add(self.reader.cursor().at, &frames);
         }
@@ -271,14 +274,16 @@ impl TopicReader {
     async fn try_fetch(&mut self, next: &Next) -> Result<Resume, SinkError> {
         let log = self.topic.log().clone();
         match next {
-            // `Tell` delivers messages, and needs no I/O. `Read` needs consecutive frames, and `Get` individual ones.
+            // `Tell` carries messages for the caller, and needs no I/O. `Read` requests the consecutive frames from a
+            // position. `Get` requests single frames, such as the earlier frames of a transaction that has committed.
             Next::Tell(_) => Ok(Resume::Now),
             Next::Read(from) => self.read_frames(*from).await,
             Next::Get(positions) => {
                 let mut resume = Resume::Now;
                 let frames = futures_util::future::join_all(positions.iter().map(|at| log.get(*at))).await;
                 for (at, frame) in positions.iter().zip(frames) {
-                    // The start of the log matters only for a missing frame, which may have been trimmed.
+                    // The state machine needs the log's start only to decide whether a missing frame was trimmed, so a
+                    // frame that was found saves the request for the bounds.
                     let log_start = match frame {
                         Ok(Some(_)) => Position::default(),
                         _ => log.bounds().await?.first,
@@ -294,8 +299,9 @@ impl TopicReader {
     }
 }
 
-/// Reads consecutive frames. If `from` is in a gap that the reader may skip, returns one empty placeholder frame at the
-/// gap's last position instead, which moves the reader past the gap.
+/// Reads consecutive frames. `gaps` are the missing ranges that the reader may skip: those before its start, and those
+/// whose loss an operator has accepted. If `from` is in one, this returns one empty placeholder frame at the gap's last
+/// position instead, which moves the reader past the gap.
 async fn read_past_gaps(
     log: &dyn Log,
     gaps: &Gaps,
@@ -328,6 +334,7 @@ impl Source for TopicReader {
     async fn seek(&mut self, position: Option<&TopicPosition>) -> Result<(), Cause> {
         let bounds = self.topic.log().bounds().await.map_err(into_source_cause)?;
         let id = self.topic.log().id();
+        // Reject a stored position that is from another log, is for the other order, or lies beyond the log's end.
         let cursor = match position {
             None => Cursor::before(bounds.first),
             Some(position) if position.log_id != id => {
@@ -347,14 +354,16 @@ impl Source for TopicReader {
         };
         self.anchors = Anchors::starting_with(position.and_then(|position| position.anchor));
         self.last_large_read = None;
-        // A temporary failure of this check is ignored, because the first read repeats it.
+        // Check that the log still has the frame whose checksum was stored with the position. A temporary failure is
+        // ignored, because the first read repeats the check.
         if let Some(anchor) = self.anchors.newest()
             && let Err(SinkError::Rejected(cause)) = anchor.check_checksum(self.topic.log().as_ref(), bounds).await
         {
             return Err(cause);
         }
         // Decide whether a named consumer records this position in the log, which allows trims up to it. A job that
-        // rereads its input seeks to positions that it has not committed, so most seeks record nothing. Three do:
+        // rereads its input seeks to positions that it has not committed. A trim up to there would delete frames that
+        // it needs after a crash, so most seeks record nothing. Three kinds do:
         // - the first seek, which registers the consumer;
         // - a seek to before the recorded position, because trims must keep those frames again;
         // - a caught-up reader's seek to its current position.
@@ -365,7 +374,8 @@ impl Source for TopicReader {
         let gaps = position.map_or_else(|| Gaps::below(bounds.first), |position| position.gaps.clone());
         self.reader = Reader::new(self.order, cursor).skipping(gaps);
         self.chose_start = position.is_none();
-        // Supplying no frames makes the seek itself fail if the position was trimmed.
+        // The state machine's `read` takes the log's start and new frames as input. Passing it no frames only checks
+        // that the cursor is not before that start, so that the seek itself fails if the position was trimmed.
         self.reader.read(bounds.first, Vec::new()).map_err(from_reader_error).map_err(into_source_cause)?;
         self.end = self.is_bounded.then_some(bounds.next);
         if is_first_or_earlier || stays_caught_up {
@@ -387,8 +397,7 @@ impl Source for TopicReader {
                 Next::Tell(messages) => {
                     let Cursor { at, item, skip } = self.reader.cursor();
                     let is_between_frames = (item, skip) == (0, 0);
-                    // `delivered` is the position after the last frame that yielded messages, even if that frame has
-                    // more.
+                    // If the cursor is inside a frame, that frame has yielded messages, so round up to the next frame.
                     self.progress.delivered = if is_between_frames { at } else { at.next() };
                     self.progress.is_caught_up = false;
                     return Ok(Read::Records(messages));
@@ -460,7 +469,8 @@ impl Source for TopicReader {
     async fn release(&mut self, _: Option<&Self::Position>) -> Result<(), Cause> {
         let Some(consumer) = &self.consumer else { return Ok(()) };
         let lanes = self.topic.log().lanes().await.map_err(into_source_cause)?;
-        // Unregistering appends a frame, which a consumer that was never registered does not need.
+        // Each registered consumer has a *lane*: its own sequence of frames in the log. `forget` appends a frame to
+        // that lane, so skip it for a consumer that has none.
         if lanes.contains(&LaneName::Consumer(consumer.clone())) {
             self.topic.forget(consumer).await.map_err(into_source_cause)?;
         }

@@ -4,9 +4,8 @@
 //! position's *cursor* says which frame, and which message in it, the reader delivers next.
 //!
 //! - `seek` moves the cursor to the start, the end or a given frame.
-//! - `accept` continues after data loss. The log may have been recreated or restored from a backup. Or unread frames
-//!   were removed, from its start (*trimmed*) or from its middle (*purged*). The new position stores the missing ranges
-//!   as *gaps*, which the reader then skips without an error.
+//! - `accept` continues after data loss. It stores the ranges of missing frames in the position as *gaps*, which the
+//!   reader then skips without an error.
 
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use crate::{
     topic::log::{Bounds, Log, PurgedRange},
 };
 
-/// Every commit stores the accepted gaps, at up to 25 bytes each.
+/// Limits the size of a position. The job stores its gaps with every commit, at up to 25 bytes each.
 const MAX_GAPS: usize = 1000;
 const READ_WAIT: Duration = Duration::from_secs(1);
 
@@ -39,7 +38,8 @@ pub(super) async fn relocate(
         Relocate::Start => bounds.first,
         Relocate::End => bounds.next,
         Relocate::At(text) => parse_position(text, bounds)?,
-        // This is the request that `accept` sends.
+        // This is the request that `accept` sends. Without a stored position in this reader's order (commit order or
+        // log order), there is nothing to continue from.
         Relocate::PastLoss => {
             let Some(committed) = committed.filter(|committed| committed.order == order) else { return Ok(None) };
             return past_loss(log, bounds, committed).await;
@@ -103,7 +103,11 @@ fn parse_position(text: &str, Bounds { first, next }: Bounds) -> Result<Position
     })
 }
 
-/// Computes the position for `accept`. It handles a recreated log, then a restored log, and then missing frames.
+/// Computes the position for `accept`. It checks for these kinds of loss, in order:
+///
+/// 1. The log was deleted and recreated.
+/// 2. The log was restored from a backup.
+/// 3. Unread frames were removed from the log's start (*trimmed*), or from its middle (*purged*).
 async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> RelocateResult {
     let start = TopicPosition::at_log_start(log.id(), committed.order, bounds.first);
     // A recreated log has a new id. Read it from its start.
@@ -115,9 +119,9 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
     }
     let mut position = committed.clone();
     let mut is_restored = committed.at() > bounds.next;
-    // The log was restored if it ends before the stored position. The position's *anchor*, the checksum of a frame that
-    // was read, detects the other cases: the log has another frame there, or none yet. If the anchor's frame was only
-    // purged, that is a gap and no restore.
+    // A log that ends before the stored position was restored. But a restored log may have grown again, so also check
+    // the position's *anchor*: the position and checksum of a frame that the reader has read. If the log ends before
+    // that frame, or has another frame there, it was restored. If the frame was purged, that is only a gap.
     if let Some(anchor) = committed.anchor {
         let mut result = anchor.check_within_bounds(log, bounds).await;
         if result.is_ok() {
@@ -142,7 +146,7 @@ async fn past_loss(log: &dyn Log, bounds: Bounds, committed: &TopicPosition) -> 
         );
         return Ok(Some(Relocation::forward(start.moved_to(at), effect)));
     }
-    // Unread frames were trimmed.
+    // If unread frames were trimmed, continue at the oldest remaining one. Everything before it becomes a gap.
     if position.at() < bounds.first {
         position = position.moved_to(bounds.first);
         position.gaps.add(Position::new(1), bounds.first);
@@ -189,8 +193,9 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
         if position.order != Order::Commit {
             continue;
         }
-        // In commit order, the reader fetches a transaction's frames when it reaches the commit marker. Those frames
-        // may lie before the cursor, and may be missing too.
+        // A reader in commit order fetches a transaction's messages when it reaches the commit marker. They may lie
+        // before the cursor, where the scan above does not look. So for each unread commit marker whose transaction
+        // began before the cursor, check that the transaction's first frame still exists.
         for (at, _, bytes) in &frames {
             let frame = Frame::decode(bytes).map_err(|damaged| damaged.at(*at))?;
             let delivered_items = if *at == cursor.at { cursor.item as usize } else { 0 };
@@ -200,10 +205,11 @@ async fn find_gaps(log: &dyn Log, bounds: Bounds, position: &mut TopicPosition) 
                 let Item::End(marker) = item else { continue };
                 let Some(first_frame) = marker.first else { continue };
                 let needs_earlier_frames = marker.outcome == Outcome::Committed && first_frame < cursor.at;
+                // If a known gap already affects the transaction, the reader will skip it anyway.
                 if !needs_earlier_frames || gaps.has_lost_frames_of(marker) {
                     continue;
                 }
-                // The transaction's first frame was either trimmed, or a fetch shows whether it was purged.
+                // A frame before the log's start was trimmed. For any other, a fetch fails if it was purged.
                 if first_frame < bounds.first {
                     gaps.add(Position::new(1), bounds.first);
                 } else if let Err(error) = log.get(first_frame).await

@@ -1,12 +1,12 @@
-//! Wraps the log's key-value store for *claims*, the records by which a job detects a second copy of itself, or lost
-//! commits. The wrapper adds `forget_epoch`, and forwards all other calls.
+//! Lets a job reset a topic's fencing when it moves to another coordinator.
 //!
 //! Like a Kafka producer epoch, a client's epoch rises each time a process opens that client at the coordinator. The
-//! topic stores a *fence* for the client, and rejects writers with a lower epoch. A fence that came from another
-//! coordinator would reject the new coordinator's lower epochs, so `forget_epoch` resets it.
+//! topic stores the highest epoch as the client's *fence*, and rejects writers with a lower one. A new coordinator
+//! starts again with low epochs, so the old fence would reject the job.
 //!
-//! The fence is not among the claims. It is stored in the client's *lane*, its own sequence of appends to the log, so
-//! the reset is a request to that lane.
+//! The job requests the reset with `forget_epoch` on a sink's `ClaimStore`, the key-value store for the records by
+//! which it detects a second copy of itself. The log's own `ClaimStore` does not hold the fence. This file therefore
+//! wraps it: `forget_epoch` goes to the topic, and the other calls are forwarded.
 
 use std::sync::Arc;
 
@@ -30,6 +30,7 @@ struct TopicClaims {
     /// The log's own claim store.
     records: Arc<dyn ClaimStore>,
     topic: Topic,
+    /// The client's own sequence of appends in the log, which stores its fence.
     lane: LaneName,
 }
 
@@ -51,7 +52,7 @@ impl ClaimStore for TopicClaims {
         self.records.delete(key).await
     }
 
-    /// Resets the fence, through the task (`buffer`) that appends to the client's lane.
+    /// Sends the reset to the background task (`buffer`) that appends to the client's lane, and waits for the result.
     async fn forget_epoch(&self) -> Result<(), SinkError> {
         self.topic.buffer(self.lane.clone()).request(LaneRequest::ResetFence).await.map(drop)
     }

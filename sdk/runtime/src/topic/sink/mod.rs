@@ -4,7 +4,7 @@
 //!    stores their positions in a `TopicHandle`.
 //! 2. `committer.rs` receives that handle, possibly in another process, and appends the commit or abort marker.
 //!
-//! `claims.rs` wraps the log's store for the records by which a job detects a second copy of itself, or lost commits.
+//! `claims.rs` lets a job reset the topic's fencing epoch after a move to another coordinator.
 
 mod claims;
 mod committer;
@@ -27,14 +27,15 @@ pub struct TopicSink {
     topic: Topic,
 }
 
-/// The location of a transaction's messages.
+/// Says where a transaction's messages are in the log, so that any process can commit or abort it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicHandle {
     version: Version<1>,
     /// The id of the log that the transaction was written to.
     log: String,
-    /// The log's directory or stream. Another id at the same location means that the log was recreated, and at another
-    /// location that the job was moved. Older handles lack this field.
+    /// The log's directory or stream. It explains a log whose id differs from `log`: at the same location, the log was
+    /// recreated and the transaction is lost; at another location, the job was moved to another topic. Older handles
+    /// lack this field.
     #[serde(default)]
     location: Option<String>,
     /// `None` if the transaction has no messages, or is not prepared yet.
@@ -69,19 +70,21 @@ impl TwoPhaseSink for TopicSink {
 
     fn capabilities(&self) -> Capabilities {
         let log = self.topic.log();
-        // The place lets a job reject two sinks on the same topic. The destination names the output to operators.
+        // `place` identifies the topic, so that a job can reject two sinks that write to the same one. `destination` is
+        // the description that operators see.
         let name = format!("topic {}", log.id());
         let destination = log.location().map_or_else(|| name.clone(), |location| format!("topic in {location}"));
         let capabilities = Capabilities::default().place(Place::named(name)).destination(destination);
         // If the sink rejects a message, this lets the job store its payload as a dead letter.
         let capabilities = capabilities.record_content(|message: &Message| Some(message.payload.to_vec()));
+        // For a log on the local disk, also report its directory.
         match log.local_directory() {
             Some(dir) => capabilities.local_dir(dir),
             None => capabilities,
         }
     }
 
-    // Implements the trait's deprecated methods from `capabilities`.
+    // Generates the trait's deprecated getters, which return parts of `capabilities`.
     crate::deprecated_flags!(sink);
 
     async fn writer(&self) -> Result<TopicWriter, SinkError> {

@@ -37,7 +37,8 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
     let ours = our_claims.store();
     let theirs = their_claims.store();
     let large = vec![7; 100 << 10];
-    // Deleting a missing key succeeds. Neither that nor a read appends anything, so the log is still empty.
+    // Deleting a missing key succeeds. Neither that nor a read appends anything, so the log still ends at position 1,
+    // as an empty log does.
     ours.delete("a").await.unwrap();
     assert_eq!((ours.list().await.unwrap(), ours.get("a").await.unwrap()), (vec![], None));
     assert_eq!(log_end(topic).await, Position::new(1), "only a put writes");
@@ -55,7 +56,7 @@ pub(super) async fn assert_keeps_claims(topic: &Topic, other: &Topic) {
         reader.seek(None).await.unwrap();
         assert_eq!(read(&mut reader).await, ["x"]);
     }
-    // The first round checks the claims before a trim, and the second after it.
+    // The first round checks the claims, and then trims the whole log. The second round must find the same claims.
     for _ in 0..2 {
         let mut keys = ours.list().await.unwrap();
         keys.sort();
@@ -76,7 +77,8 @@ pub(super) async fn accept_and_read(topic: &Topic, order: Order, committed: &Top
         result = reader.read(100).await.map(|read| assert_ne!(read, Read::End));
     }
     assert!(result.as_ref().unwrap_err().is_lost(), "{result:?}");
-    // `accept` requests a position past the loss. From there, a second `accept` must find nothing more to skip.
+    // `accept` calls `relocate` with `PastLoss` to get a position after the lost data. From there, a second `accept`
+    // must find nothing more to skip.
     let accepted = reader.relocate(&Relocate::PastLoss, Some(committed)).await.unwrap().unwrap().position.unwrap();
     assert_eq!(reader.relocate(&Relocate::PastLoss, Some(&accepted)).await.unwrap(), None);
     reader.seek(Some(&accepted)).await.unwrap();
@@ -93,14 +95,15 @@ async fn a_local_log_keeps_claims() {
 async fn the_epoch_of_another_coordinator_fences_until_the_fence_is_reset() {
     let dir = TempDir::new().unwrap();
     let fence = async |epoch| open(&dir).await.sink().committer().await?.fence(&client(), Epoch::new(epoch)).await;
-    // Fencing at an epoch rejects all lower ones. Epoch 7 is from the old coordinator, and the new one starts at 1.
+    // `fence(n)` makes the topic reject writers with an epoch below `n`, and fails if the topic already has a higher
+    // epoch. The old coordinator had reached epoch 7. The new one starts at 1, which the topic rejects.
     fence(7).await.unwrap();
     assert!(fence(1).await.unwrap_err().to_string().contains("epoch 7"));
     let topic = open(&dir).await;
     // `forget_epoch` resets the fence, as a job does after a move to another coordinator. Epoch 1 is then accepted.
     claims(&topic).await.store().forget_epoch().await.unwrap();
     fence(1).await.unwrap();
-    // After the reset, writing and fencing work as usual, and the new fence survives a trim.
+    // After the reset, a write at epoch 1 succeeds. Fencing works as usual: epoch 2 rejects epoch 1, even after a trim.
     stage(&topic, &txn(1), &["x"]).await;
     fence(2).await.unwrap();
     topic.trim(Some(log_end(&topic).await)).await.unwrap();
@@ -144,7 +147,8 @@ async fn a_reader_of_a_restored_log_continues_after_an_accept() {
         fs::write(file, bytes).unwrap();
     }
     let new = open(&dir).await;
-    // This message takes the position of "lost", which the reader has passed, so the reader will skip it.
+    // "same" is as long as "lost", so it takes the same position in the log. The reader has passed that position, so
+    // after the `accept` it skips "same" and reads only "later".
     publish(&new, "same", 1).await;
     publish(&new, "later", 1).await;
     assert_eq!(accept_and_read(&new, Order::Commit, &position).await, ["later"]);
@@ -175,8 +179,9 @@ async fn seek_moves_a_reader_and_reports_whether_messages_repeat() {
     for invalid in [Relocate::At("999999".into()), Relocate::Time(std::time::SystemTime::now())] {
         assert!(reader.relocate(&invalid, Some(&second)).await.is_err());
     }
-    // `commits_start` makes a job commit its starting position before it reads. A reader that was given a position does
-    // not need that. One that chose the oldest message does: after a trim, a restart would choose a later message.
+    // A source sets `commits_start` to make its job commit the starting position before it reads. The last seek gave
+    // this reader a position, so it does not need that. After `seek(None)` it does, because it has chosen the oldest
+    // message, and after a trim a restart would choose a later one.
     assert!(!reader.capabilities().commits_start);
     reader.seek(None).await.unwrap();
     assert!(reader.capabilities().commits_start, "a chosen start is committed before a trim can move it");
@@ -220,8 +225,9 @@ async fn a_dead_letter_keeps_the_whole_message() {
     let record = Delivered { message, client: client(), txn_id: Some(txn(1).txn_id) };
     let letter = TopicReader::dead_letter(&record, "too long".to_owned());
     assert_eq!(reader.parse_letter(&letter).await.unwrap(), record);
-    // This letter has the payload "x", but its reason lacks the sender, key and headers, so parsing fails. The error
-    // must stop `redrive` and tell the operator. An "invalid record" error would only reject the letter again.
+    // This letter has the payload "x" and the reason "too long", without the appended sender, key and headers, so
+    // parsing fails. On an error of the kind "invalid record", `redrive` would only reject the letter again. The error
+    // must be of another kind, so that `redrive` stops and the operator sees it.
     assert!(!reader.parse_letter(&DeadLetter::new("", "x", "too long")).await.unwrap_err().is_invalid_record());
 }
 
@@ -235,7 +241,8 @@ async fn a_released_reader_no_longer_holds_back_trims() {
     reader.release(None).await.unwrap();
     assert_eq!(log_end(&topic).await, Position::new(1));
     reader.seek(None).await.unwrap();
-    // The seek has registered the reader at position 1. `trim` returns the first position that it keeps.
+    // The seek has registered the reader at position 1, so a trim up to the end must remove nothing. `trim` returns the
+    // first position that it keeps.
     let end = log_end(&topic).await;
     assert_eq!(topic.trim(Some(end)).await.unwrap(), Position::new(1));
     // After the release, the same trim reaches the requested position.

@@ -1,8 +1,10 @@
 //! Tests a topic over a local log, and has the helpers of the other topic tests.
 //!
 //! Each `open` returns an instance that shares only the directory with the others, as a separate process would.
-//! `Topic::publish` writes messages without a transaction. A reader made with `until_end` is *bounded*: it stops where
-//! the log ended at its last `seek`.
+//! `Topic::publish` writes messages without a transaction.
+//!
+//! A reader starts with `seek`, where `None` means the oldest message. A reader made with `until_end` is *bounded*: it
+//! stops where the log ended at its last `seek`.
 
 mod claims_and_commands;
 #[cfg(feature = "testkit")]
@@ -70,7 +72,7 @@ async fn in_commit_order_an_ongoing_transaction_blocks_no_later_commit() {
     let topic = open(&dir).await;
     let other = open(&dir).await;
     // Transaction 1 is written first, but stays undecided. By default a reader delivers in commit order, so it passes
-    // transaction 1 and delivers the rest.
+    // transaction 1. It delivers "plain" before "early", because transaction 2 commits after "plain" is published.
     let ongoing = stage(&topic, &txn(1), &["late 1", "late 2"]).await;
     let early = stage(&topic, &txn(2), &["early"]).await;
     topic.publish(&client(), [Message::new("plain")]).await.unwrap();
@@ -121,9 +123,11 @@ async fn a_position_or_a_handle_of_another_topic_is_rejected() {
     let other_dir = TempDir::new().unwrap();
     let topic = open(&dir).await;
     let other = open(&other_dir).await;
+    // A transaction that was staged in `topic` cannot be committed in `other`.
     let handle = stage(&topic, &txn(1), &["x"]).await;
     let error = other.sink().committer().await.unwrap().commit(&txn(1), &handle).await.unwrap_err();
     assert!(error.to_string().contains("the transaction belongs to topic "), "{error}");
+    // Nor can a reader of `other` resume from a position in `topic`.
     let position = topic.reader().position();
     let error = other.reader().seek(Some(&position)).await.unwrap_err();
     assert!(error.to_string().starts_with("the position belongs to topic "), "{error}");
@@ -139,7 +143,8 @@ async fn an_oversized_message_fails_only_its_own_transaction() {
     let error_text = error.to_string();
     // The encoding adds 11 bytes to the payload. The limit is 256 KiB, less 64 bytes of overhead.
     assert!(error_text.contains("300011 bytes") && error_text.contains("limit of 262080"), "{error_text}");
-    // The error blames the batch's first record, and `check_record` detects the same problem without writing.
+    // The error names one record as its cause, the one at index 0, so that a job can set that record aside.
+    // `check_record` detects the same problem without writing.
     assert_eq!((error.scope(), error.record_index()), (crate::ErrorScope::Record, Some(0)));
     assert!(writer.check_record(&Message::new(vec![0; 300_000])).is_err());
     // The transaction can no longer be prepared, but the next one works.
@@ -157,7 +162,8 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
     // argument, and by named consumers: readers that record their progress in the log. With neither, it fails.
     let error = topic.trim(None).await.unwrap_err().to_string();
     assert!(error.contains("pass keep_from"), "{error}");
-    // Register a named consumer by its first seek, and write two messages that it does not read yet.
+    // Register a named consumer by its first seek. Then add two messages that it does not read yet: "plain", and "old"
+    // from transaction 1.
     let old = stage(&topic, &txn(1), &["old"]).await;
     let billing: ClientName = "billing".parse().unwrap();
     let mut reader = topic.reader().named(billing.clone()).until_end();
@@ -167,19 +173,21 @@ async fn a_trim_keeps_unread_messages_and_ongoing_transactions() {
 
     let kept = other.trim(None).await.unwrap();
     assert_eq!(kept, Position::new(1), "the consumer has read nothing yet");
+    // Seek again, so that the bounded reader's end includes both messages. They must have survived the trim.
     reader.seek(None).await.unwrap();
-    // The new seek has moved the reader's end, and both messages have survived the trim.
     assert_eq!(read(&mut reader).await, ["plain", "old"]);
+    // A named reader that has read everything records its progress when it seeks to its own position. The next trim
+    // must therefore advance to that position.
     let position = reader.position();
     reader.seek(Some(&position)).await.unwrap();
     let kept = other.trim(None).await.unwrap();
-    // The caught-up reader's seek has recorded its progress, so the trim advances to there.
     assert_eq!(kept, position.at());
 
     // An unregistered consumer no longer limits the trim, but an ongoing transaction does.
     let ongoing = stage(&topic, &txn(2), &["open"]).await;
     topic.forget(&billing).await.unwrap();
-    // With no consumer left, the trim needs an explicit limit again. It then stops at the start of transaction 2.
+    // With no consumer left, a trim without a limit fails again. A trim up to the log's end passes the consumer's old
+    // position, but stops before the end, because it must keep transaction 2.
     assert!(other.trim(None).await.is_err());
     let end = topic.log().bounds().await.unwrap().next;
     let kept = other.trim(Some(end)).await.unwrap();

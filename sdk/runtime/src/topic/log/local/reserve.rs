@@ -1,9 +1,9 @@
-//! Reserves disk space in a filler file, so that a local log's oldest segment files can be deleted (*trimmed*) when the
-//! disk is full.
+//! Reserves disk space in the filler file `RESERVE`, so that a topic on a full disk can still delete its old data.
 //!
-//! A trim needs appends before it can delete anything. Consumers must append their progress. The trim must append a
-//! *snapshot* of each writer's state, so that the writer can recover without the deleted data. If such an append fails,
-//! the log shrinks the file `RESERVE` and retries.
+//! Deleting the oldest segment files (a *trim*) needs two kinds of append first. Consumers append their progress, which
+//! shows what may be deleted. The trim then appends a *snapshot* of each writer's state, so that the writer can recover
+//! without the deleted data. On a full disk, both would fail, and no space could ever be freed. So when such an append
+//! fails, `store.rs` calls `release_for` to shrink the file, and retries.
 
 use std::{fs::OpenOptions, io::Write as _, path::Path};
 
@@ -29,16 +29,17 @@ pub(super) fn fill(dir: &Path, segment_bytes: u64) {
     }
 }
 
-/// Frees space for a frame (the batch of items in one append) if it holds only snapshots or consumer progress. Returns
-/// whether it freed any.
+/// Shrinks the reserve by enough for one append (`frame`), and returns whether it freed any space. It does nothing for
+/// a frame with ordinary data.
 ///
-/// Progress may use only half of the reserve, so that the rest remains for the trim's snapshots.
+/// Consumer progress gets no space once half of the reserve is used, so that the rest remains for the snapshots.
 pub(super) fn release_for(dir: &Path, segment_bytes: u64, frame: &[u8]) -> bool {
     // `Checkpoint` is a snapshot, `Seen` a consumer's progress, and `Gone` the removal of a consumer.
     let is_control = |item: &Item| matches!(item, Item::Checkpoint(_) | Item::Seen(_) | Item::Gone);
     let Some(decoded) = Frame::decode(frame).ok().filter(|frame| frame.items.iter().all(is_control)) else {
         return false;
     };
+    // A frame that starts with a snapshot may use the whole reserve.
     let protected_bytes = if decoded.leading_snapshot().is_some() { 0 } else { reserve_bytes(segment_bytes) / 2 };
     let Ok(file) = OpenOptions::new().write(true).open(dir.join(FILE_NAME)) else { return false };
     let length = file.metadata().map_or(0, |metadata| metadata.len());

@@ -1,14 +1,12 @@
 //! The blocking file operations of a local log, which several processes may have open at once.
 //!
-//! As in Kafka, the log is a sequence of records in segment files. Offsets count bytes across all segments, and a
-//! segment's *base* is the offset of its first byte. The *active* segment receives the appends, and a *trim* deletes
-//! the oldest segments.
+//! As in Kafka, the log is a sequence of records in segment files, and only the last (*active*) segment receives
+//! appends. Offsets count bytes across all segments, and a segment's *base* is the offset of its first byte.
 //!
 //! Each record holds one *frame*: a batch that is appended atomically. A frame's position is the offset of its record's
-//! end. The frames of one writer form its *lane*, and the position of the last one is the lane's *head*. An append is
-//! conditional on that head.
+//! end. Each writer's frames form its *lane*, and the lanes are interleaved in the log.
 //!
-//! A process that appends or trims holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
+//! A process that changes the log holds an exclusive lock on the file `LOCK`. It syncs each record, and only then
 //! publishes the new end in the file `END`. Readers take no file lock, and never read beyond that end.
 
 use std::{
@@ -58,7 +56,9 @@ pub(super) struct Store {
 /// The state of the log as this process last read it. Other processes may have appended or trimmed since.
 #[derive(Default)]
 struct LogView {
+    /// The contents of `END`: the bases of the first and of the active segment, and the end of the synced records.
     offsets: LogOffsets,
+    /// The *head* of each lane: the position of its last frame.
     heads: LaneHeads,
 }
 
@@ -103,12 +103,14 @@ fn has_foreign_entries(dir: &Path) -> Result<bool, FileError> {
 impl Store {
     /// Opens or creates the log, and recovers the records that a crash has left after its published end.
     pub(super) fn open(dir: &Path, segment_bytes: u64) -> Result<Self, SinkError> {
-        // `at` adds the failed action and the path to an I/O error.
+        // `check_local` rejects a URL in place of a directory. `at` adds the failed action and the path to an I/O
+        // error.
         check_local(dir).map_err(at("create", dir)).map_err(SinkError::unusable)?;
         fs::create_dir_all(dir).map_err(at("create", dir))?;
         check_format(dir)?;
         let lock_path = dir.join("LOCK");
-        // `LOCK` is a topic's first file. Check for it twice: another process may create the topic during the listing.
+        // Do not create a topic among unrelated files. A topic creates `LOCK` first, so files without `LOCK` are
+        // unrelated. Check for it twice, because another process may create the topic during the listing.
         if !lock_path.exists() && has_foreign_entries(dir)? && !lock_path.exists() {
             return Err(SinkError::rejected(format!("{} is not a topic; use an empty directory", dir.display())));
         }
@@ -124,8 +126,8 @@ impl Store {
         }
         let end_path = dir.join("END");
         let end_file = OpenOptions::new().read(true).write(true).open(&end_path).map_err(at("open", &end_path))?;
-        // The reserve is a filler file that is shrunk so that a trim can run on a full disk. A log with only one
-        // segment has nothing that a trim could delete, and so needs no reserve.
+        // The reserve is a filler file that is shrunk so that a trim (the deletion of the oldest segments) can run on a
+        // full disk. A log with only one segment has nothing that a trim could delete, and so needs no reserve.
         if list_base_offsets(dir)?.len() > 1 {
             reserve::fill(dir, segment_bytes);
         }
@@ -141,8 +143,9 @@ impl Store {
         };
         // The first scan can be long, so it runs without the file lock.
         store.refresh(&mut store.view())?;
-        // `END` is not synced with each append. After a power failure it can lag, which would look like a restored log.
-        // Opening the active segment moves it forward again.
+        // `END` is not synced with each append, so after a power failure it can lie before records that were synced and
+        // read. To their readers the log would seem restored from a backup. `open_active_segment` finds those records,
+        // and moves `END` past them.
         let locked = FileLock::acquire(&store.lock_file, &lock_path)?;
         store.refresh(&mut store.view())?;
         store.open_active_segment(&mut store.view())?;
@@ -210,12 +213,13 @@ impl Store {
         }
         let mut from = view.offsets.synced_end;
         if view.offsets == LogOffsets::default() {
-            // The first scan starts from the heads that were stored with the active segment. If they are missing or
-            // damaged, it reads the whole log.
+            // This is the first scan. Each new segment gets a `.heads` file with the lanes' heads at its start, so only
+            // the active segment needs scanning. If that file is missing or damaged, scan the whole log.
             let stored_heads = lane_heads::read(&segment_path(&self.dir, offsets.active_base).with_extension("heads"));
             from = if stored_heads.is_some() { offsets.active_base } else { offsets.first_base };
             view.heads = stored_heads.unwrap_or_default();
         }
+        // Scan the new records, and make each one the head of its lane.
         while from < offsets.synced_end {
             // Another process may have trimmed records that this one has not read.
             from = from.max(offsets.first_base);
@@ -234,10 +238,11 @@ impl Store {
         Ok(())
     }
 
-    /// Appends a frame if the lane's head is `after`.
+    /// Appends a frame if the lane's last frame is at `after`, or if the lane is empty and `after` is `None`.
     ///
-    /// A temporary failure may mean a full disk. A trim could free space, but must append some frames first. For those
-    /// frames only, this shrinks a filler file (`reserve.rs`) and retries once.
+    /// A temporary failure may mean a full disk. A trim could free space, but it must first append the consumers'
+    /// progress and the lanes' snapshots. For those frames only, this shrinks a filler file (`reserve.rs`) and retries
+    /// once.
     pub(super) fn append(
         &self,
         lane: &LaneName,
@@ -312,6 +317,7 @@ impl Store {
             // Write each record again, in case its writer's sync failed. The kernel then treats the pages as clean, so
             // another sync alone would not make them durable.
             for (record_end, record) in &records {
+                // `after` is the lane's previous head, which each record stores, so the encoding gives the same bytes.
                 let after = heads.insert(record.lane.clone(), Position::new(*record_end));
                 let bytes = record::encode(&record.lane, &record.frame, after);
                 let file_offset = record_end - active_base - record.encoded_len as u64;
@@ -336,7 +342,8 @@ impl Store {
         let file = open_or_create(&path)?;
         sync_dir(&self.dir)?;
         self.publish_offsets(offsets)?;
-        // Recovery scans only the segment that `END` names as active, so `END` must be durable before the first append.
+        // Crash recovery scans only the segment that `END` names as active. If a power failure reverted `END` to the
+        // old segment, the records in the new one would be lost. So sync `END` before the first append.
         self.sync(&self.end_file, &self.dir.join("END"))?;
         reserve::fill(&self.dir, self.segment_bytes);
         view.offsets = offsets;
@@ -353,6 +360,7 @@ impl Store {
         file.sync_data().or_else(|error| self.failed_sync.note(at("sync", path)(error)))
     }
 
+    /// Returns the position and contents of the lane's last frame.
     pub(super) fn last(&self, lane: &LaneName) -> Result<Option<(Position, Bytes)>, SinkError> {
         let head = {
             let mut view = self.view();
@@ -387,13 +395,15 @@ impl Store {
     /// Reads consecutive frames of all lanes, from one segment.
     pub(super) fn read(&self, from: Position, max_bytes: usize) -> Result<Vec<ReadFrame>, SinkError> {
         let offsets = self.read_offsets()?;
-        // A position is the offset of a record's end, so the byte before it belongs to that record.
+        // Find the first record whose position is at least `from`. A position is the offset of a record's end, so the
+        // byte before it belongs to that record.
         let mut offset = from.as_u64().saturating_sub(1).max(offsets.first_base);
         if offset >= offsets.synced_end {
             return Ok(Vec::new());
         }
         let Some(segment) = self.open_segment(offset, offsets)? else { return Ok(Vec::new()) };
-        // Usually `from` is the previous frame's position plus one, so a record begins at `offset`.
+        // A sequential reader passes the previous frame's position plus one. `offset` is then the end of the previous
+        // record, which is the start of the next. For any other `from`, search for the start.
         if segment.read_record(offset)?.is_none() {
             offset = self.find_record_start(&segment, from.as_u64())?;
         }
@@ -476,6 +486,7 @@ impl Store {
         Ok(view.heads.keys().cloned().collect())
     }
 
+    /// Returns the range of positions. A position is a record's end, so it is always greater than its segment's base.
     pub(super) fn bounds(&self) -> Result<Bounds, SinkError> {
         let offsets = self.read_offsets()?;
         Ok(Bounds { first: Position::new(offsets.first_base + 1), next: Position::new(offsets.synced_end + 1) })
@@ -487,7 +498,8 @@ impl Store {
         let _locked = FileLock::acquire(&self.lock_file, &self.dir.join("LOCK"))?;
         self.refresh(&mut view)?;
         let bases = list_base_offsets(&self.dir)?;
-        // A segment ends at the next one's base offset, which is also the position of its last frame.
+        // Find the first segment to keep. A segment ends at the next one's base, which is also the position of its last
+        // frame. It is needed if that frame is not before `below`, or if it is the active segment.
         let mut segments = bases.iter().zip(bases.iter().skip(1));
         let is_needed = |end: u64| end >= below.as_u64() || end > view.offsets.active_base;
         let first_needed = segments.find(|(_, end)| is_needed(**end)).map(|(base, _)| *base);
@@ -523,11 +535,12 @@ mod tests {
         fs::write(segment_path(dir.path(), 0), &unpublished).unwrap();
         let head = Position::new(unpublished.len() as u64);
 
-        // With a read-only `END`, the recovery of that record fails at its last step.
+        // An append first recovers that record. With a read-only `END`, the recovery fails at its last step.
         let read_only = File::open(dir.path().join("END")).unwrap();
         let writable = std::mem::replace(&mut store.end_file, read_only);
         assert!(store.try_append(&lane, Some(head), b"second").is_err());
-        // The retry must recover the record again, and leave its bytes unchanged.
+        // The retry must recover the record again, and leave its bytes unchanged. If the failed attempt had already
+        // moved the lane's head, the record would be rewritten with itself as its predecessor.
         store.end_file = writable;
         assert!(store.try_append(&lane, Some(head), b"second").is_ok());
         assert_eq!(fs::read(segment_path(dir.path(), 0)).unwrap()[..unpublished.len()], unpublished[..]);

@@ -1,11 +1,10 @@
 //! Tests the local log on a real disk. Each `LocalLog` has its own file handles and cached state, so several instances
 //! on one directory behave like separate processes.
 //!
-//! A *frame* is one appended batch (here just text), and a *lane* is the frames of one client. An append is
-//! conditional: it names the position of its lane's last frame, and conflicts if the lane has grown since.
+//! A *frame* is one appended batch (here just text), and a *lane* is the frames of one client. The log stores each
+//! frame as a record in a segment file, and the frame's *position* is the byte offset of that record's end.
 //!
-//! The log is split into *segment* files, and a *trim* deletes the oldest. The file `END` publishes where the log ends.
-//! A `.heads` file caches the position of each lane's last frame.
+//! An append is conditional: it names the position of its lane's last frame, and conflicts if the lane has grown since.
 
 use std::{fs, os::unix::fs::FileExt as _};
 
@@ -61,6 +60,7 @@ async fn instances_see_each_others_appends_and_stale_appends_conflict() {
     assert_eq!(one.last(&lane("a")).await.unwrap(), Some((second, Bytes::from_static(b"a2"))));
     assert_eq!(read_texts(&one, START, None).await, ["a1", "b1", "a2"]);
     assert_eq!(read_texts(&two, START, Some(&lane("a"))).await, ["a1", "a2"]);
+    // A read from the position of "a2" starts with that frame.
     assert_eq!(read_texts(&two, second, None).await, ["a2"]);
     assert_eq!(one.lanes().await.unwrap(), [lane("a"), lane("b")]);
     assert_eq!(one.bounds().await.unwrap(), Bounds { first: START, next: second.next() });
@@ -77,6 +77,7 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
         positions.push(append(&log, &lane(if number % 2 == 0 { "a" } else { "b" }), &format!("{number:02}")).await);
     }
     let all: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
+    // A new instance reads all frames across the segments, and also those of one lane.
     assert_eq!(read_texts(&open(&dir).await, START, None).await, all);
     let in_lane_b: Vec<_> = all.iter().skip(1).step_by(2).cloned().collect();
     assert_eq!(read_texts(&open(&dir).await, START, Some(&lane("b"))).await, in_lane_b);
@@ -86,7 +87,8 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
         assert_eq!(read_texts(&other, *at, None).await[0], *text);
     }
 
-    // Trim the first half. Only whole segments are deleted, so a few frames before frame 20 may remain.
+    // A trim deletes the frames before a position, here the first half. It deletes only whole segments, so a few frames
+    // before frame 20 may remain. The other instance must see the new start, and only the newest frames.
     let below = positions[20];
     log.trim(below).await.unwrap();
     let first = other.bounds().await.unwrap().first;
@@ -98,7 +100,8 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
     // The log starts directly after the last trimmed frame, so a reader that has read that frame sees no gap.
     let trimmed = positions[40 - remaining.len() - 1];
     assert_eq!(first, trimmed.next());
-    // The log still accepts appends, and even a trim up to its end keeps the newest segment.
+    // The log still accepts appends, and still knows lane b's last frame. Even a trim up to the log's end keeps the
+    // newest segment, so "more" stays readable.
     append(&other, &lane("a"), "more").await;
     assert_eq!(log.last(&lane("b")).await.unwrap().unwrap().0, positions[39]);
     log.trim(log.bounds().await.unwrap().next).await.unwrap();
@@ -109,8 +112,9 @@ async fn reads_span_segments_and_a_trim_deletes_whole_segments() {
 async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     let dir = TempDir::new().unwrap();
     let log = open(&dir).await;
-    // The lane `once` has one frame, in the first segment. Lane a then fills more segments. A new instance learns of
-    // `once` from the newest `.heads` file.
+    // Each new segment gets a `.heads` file with the position of every lane's last frame, so that opening the log need
+    // not scan the older segments. The lane `once` has its only frame in the first segment, and lane a then fills more
+    // segments. A new instance therefore learns of `once` from the newest `.heads` file.
     let only = append(&log, &lane("once"), "x").await;
     for number in 0..20 {
         append(&log, &lane("a"), &number.to_string()).await;
@@ -119,7 +123,8 @@ async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     let heads: Vec<_> = heads.filter(|path| path.extension().is_some_and(|e| e == "heads")).collect();
     assert!(heads.len() >= 2, "{heads:?}");
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
-    // Overwrite each file with a wrong checksum, and a wrong position (1) for the lane `once`.
+    // Overwrite each file with a wrong checksum (the first line), and the wrong position 1 for the lane `l.once`, which
+    // is the stored name of `once`.
     for path in &heads {
         fs::write(path, "00000000\n1 l.once\n").unwrap();
     }
@@ -127,7 +132,8 @@ async fn invalid_heads_files_are_rebuilt_by_scanning_the_log() {
     assert_eq!(open(&dir).await.last(&lane("once")).await.unwrap().unwrap().0, only);
 }
 
-/// Simulates a process that is killed after it has written a record, and before it has published the new end.
+/// An append writes its record, and then publishes the log's new end in the file `END`. This simulates a process that
+/// is killed between the two.
 #[tokio::test]
 async fn recovery_keeps_a_complete_unpublished_record_and_truncates_a_torn_one() {
     let dir = TempDir::new().unwrap();
@@ -167,7 +173,8 @@ async fn damage_is_reported_with_its_file_and_offset() {
     file.write_all_at(b"x", first.as_u64() + 10).unwrap();
     let opened = LocalLog::open(&log_dir).await;
     assert_eq!(error_text(opened), format!("/00000000000000000000.log is damaged: no record begins at {first}"));
-    // Truncate the segment. It had two records of 27 bytes: 22 of overhead, the lane name `l.a` and the text.
+    // Truncate the segment, which must fail the next append. It had 54 bytes: two records, each with 22 bytes of
+    // overhead, 3 for the stored lane name `l.a`, and 2 for the text.
     file.set_len(5).unwrap();
     let late = log.append(&lane("b"), None, Bytes::from_static(b"b")).await;
     let Err(AppendError::Failed(error)) = late else { panic!("{late:?}") };
@@ -193,10 +200,12 @@ async fn an_open_log_fails_if_its_end_moves_back() {
     let log = open(&dir).await;
     append(&log, &lane("a"), "a1").await;
     let end = fs::OpenOptions::new().write(true).open(dir.path().join("log/END")).unwrap();
-    // Reset `END` to an empty log. The end was at 27, the size of the one record.
+    // `END` says where the log ends: at 27, the size of the one record. Reset it to 0. To the open instance, this looks
+    // like a restore from an older backup.
     LogOffsets::default().write(&end).unwrap();
     let error = log.last(&lane("a")).await.unwrap_err();
     assert!(error.to_string().contains("its end moved back from 27 to 0"), "{error}");
+    // The record is still in its segment, so a new instance finds it after the published end, and recovers it.
     assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1"], "opening recovers synced records");
 }
 
@@ -211,6 +220,7 @@ async fn unknown_files_are_tolerated_and_a_newer_format_is_rejected() {
     fs::write(log_dir.join("FORMAT"), "1\nindexed\n").unwrap();
     fs::write(log_dir.join("stray.log"), "x").unwrap();
     assert_eq!(read_texts(&open(&dir).await, START, None).await, ["a1"]);
+    // Version 2 is newer than this release supports.
     fs::write(log_dir.join("FORMAT"), "2\n").unwrap();
     let error = LocalLog::open(&log_dir).await.unwrap_err().to_string();
     assert!(error.contains("has format version \"2\""), "{error}");
@@ -228,6 +238,8 @@ async fn a_deleted_segment_is_a_permanent_error() {
         }
         let base = segment::list_base_offsets(&log_dir).unwrap()[deleted];
         fs::remove_file(segment_path(&log_dir, base)).unwrap();
+        // Reading the missing segment must give `Rejected`, a permanent error, and not look like a trim or an empty
+        // log.
         let read = log.read(Position::new(base + 1), None, 1, Duration::ZERO).await;
         assert!(matches!(read, Err(SinkError::Rejected(_))), "{read:?}");
     }

@@ -2,15 +2,12 @@
 //! detects a second copy of itself, or lost commits. Because they are in the stream, they need no other permission than
 //! messages do, and a restored stream has the claims that belong to its data.
 //!
-//! Each client's claims have their own *lane* (NATS subject). Every change appends one *frame* (NATS message) to it.
-//! The frame holds the new value and the whole *index*, which maps every key to the frame with its value. For example,
-//! after `put(a)` at position 5 and `put(b)` at 9, the frame at 9 has the value of `b` and the index
-//! `{a: 5, b: THIS_FRAME}`. The append is conditional on the lane's last frame, and is retried after a conflict.
+//! Each client's claims have their own NATS subject, called a *lane*. Every change appends one NATS message, a *frame*,
+//! to that lane. The frame holds the new value and the whole *index*, which maps every key to the position (stream
+//! sequence) of its value. For example, after `put(a)` at position 5 and `put(b)` at 9, the frame at 9 has the value of
+//! `b` and the index `{a: 5, b: THIS_FRAME}`.
 //!
-//! Topic readers of all releases must skip these frames. Each frame is therefore encoded as an aborted transaction with
-//! one topic message, whose headers are the index and whose payload is the value.
-//!
-//! A *trim* purges the stream's oldest frames, so it first copies the current values to the end of the stream.
+//! An append is conditional on the lane's last frame. After a conflict, the change is retried with the newer index.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +48,8 @@ struct Index {
 
 impl ClaimLane {
     pub(super) fn for_client(log: &NatsLog, client: &ClientName) -> Option<Self> {
-        // A long name is truncated to fit the suffix. The checksum of the full name keeps such names distinct.
+        // The lane is named `<client>~<checksum>~claims`. A long client name is truncated to keep that within the
+        // length limit, and the checksum of the full name keeps such names distinct.
         let name = client.as_str();
         let checksum = crc32fast::hash(name.as_bytes());
         let name = format!("{name:.180}~{checksum:08x}{SUFFIX}").parse().ok()?;
@@ -67,7 +65,8 @@ impl ClaimLane {
         Ok(lanes.map(|lane| Self { log: log.clone(), lane }).collect())
     }
 
-    /// Appends a new copy of each value that a trim below this position would remove.
+    /// Appends a new copy of each current value that lies before `below`. A trim calls this before it purges the stream
+    /// up to that position, so that the claims survive.
     pub(super) async fn copy_forward(&self, below: Position) -> Result<(), SinkError> {
         loop {
             let mut index = self.read_index().await?;
@@ -86,13 +85,14 @@ impl ClaimLane {
 
     /// Frees space in a full stream: purges the lane's frames that precede both `cut` and every current value.
     ///
-    /// The last frame before `cut` stays. A topic reader may have stored its checksum, and fetches it to check that the
-    /// log was not replaced.
+    /// The lane's last frame before `cut` stays too. A topic reader remembers the checksum of a frame that it has read,
+    /// which may be this one, and fetches it again to check that the log was not replaced.
     pub(super) async fn purge_unused(&self, cut: Position) -> Result<(), SinkError> {
         let index = self.read_index().await?;
         let Some(last) = self.log.last_frame(&self.lane, Some(cut)).await? else { return Ok(()) };
         let keep_from = index.values.into_values().fold(last.at, Position::min);
-        // Without a sequence above 1, NATS would purge the whole subject.
+        // A purge removes the messages before `seq`. With a `seq` of 0 or 1, NATS would purge the whole subject
+        // instead.
         if keep_from.as_u64() > 1 {
             self.log.api.call_stream("PURGE", &json!({"filter": last.subject, "seq": keep_from})).await?;
         }
@@ -117,12 +117,13 @@ impl ClaimLane {
     /// Reads the newest index.
     async fn read_index(&self) -> Result<Index, SinkError> {
         let mut found = self.fetch(&json!({"last_by_subj": self.log.topic.subject(&self.lane)})).await?;
-        // Skip the messages of other publishers.
+        // Any NATS client can publish to the subject. If the last message is not from this SDK, find the last that is.
         if let Some(foreign) = found.as_ref().filter(|message| self.log.lane_of(message).is_none()) {
             found = self.log.last_frame(&self.lane, Some(foreign.at)).await?;
         }
         let head = found.as_ref().map(|message| message.at);
-        // Walk back to the newest frame that has a topic message, and decode that message's headers.
+        // The index is in the headers of the frame's topic message (see `encode_frame`). Walk back to the newest frame
+        // that has such a message. Each header is a key with its value's position as a big-endian `u64`.
         while let Some(StoredMessage { at, payload, .. }) = found {
             let frame = Frame::decode(&payload).map_err(|damaged| damaged.at(at))?;
             let previous = frame.after;
@@ -133,7 +134,8 @@ impl ClaimLane {
                 };
                 return Ok(Index { head, values: message.headers.into_iter().filter_map(parse_entry).collect() });
             }
-            // A trim by an older release appends a snapshot without a message. The index is in an earlier frame.
+            // An older release treats this lane as an ordinary one, so its trim appends a frame that has only a
+            // snapshot of the lane's state. The index is then in an earlier frame.
             let Some(previous) = previous else { break };
             found = self.fetch(&json!({"seq": previous})).await?;
         }
@@ -168,21 +170,26 @@ impl ClaimLane {
     }
 }
 
-/// Encodes a frame with an empty snapshot, a transaction of one message, and that transaction's abort marker.
+/// Encodes an index and a value as a frame.
+///
+/// Topic readers of all releases see this frame, and must deliver nothing from it. It is therefore disguised as an
+/// aborted transaction with one topic message, whose headers are the index and whose payload is the value.
 fn encode_frame(Index { head, values }: Index, payload: Bytes) -> Result<Bytes, SinkError> {
-    // The transaction is a dummy that only hides the message from readers, and no coordinator knows it. Its id is the
-    // random writer id, relabelled as a version 7 UUID because `TxnId` requires that.
+    // No coordinator knows this dummy transaction. Its id is the random writer id, relabelled as a version 7 UUID
+    // because `TxnId` requires that.
     let writer = Uuid::new_v4();
     let txn_id = Builder::from_bytes(writer.into_bytes()).with_version(Version::SortRand).into_uuid();
     let txn_id = TxnId::try_from(txn_id).map_err(SinkError::rejected)?;
     let headers = values.into_iter().map(|(key, at)| (key, at.as_u64().to_be_bytes().to_vec().into())).collect();
     let messages = vec![Message { key: None, headers, payload }];
-    // `first` is normally the position of the transaction's first frame, which is unknown before the append. It must be
-    // set, or a reader that waits for this marker would ignore it. For an abort marker, any lower bound will do.
+    // A reader in log order waits at the message until it finds the transaction's marker, and ignores a marker without
+    // `first`. That field is normally the position of the transaction's first frame, which is unknown before the
+    // append. For an abort, any lower bound will do.
     let first = Some(head.unwrap_or_default().next());
     let items = vec![
-        // A snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
+        // An empty snapshot of the lane's state, which lets the lane be loaded without its earlier frames.
         Item::Checkpoint(LaneState::default()),
+        // The transaction's message, and then its abort marker.
         Item::Data(Data { txn_id, epoch: Epoch::FIRST, index: 0, messages }),
         Item::End(TxnMarker { txn_id, outcome: Outcome::Aborted, prepared: None, first }),
     ];

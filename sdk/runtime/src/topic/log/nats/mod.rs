@@ -6,10 +6,9 @@
 //! 1. Connect (`connect.rs`), then create the stream or validate its settings (`stream_config.rs`).
 //! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`). The publish is conditional on the
 //!    subject's last sequence (`api.rs`).
-//! 3. Read from any replica (`read.rs`). Messages of other publishers are skipped. A purged range is an error, unless
-//!    the user has *accepted* that gap. Reads then return an empty *placeholder* frame for it.
-//! 4. Trim, that is, purge the oldest frames. A trim must append before it purges, so a full stream needs extra steps
-//!    (`reclaim.rs`). These keep their state in *notes*, which are stored outside the stream's messages (`notes.rs`).
+//! 3. Read from any replica (`read.rs`). Messages that other NATS clients have published to the stream are skipped.
+//! 4. *Trim* the log, that is, purge its oldest frames. A trim must append before it purges, so a full stream needs
+//!    extra steps (`reclaim.rs`, `notes.rs`).
 //!
 //! Separate lanes hold each client's *claims*: the records by which a job detects a second copy of itself
 //! (`claims.rs`).
@@ -101,9 +100,10 @@ pub struct NatsLog {
     topic: NatsTopic,
     id: String,
     max_frame_bytes: usize,
-    /// Purged sequences that reads skip without an error.
+    /// Ranges that were purged from the middle of the stream, and whose loss the user has accepted. A read there
+    /// returns an empty placeholder frame. In any other such range, it fails.
     accepted_gaps: Vec<RangeInclusive<u64>>,
-    /// When the server last confirmed that the stream has this id.
+    /// When NATS last confirmed that the stream still has the id `id`.
     id_checked_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -118,7 +118,7 @@ impl NatsLog {
         Place::named(format!("NATS stream {}", self.api.stream))
     }
 
-    /// Lists the lanes, including those that hold claims. The server returns the stream's subjects in pages.
+    /// Lists the lanes, including those that hold claims. NATS returns the stream's subjects in pages.
     async fn all_lanes(&self) -> Result<Vec<LaneName>, SinkError> {
         let mut lanes = Vec::new();
         let mut offset = 0;
@@ -137,12 +137,13 @@ impl NatsLog {
         }
     }
 
-    /// Returns the position of the subject's next message after `after`, if another publisher wrote that message.
+    /// Returns the position of the subject's next message after `after`, if that message is not from this SDK.
     async fn foreign_message_after(&self, subject: &str, after: u64) -> Result<Option<Position>, SinkError> {
         match self.api.get(&json!({"seq": after.saturating_add(1), "next_by_subj": subject})).await? {
             Some(next) => Ok(self.lane_of(&next).is_none().then_some(next.at)),
             None => {
-                // Without a later message, the expected frame itself may have been purged. That is an error.
+                // The publish was rejected although the subject has no later message. The frame at `after` may itself
+                // have been purged, in which case `check_gap` returns an error.
                 self.check_gap(Position::new(after)).await?;
                 Ok(None)
             }
@@ -173,6 +174,7 @@ impl Log for NatsLog {
     }
 
     async fn append(&self, lane: &LaneName, after: Option<Position>, frame: Bytes) -> Result<Position, AppendError> {
+        // After a temporary error such as a timeout, the frame may or may not be stored.
         let to_append_error = |error| match error {
             SinkError::Rejected(_) => AppendError::Failed(error),
             SinkError::Retry { .. } => AppendError::Unknown(error),
@@ -189,7 +191,9 @@ impl Log for NatsLog {
             match self.api.publish(subject.clone(), expected_sequence, frame.clone()).await {
                 Ok(at) => return Ok(at),
                 Err(RequestFailure::Rejected(response)) if WRONG_LAST_SEQUENCE.contains(&response.code) => {
-                    // Another publisher's message is not part of the lane, so it is no conflict. Retry after it.
+                    // The subject's last message is not the expected one. If the next message is a frame, another
+                    // writer has extended the lane, which is a conflict. If it is a foreign message, retry with that as
+                    // the expected last message.
                     match self.foreign_message_after(&subject, expected_sequence).await.map_err(to_append_error)? {
                         Some(foreign) => expected_sequence = foreign.as_u64(),
                         None => return Err(AppendError::Conflict),
@@ -198,6 +202,7 @@ impl Log for NatsLog {
                 Err(RequestFailure::Rejected(response)) if STORAGE_FULL.contains(&response.code) => {
                     let stream = &self.api.stream;
                     let reason = format!("NATS stream {stream} is full: {response}; trim the topic or raise the limit");
+                    // `determinate` is a temporary error that changed nothing.
                     return Err(AppendError::Failed(SinkError::determinate(reason)));
                 }
                 Err(failure) => return Err(to_append_error(failure.into())),
@@ -211,6 +216,8 @@ impl Log for NatsLog {
     }
 
     async fn get(&self, at: Position) -> Result<Option<Bytes>, SinkError> {
+        // If there is no message, `check_gap` finds out why. It returns `None` for a position that is trimmed or not
+        // readable yet, a placeholder for an accepted gap, and an error for any other purged range.
         let frame = match self.api.get(&json!({"seq": at})).await?.filter(|message| message.at == at) {
             Some(message) => Some(self.to_frame(message)?),
             None => self.check_gap(at).await?,
@@ -262,13 +269,14 @@ impl Log for NatsLog {
     }
 
     async fn trim(&self, below: Position) -> Result<(), SinkError> {
-        // Listing also checks the stream's identity before anything is purged.
+        // Notes are records that are kept outside the stream's messages while it is full (`notes.rs`). Listing them
+        // also checks that the stream was not recreated, before anything is purged.
         let notes = self.list_notes().await?;
         // The purge covers all subjects, so current claims must first move to the end of the stream.
         for claims in ClaimLane::list_all(self).await? {
             claims.copy_forward(below).await?;
         }
-        // Without a sequence, NATS purges the whole stream.
+        // A purge removes the messages before `seq`. With a `seq` of 0 or 1, NATS would purge the whole stream instead.
         if below.as_u64() > 1 {
             self.api.call_stream("PURGE", &json!({"seq": below})).await?;
         }
@@ -280,8 +288,8 @@ impl Log for NatsLog {
         Ok(())
     }
 
-    /// The stream is too full for a consumer's progress, so this stores it in a note. `flush_progress` appends it
-    /// later.
+    /// Stores a consumer's progress in a note, because the stream is too full to append it. Returns `true` to say that
+    /// it is stored. `flush_progress` appends it to the consumer's lane later.
     async fn defer_progress(&self, consumer: &ClientName, consumed: Consumed) -> Result<bool, SinkError> {
         let head = self.last(&LaneName::Consumer(consumer.clone())).await?.map(|(at, _)| at);
         self.write_note(&Note::Progress { consumer: consumer.clone(), head, consumed }).await?;

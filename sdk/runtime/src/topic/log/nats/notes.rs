@@ -1,8 +1,7 @@
 //! Stores *notes*: small records that can be written even when a topic's NATS stream, or its account, is full.
 //!
-//! Each writer of a topic appends *frames* (NATS messages) to its own *lane* (subject). Before the oldest frames can be
-//! purged, the topic's named readers must append their progress, and each lane needs a *snapshot* of its state. A full
-//! stream rejects those appends, so notes take their place (`reclaim.rs`).
+//! Before a topic's old messages can be purged, its readers must append their progress, and each writer's state must be
+//! appended as a snapshot. A full stream rejects those appends, so notes take their place (`reclaim.rs`).
 //!
 //! A full JetStream still creates consumers. Each note is therefore stored as the metadata of a JetStream consumer that
 //! is never read. Such a consumer is only a container, and is unrelated to the topic's readers.
@@ -22,11 +21,13 @@ const CONSUMER_NOT_FOUND: u64 = 10_014;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Note {
-    /// The progress of the named topic reader `consumer`. `head` was the position of its lane's last frame when the
-    /// note was written. If the lane has grown since, it has newer progress, and the note is obsolete.
+    /// How far the named topic reader `consumer` has read. The reader normally appends that to its own subject, its
+    /// *lane*. `head` was the position of the lane's last message when the note was written. If the lane has grown
+    /// since, it has newer progress, and the note is obsolete.
     Progress { consumer: ClientName, head: Option<Position>, consumed: Consumed },
-    /// A client's lane was purged, and now starts with its frame at `at`. The note replaces the snapshot that could not
-    /// be appended. It keeps the lane's `fence`, by which writers with an older epoch are rejected.
+    /// The older messages of a writing client's lane were purged, and the lane now starts at position `at`. The note
+    /// replaces the snapshot that could not be appended. `fence` is the lowest epoch that may still write to the lane,
+    /// which must survive the purge, or a fenced writer could write again.
     Base { at: Position, fence: Epoch },
 }
 
@@ -34,7 +35,7 @@ impl Note {
     /// Returns the name of the JetStream consumer that holds this note.
     fn name(&self) -> String {
         match self {
-            // Of the characters in a client name, JetStream rejects only the dot.
+            // Of the characters in a client name, JetStream rejects only the dot, so replace it.
             Self::Progress { consumer, .. } => format!("ratified-progress-{}", consumer.as_str().replace('.', "=")),
             Self::Base { at, .. } => format!("ratified-base-{at}"),
         }
@@ -46,6 +47,7 @@ impl NatsLog {
         let stream = &self.api.stream;
         let name = note.name();
         let metadata = json!({METADATA_KEY: json!(note).to_string()});
+        // The consumer's policies do not matter, because nobody reads from it.
         let config =
             json!({"durable_name": name, "ack_policy": "explicit", "deliver_policy": "new", "metadata": metadata});
         self.api

@@ -1,18 +1,18 @@
 //! Frees space in a topic's NATS stream that is too full to be trimmed.
 //!
-//! Each client or named consumer appends *frames* (NATS messages) to its own *lane* (subject). A *trim* purges all
-//! frames before a position, the *cut*. It first appends a *snapshot* of each lane's state (`Item::Checkpoint`), so
-//! that the lane can be loaded without the purged frames.
+//! Each client or named consumer appends *frames* (NATS messages) to its own *lane* (subject). An ordinary trim purges
+//! all frames before a position, the *cut*. It first appends a snapshot of each lane's state, so that the lane can be
+//! loaded without the purged frames. A full stream rejects those appends, and also the consumers' progress.
 //!
-//! A full stream rejects those appends, and also the consumers' progress. But it still accepts *notes*: small records
-//! in JetStream consumer metadata (`notes.rs`). The trim then takes these steps:
+//! A full stream still accepts *notes*: small records in JetStream consumer metadata (`notes.rs`). So when a trim fails
+//! for lack of space, `Topic::trim` frees some in these steps:
 //!
 //! 1. Load each lane, and apply the progress that consumers have stored in notes.
 //! 2. Compute the cut as an ordinary trim does, but without appending.
-//! 3. For each client's lane, store a [`Note::Base`], and then purge the lane up to its last frame before the cut. That
-//!    frame stays, because conditional appends compare against a lane's last frame (its *head*). The note replaces the
-//!    snapshot, so the lane can be loaded even if the process dies now.
-//! 4. Retry the ordinary trim, which first appends the progress from the notes to the consumers' lanes.
+//! 3. For each client's lane, store a [`Note::Base`] in place of the snapshot, and then purge the lane's frames before
+//!    the cut. The last of them stays, because it may be the lane's last frame, on which the next append is
+//!    conditional.
+//! 4. Retry the ordinary trim, which now has space. It first appends the progress from the notes to the lanes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -52,11 +52,11 @@ fn progress_frame(after: Option<Position>, snapshot: Option<Position>, consumed:
 }
 
 impl NatsLog {
-    /// Performs steps 1 to 3.
+    /// Performs steps 1 to 3. `keep_from` is the caller's upper limit for the cut.
     pub(super) async fn purge_lanes(&self, keep_from: Option<Position>) -> Result<(), SinkError> {
         let end = self.bounds().await?.next;
-        // List the notes before loading the lanes. A note is deleted only after its progress was appended to its lane,
-        // so in this order no progress is missed.
+        // Step 1. Another trim may move progress from a note to its lane meanwhile: it appends first, and then deletes
+        // the note. Listing the notes before loading the lanes therefore finds that progress in at least one place.
         let notes = self.list_notes().await?;
         let mut lanes = BTreeMap::new();
         for name in self.lanes().await? {
@@ -71,14 +71,16 @@ impl NatsLog {
                 lane.state.apply_frame(end, &progress_frame(head, None, consumed));
             }
         }
+        // With neither `keep_from` nor a consumer's progress, nothing says which frames may be purged.
         let has_named_consumer = lanes.values().any(|lane| matches!(lane.state.consumed(), Consumed::UpTo(_)));
         if keep_from.is_none() && !has_named_consumer {
             return Err(crate::topic::trim::no_retention_limit_error());
         }
-        // Step 2. To detect a replaced log, a reader fetches a frame that it has already read, which may be the one
-        // just before the cut. That frame survives, because each lane keeps its last frame before the cut.
+        // Step 2. Any cut is safe for a reader's check for a replaced log. That check fetches the last frame that the
+        // reader has read, which may lie just before the cut, and step 3 keeps each lane's last frame before the cut.
         let cut = self.find_cut(&lanes, keep_from.unwrap_or(end).min(end)).await?;
-        // Step 3. The note keeps the lane's fence: the epoch below which the client's writers are rejected.
+        // Step 3. The note comes before the purge, so that the lane can be loaded even if the process dies between
+        // them. It keeps the lane's fence: the epoch below which the client's writers are rejected.
         for (name, lane) in &lanes {
             let (LaneName::Client(_), Some(head)) = (name, lane.head) else { continue };
             // `base` is the lane's last frame before the cut. The purge removes the frames before it.
@@ -102,8 +104,9 @@ impl NatsLog {
         let mut trim = Trim::new(lanes.keys().cloned(), keep_from);
         loop {
             match trim.step() {
-                // `Trim` proposes a cut to one lane. The lane rejects it if it still needs an earlier frame, and the
-                // cut then moves back. Unlike in an ordinary trim, agreeing appends no snapshot.
+                // `Trim` proposes the cut `below` to one lane. The lane rejects it if an ongoing transaction or its
+                // consumer still needs an earlier frame, and the cut then moves back. In an ordinary trim, a lane that
+                // agrees appends a snapshot. Here the response is computed from the loaded state instead.
                 TrimStep::Ask(name, request) => {
                     let (Some(lane), LaneRequest::Trim(below)) = (lanes.get(&name), request) else {
                         return Err(stream_changed_error());
@@ -114,7 +117,8 @@ impl NatsLog {
                     };
                     trim.handle_response(&response);
                 }
-                // `Trim` scans for commits that a consumer has not read, and moves the cut before their messages.
+                // `Trim` needs frames as input. It looks for commit markers that a consumer has not read yet, and moves
+                // the cut before those transactions' messages, which the consumer still needs.
                 TrimStep::Read(from) => {
                     let frames = self.read(from, None, READ_BYTES, Duration::from_secs(1)).await?;
                     if frames.is_empty() {
@@ -131,6 +135,7 @@ impl NatsLog {
     async fn head_and_snapshot(&self, name: &LaneName) -> Result<(Option<Position>, Option<Position>), SinkError> {
         let Some((at, bytes)) = self.last(name).await? else { return Ok((None, None)) };
         let frame = Frame::decode(&bytes).map_err(|damaged| damaged.at(at))?;
+        // A frame either starts with a snapshot, or points to the newest one in its field `checkpoint`.
         let snapshot = if frame.leading_snapshot().is_some() { Some(at) } else { frame.checkpoint };
         Ok((Some(at), snapshot))
     }
@@ -160,8 +165,9 @@ impl NatsLog {
         Ok(lane)
     }
 
-    /// If step 3 has purged the frames before this one, inserts the snapshot that its [`Note::Base`] describes. Only
-    /// the caller's copy of the frame changes.
+    /// Makes a lane loadable after step 3. `read.rs` calls this with the first frame that a read of a lane returns. If
+    /// the frames before it were purged, this builds a snapshot from the [`Note::Base`] and inserts it into the
+    /// caller's copy of the frame. The stream does not change.
     pub(super) async fn restore_snapshot(&self, position: Position, bytes: &mut Bytes) -> Result<(), SinkError> {
         let Ok(mut frame) = Frame::decode(bytes) else { return Ok(()) };
         // Nothing is needed if the frame is the lane's first, has its own snapshot, or still has its predecessor.
@@ -186,7 +192,7 @@ impl NatsLog {
             let Note::Progress { consumer, head, consumed } = &note else { continue };
             let lane = LaneName::Consumer(consumer.clone());
             let (current_head, snapshot) = self.head_and_snapshot(&lane).await?;
-            // A lagging replica can return an older frame than the note has seen.
+            // The lane seems to end earlier than when the note was written, so the replica that responded lags.
             if current_head < *head {
                 return Err(stream_changed_error());
             }
