@@ -356,7 +356,7 @@ async fn transaction_is_decided_then_applied_then_acknowledged() {
     let log = passed.clone();
     let control = Arc::new(Control::observed(move |point| log.lock().unwrap().push(point.to_owned())));
     spec.records = spec.per_txn;
-    Workload { spec: spec, control }.run_files().await.unwrap();
+    Workload { spec, control }.run_files().await.unwrap();
     let passed = passed.lock().unwrap();
     let position =
         |point: &str| passed.iter().position(|name| name == point).unwrap_or_else(|| panic!("{point}: {passed:?}"));

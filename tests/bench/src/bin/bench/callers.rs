@@ -60,7 +60,7 @@ impl Caller {
 
 /// Creates an API client. With `batching`, concurrent calls share HTTP requests. Without it, each call sends its own.
 pub(crate) fn connect(url: &str, batching: bool) -> CoordinatorApi {
-    CoordinatorApi::with_options(url, ApiOptions::default().gather(batching)).expect("a client")
+    CoordinatorApi::with_options(url, ApiOptions::default().batching(batching)).expect("a client")
 }
 
 pub(crate) fn new_id() -> TxnId {
