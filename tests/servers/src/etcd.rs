@@ -215,7 +215,10 @@ impl Etcd {
     /// # Panics
     /// When the member is not running.
     pub fn pause(&self, member: usize) {
-        signal(self.members[member].id(), Signal::STOP);
+        let id = self.members[member].id();
+        signal(id, Signal::STOP);
+        // On a busy machine, the member's threads can serve another request before the signal stops them.
+        wait_for("the member to stop", || (!has_running_thread(id)).then_some(()));
     }
 
     /// Resumes a paused member with SIGCONT.
@@ -391,4 +394,14 @@ fn output_of(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|e| e.to_string())?;
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim_end().to_owned();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+/// Returns whether a thread of the process has neither stopped nor ended. Without `/proc`, returns `false`.
+fn has_running_thread(id: u32) -> bool {
+    let Ok(threads) = fs::read_dir(format!("/proc/{id}/task")) else { return false };
+    threads.flatten().any(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        // The state follows the thread's name, which is in parentheses.
+        stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['R', 'S', 'D']))
+    })
 }
