@@ -103,7 +103,7 @@ fn payload_bytes(decision: &Decision) -> usize {
 /// Returns whether `text` is the cursor of a single partition or of a standalone coordinator.
 ///
 /// A cursor is the sequence number of an item. It is a plain number, such as `17`, if the numbering continues across
-/// owners of the partition. If each owner numbers the items anew, the owner's epoch (`loads`) comes first: `5.7` is
+/// owners of the partition. If each owner renumbers the items, the owner's epoch (`loads`) comes first: `5.7` is
 /// item 7 of epoch 5.
 fn is_single_cursor(text: &str) -> bool {
     let is_canonical_number = |text: &str| text.parse::<u64>().is_ok_and(|number| number.to_string() == text);

@@ -253,7 +253,7 @@ impl Store for PostgresStore {
 
     fn write(&mut self, claim: Claim, batch: Batch) -> Result<(), StoreError> {
         let ownership = self.ownership_for(claim)?;
-        // `log_size` is put back only on success, so a failed write makes all later ones fail here.
+        // `log_size` is restored only on success, so a failed write makes all later ones fail here.
         let mut log_size =
             self.log_size.take().ok_or_else(|| StoreError::rejected("write", "the store is not loaded"))?;
         if batch.number != ownership.last_batch() + 1 {

@@ -5,7 +5,7 @@
 //! stages records, makes them durable with `flush`, and polls the coordinator for the decision.
 //!
 //! A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. Polling alone
-//! would therefore leave a transaction in the pending store for ever in these cases:
+//! would therefore leave a transaction in the pending store forever in these cases:
 //!
 //! * The process crashed, or the join failed, before the participant had registered.
 //! * An operator has *retired* the participant, that is, told the coordinator to stop waiting for it.

@@ -1,7 +1,7 @@
 //! Model checking of the coordinator's real state machine, with Stateright: every interleaving of a few requests, for
 //! one and two transactions.
 //!
-//! Messages stay in the network for ever, so each may arrive now, later, again, or never. Between any two requests, a
+//! Messages stay in the network forever, so each may arrive now, later, again, or never. Between any two requests, a
 //! disk sync may complete, time may pass, and the coordinator may crash. It may also run a *sweep*: periodic work that
 //! aborts timed-out transactions, or removes (*evicts*) the outcomes of ended ones.
 //!

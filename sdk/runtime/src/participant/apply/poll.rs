@@ -141,7 +141,7 @@ impl<S: TwoPhaseSink> Shared<S> {
     /// A poll reports a decision only if the coordinator is waiting for this participant's acknowledgement. It is not
     /// waiting if the participant crashed before it registered in the transaction, if an operator has removed the
     /// participant, or if the transaction is no longer stored. Without the lookup (`reconcile.rs`), the participant
-    /// would wait for such a transaction for ever.
+    /// would wait for such a transaction forever.
     fn start_reconciling<'a>(&'a self, batches: &mut Batches<'a>) {
         for (client, txns) in self.joined_by_client() {
             if !batches.busy.contains(&client) {

@@ -186,7 +186,7 @@ impl TopicReader {
     /// Records the acknowledged position, unless that was last attempted within `interval`.
     ///
     /// Nothing is recorded unless messages were delivered since the last record. Recording progress itself appends a
-    /// frame, which the reader then passes. If that counted as progress, an idle topic would grow for ever.
+    /// frame, which the reader then passes. If that counted as progress, an idle topic would grow forever.
     async fn record_progress_if_due(&mut self, interval: Duration) -> Result<(), Cause> {
         let Progress { delivered, acknowledged, recorded, .. } = self.progress;
         if let Some((position, last_attempt)) = recorded {

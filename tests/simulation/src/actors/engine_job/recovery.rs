@@ -111,7 +111,7 @@ async fn run_recovery_pass(worker: &Rc<Worker>) -> Result<RecoveryPass, Failure>
 
     // Step 4: finish the unfinished transactions.
     let commands = plan(&worker.recovery_rules, &findings)?;
-    // `unclaimed` collects the prepared transactions that the plan leaves to other workers. Each pass starts anew.
+    // `unclaimed` collects the prepared transactions that the plan leaves to other workers. Each pass starts empty.
     worker.state.borrow_mut().unclaimed.clear();
     for command in commands {
         if execute_command(worker, &opened_clients, &findings, command).await? == RecoveryPass::Retry {
