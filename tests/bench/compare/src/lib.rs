@@ -2,14 +2,19 @@
 //!
 //! Contenders take turns, so that a change in the machine's load affects all of them, and results are medians.
 
+pub mod loads;
 mod measure;
+mod mirror;
 mod options;
 mod programs;
+mod release;
 mod report;
 
 pub use self::{
-    measure::{Ratio, Sample, interleave, measure, median, peak_mib},
-    options::Options,
+    measure::{Ratio, Sample, by_round, interleave, measure, median, peak_mib},
+    mirror::Mirrors,
+    options::{Options, parse_with_parts},
     programs::{Background, Coordinator, java_classpath, output, python, release_bin, workspace},
+    release::Programs,
     report::Report,
 };

@@ -21,26 +21,36 @@ pub struct Sample {
     pub rounds: Vec<f64>,
 }
 
-/// How many times faster one contender was than another, within each round.
+/// One contender's figure divided by another's, within each round.
 #[derive(Debug, Clone, Copy)]
 pub struct Ratio {
     /// The median of the rounds.
     pub median: f64,
-    /// The worst round.
+    /// The lowest round.
     pub lowest: f64,
-    /// The best round.
+    /// The highest round.
     pub highest: f64,
 }
 
 impl Ratio {
-    /// Takes two results of [`interleave`].
-    pub fn of_speeds(ours: &Sample, theirs: &Sample) -> Self {
-        let ratios = || ours.rounds.iter().zip(&theirs.rounds).map(|(ours, theirs)| theirs / ours);
+    /// Takes the ratio of each round.
+    pub fn of(rounds: impl Iterator<Item = f64> + Clone) -> Self {
         Self {
-            median: median(ratios()),
-            lowest: ratios().fold(f64::NAN, f64::min),
-            highest: ratios().fold(f64::NAN, f64::max),
+            median: median(rounds.clone()),
+            lowest: rounds.clone().fold(f64::NAN, f64::min),
+            highest: rounds.fold(f64::NAN, f64::max),
         }
+    }
+
+    /// How many times faster the first was. Takes two results of [`interleave`].
+    pub fn of_speeds(ours: &Sample, theirs: &Sample) -> Self {
+        Self::of(ours.rounds.iter().zip(&theirs.rounds).map(|(ours, theirs)| theirs / ours))
+    }
+}
+
+impl fmt::Display for Ratio {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.2}, from {:.2} to {:.2}", self.median, self.lowest, self.highest)
     }
 }
 
@@ -102,6 +112,15 @@ pub fn interleave<const N: usize>(rounds: u32, contenders: [Contender<'_>; N]) -
         println!("{name}, median of {rounds}: {medians}");
         medians
     }))
+}
+
+/// A contender that gets the number of its round, from 0.
+pub fn by_round(run: impl Fn(u32) -> Result<Sample>) -> impl FnMut() -> Result<Sample> {
+    let mut rounds = 0;
+    move || {
+        rounds += 1;
+        run(rounds - 1)
+    }
 }
 
 /// The median, or NaN if there are no values.

@@ -1,6 +1,6 @@
 //! The command line that all benchmarks share.
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, builder::PossibleValuesParser, value_parser};
+use clap::{Parser, builder::PossibleValuesParser, value_parser};
 
 /// Compares a job with other tools. Exits with an error if a result is wrong or a target is missed.
 #[derive(Debug, Parser)]
@@ -16,11 +16,16 @@ pub struct Options {
     only: Vec<String>,
 }
 
+/// Like [`Options::with_parts`], for arguments that include the options.
+pub fn parse_with_parts<A: Parser>(parts: &[&'static str]) -> A {
+    let command = A::command().mut_arg("only", |only| only.value_parser(PossibleValuesParser::new(parts)));
+    A::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+}
+
 impl Options {
     /// Parses the command line of a benchmark with these parts, or exits.
     pub fn with_parts(parts: &[&'static str]) -> Self {
-        let command = Self::command().mut_arg("only", |only| only.value_parser(PossibleValuesParser::new(parts)));
-        Self::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+        parse_with_parts(parts)
     }
 
     /// Whether no other part is selected.

@@ -17,11 +17,13 @@ impl Report {
     }
 
     /// Adds a relative speed whose median must reach its target.
-    pub fn ratio(&mut self, name: &str, Ratio { median, lowest, highest }: Ratio, target: f64) {
-        self.add(
-            format!("{name}: {median:.2}, from {lowest:.2} to {highest:.2} (target: at least {target})"),
-            median >= target,
-        );
+    pub fn ratio(&mut self, name: &str, ratio: Ratio, target: f64) {
+        self.add(format!("{name}: {ratio} (target: at least {target})"), ratio.median >= target);
+    }
+
+    /// Adds a relative cost whose median must not exceed its target.
+    pub fn cost(&mut self, name: &str, ratio: Ratio, target: f64) {
+        self.add(format!("{name}: {ratio} (target: at most {target})"), ratio.median <= target);
     }
 
     /// Adds a result that must not exceed its target.

@@ -11,10 +11,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use ratified_compare::{Ratio, Report, Sample, interleave, measure, output};
+use ratified_compare::{
+    Ratio, Report, Sample, interleave,
+    loads::{Input, Shape},
+    measure, output,
+};
 use ratified_servers::{SeaweedFs, proxy::Request};
-
-use crate::inputs::{Input, Shape};
 
 /// Rows of payments in 5 MB.
 const LARGE: usize = 37_000;

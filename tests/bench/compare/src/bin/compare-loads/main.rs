@@ -4,17 +4,14 @@
 
 mod bucket;
 mod chart;
-mod files;
-mod inputs;
-mod postgres;
+
+use std::path::PathBuf;
 
 use anyhow::Result;
-use ratified_compare::{Options, Ratio, Report, Sample, interleave, release_bin, workspace};
-
-use self::{
-    files::Files,
-    inputs::{Flaw, Input, Shape},
-    postgres::Tables,
+use ratified_compare::{
+    Options, Ratio, Report, Sample, interleave,
+    loads::{Files, Flaw, Input, Shape, Tables},
+    release_bin, workspace,
 };
 
 const DUCKDB: &str = "CSV to JSON Lines, against DuckDB's COPY";
@@ -25,6 +22,8 @@ const DIRTY: &str = r"CSV to PostgreSQL, rejected rows, against \copy of the cle
 const UPSERT: &str = r"CSV to PostgreSQL, upsert, against \copy and INSERT ... ON CONFLICT";
 
 struct Bench {
+    ingest: PathBuf,
+    load: PathBuf,
     files: Files,
     tables: Tables,
     rounds: u32,
@@ -43,7 +42,9 @@ fn main() -> Result<()> {
             return report.finish();
         }
     }
-    let mut bench = Bench { files: Files::new(&job)?, tables: Tables::new(&job), rounds: options.rounds, report };
+    let ingest = release_bin("ingest", "ingest", &[])?;
+    let mut bench =
+        Bench { ingest, load: job, files: Files::new()?, tables: Tables::start(), rounds: options.rounds, report };
     for shape in
         Shape::CSV.into_iter().filter(|_| ["ingest", "parquet", "append"].iter().any(|part| options.runs(part)))
     {
@@ -84,7 +85,7 @@ impl Bench {
         let files = &self.files;
         let [ours, theirs] = interleave(
             self.rounds,
-            [("ingest", &mut || files.ingest(input)), ("DuckDB", &mut || files.duckdb(input))],
+            [("ingest", &mut || files.ingest(&self.ingest, input)), ("DuckDB", &mut || files.duckdb(input))],
         )?;
         self.record(DUCKDB, &format!("{}, ingest", input.shape.name()), [&ours, &theirs], 1.0)
     }
@@ -92,9 +93,9 @@ impl Bench {
     fn parquet(&mut self, input: &Input) -> Result<()> {
         let (files, name) = (&self.files, input.shape.name());
         let (mut batches, mut shared, mut strings, mut polars) = (
-            || files.parquet("batches", input),
-            || files.parquet("shared", input),
-            || files.parquet("strings", input),
+            || files.parquet(&self.load, "batches", input),
+            || files.parquet(&self.load, "shared", input),
+            || files.parquet(&self.load, "strings", input),
             || files.polars(input),
         );
         let [batches, shared, polars] = if input.shape == Shape::Payments {
@@ -121,7 +122,7 @@ impl Bench {
         let [ours, duckdb, polars] = interleave(
             self.rounds,
             [
-                ("String", &mut || files.parquet("strings", input)),
+                ("String", &mut || files.parquet(&self.load, "strings", input)),
                 ("DuckDB", &mut || files.duckdb_parquet(input)),
                 ("Polars", &mut || files.polars(input)),
             ],
@@ -139,7 +140,10 @@ impl Bench {
         };
         let [ours, theirs] = interleave(
             self.rounds,
-            [(kind, &mut || tables.job(records, input, is_upsert)), ("psql", &mut || tables.psql(input, is_upsert))],
+            [
+                (kind, &mut || tables.job(&self.load, records, input, is_upsert)),
+                ("psql", &mut || tables.psql(input, is_upsert)),
+            ],
         )?;
         self.record(baseline, &format!("{}, {kind}", input.shape.name()), [&ours, &theirs], target)
     }
@@ -151,8 +155,8 @@ impl Bench {
         let [duplicated, negative, psql] = interleave(
             self.rounds,
             [
-                ("duplicate keys", &mut || tables.job("shared", &duplicated, false)),
-                ("CHECK", &mut || tables.job("shared", &negative, false)),
+                ("duplicate keys", &mut || tables.job(&self.load, "shared", &duplicated, false)),
+                ("CHECK", &mut || tables.job(&self.load, "shared", &negative, false)),
                 ("psql", &mut || tables.psql(&clean, false)),
             ],
         )?;
@@ -168,10 +172,10 @@ impl Bench {
         let samples = interleave(
             self.rounds,
             [
-                (limits[0].0, &mut || files.ingest(&input)),
-                (limits[1].0, &mut || files.parquet("strings", &input)),
-                (limits[2].0, &mut || files.parquet("batches", &input)),
-                (limits[3].0, &mut || tables.job("shared", &input, false)),
+                (limits[0].0, &mut || files.ingest(&self.ingest, &input)),
+                (limits[1].0, &mut || files.parquet(&self.load, "strings", &input)),
+                (limits[2].0, &mut || files.parquet(&self.load, "batches", &input)),
+                (limits[3].0, &mut || tables.job(&self.load, "shared", &input, false)),
             ],
         )?;
         for ((name, limit), sample) in limits.into_iter().zip(samples) {

@@ -1,32 +1,32 @@
 //! CSV to a PostgreSQL table with a primary key, against psql. The server has default settings.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use ratified_compare::{Sample, measure};
 use ratified_servers::Postgres;
 
-use crate::inputs::{Input, Shape};
+use super::inputs::{Input, Shape};
+use crate::{Sample, measure};
 
 const UPSERT: &str = "INSERT INTO loaded SELECT * FROM incoming ON CONFLICT (id) DO UPDATE SET placed_at = excluded.placed_at, \
      basket = excluded.basket, customer = excluded.customer, address = excluded.address, note = excluded.note, \
      amount = excluded.amount, quantity = excluded.quantity, is_paid = excluded.is_paid";
 
-pub(crate) struct Tables {
+/// Loads into a new table.
+#[derive(Debug)]
+pub struct Tables {
     server: Postgres,
-    job: PathBuf,
 }
 
 impl Tables {
-    pub(crate) fn new(job: &Path) -> Self {
-        Self { server: Postgres::start_with(&[("max_prepared_transactions", "0")]), job: job.to_owned() }
+    /// Starts the server.
+    pub fn start() -> Self {
+        Self { server: Postgres::start_with(&[("max_prepared_transactions", "0")]) }
     }
 
-    pub(crate) fn job(&self, records: &str, input: &Input, is_upsert: bool) -> Result<Sample> {
-        let (dir, mut job) = (tempfile::tempdir()?, Command::new(&self.job));
+    /// With this build of `load`. `records` is its first argument.
+    pub fn job(&self, load: &Path, records: &str, input: &Input, is_upsert: bool) -> Result<Sample> {
+        let (dir, mut job) = (tempfile::tempdir()?, Command::new(load));
         job.args([records, &input.shape.name()]).arg(&input.path).arg(if is_upsert { "upsert" } else { "append" });
         let sample = self.load(job.arg(self.server.url()).current_dir(&dir), input, is_upsert)?;
         let letters = format!(" {} dead letter", input.rejected);
@@ -34,7 +34,8 @@ impl Tables {
         Ok(sample)
     }
 
-    pub(crate) fn psql(&self, input: &Input, is_upsert: bool) -> Result<Sample> {
+    /// With `\copy`, which for an upsert fills a temporary table.
+    pub fn psql(&self, input: &Input, is_upsert: bool) -> Result<Sample> {
         let copy = |table| format!("\\copy {table} FROM '{}' CSV HEADER", input.path.display());
         let statements = match is_upsert {
             true => {

@@ -7,11 +7,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use ratified_compare::{output, workspace};
 use tempfile::TempPath;
 
+use crate::{output, workspace};
+
+/// The rows of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub enum Shape {
     /// Nine columns, about 145 bytes a row.
     Payments,
     /// The 1,469,307 real purchases of `scripts/fetch-completejourney`.
@@ -24,31 +26,41 @@ pub(crate) enum Shape {
 
 /// What is wrong with one payment in a thousand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub enum Flaw {
+    /// It repeats an earlier id.
     DuplicateKey,
+    /// It violates a CHECK constraint.
     NegativeAmount,
 }
 
-pub(crate) struct Input {
-    pub(crate) shape: Shape,
-    pub(crate) path: TempPath,
+/// A temporary file.
+#[derive(Debug)]
+pub struct Input {
+    /// Its rows.
+    pub shape: Shape,
+    /// Its location.
+    pub path: TempPath,
     /// The count of the valid rows, and the sum of their first column.
-    pub(crate) totals: String,
-    pub(crate) rejected: u64,
+    pub totals: String,
+    /// The rows that have a flaw.
+    pub rejected: u64,
 }
 
 impl Shape {
-    pub(crate) const CSV: [Self; 3] = [Self::Payments, Self::Grocery, Self::Wide];
+    /// The shapes of CSV files.
+    pub const CSV: [Self; 3] = [Self::Payments, Self::Grocery, Self::Wide];
 
-    pub(crate) fn name(self) -> String {
+    /// The argument of `load`.
+    pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
-    pub(crate) fn first_column(self) -> &'static str {
+    /// The column whose sum checks a load.
+    pub fn first_column(self) -> &'static str {
         if self == Self::Grocery { "household_id" } else { "id" }
     }
 
-    pub(crate) fn columns(self) -> String {
+    pub(super) fn columns(self) -> String {
         match self {
             Self::Payments => {
                 "id bigint PRIMARY KEY, placed_at timestamptz, basket uuid, customer text, address text, note text, \
@@ -72,7 +84,7 @@ impl Shape {
 
 impl Input {
     /// The wide file has a third of the rows.
-    pub(crate) fn write(shape: Shape, rows: u64, flaw: Option<Flaw>) -> Result<Self> {
+    pub fn write(shape: Shape, rows: u64, flaw: Option<Flaw>) -> Result<Self> {
         eprintln!("writing the {} file", shape.name());
         let suffix = if shape == Shape::Events { ".jsonl" } else { ".csv" };
         let path = tempfile::Builder::new().suffix(suffix).tempfile()?.into_temp_path();

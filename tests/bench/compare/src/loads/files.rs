@@ -7,9 +7,9 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use ratified_compare::{Sample, measure, output, python, release_bin};
 
-use crate::inputs::Input;
+use super::inputs::Input;
+use crate::{Sample, measure, output, python};
 
 /// Without `all_varchar`, DuckDB would change values such as `007`.
 const DUCKDB: &str = r#"
@@ -35,38 +35,40 @@ duckdb.execute("SET enable_progress_bar = false")
 print(*duckdb.sql(f"SELECT count(*), sum({column}::bigint) FROM 'out/*.{extension}'").fetchall()[0], sep="|")
 "#;
 
-pub(crate) struct Files {
-    ingest: PathBuf,
-    job: PathBuf,
+/// Loads into a temporary directory.
+#[derive(Debug)]
+pub struct Files {
     python: PathBuf,
 }
 
 impl Files {
-    pub(crate) fn new(job: &Path) -> Result<Self> {
-        Ok(Self {
-            ingest: release_bin("ingest", "ingest", &[])?,
-            job: job.to_owned(),
-            python: python(&["duckdb", "polars"])?,
-        })
+    /// Installs DuckDB and Polars if they are missing.
+    pub fn new() -> Result<Self> {
+        Ok(Self { python: python(&["duckdb", "polars"])? })
     }
 
-    pub(crate) fn ingest(&self, input: &Input) -> Result<Sample> {
-        self.run(Command::new(&self.ingest).arg(&input.path).arg("out"), input, "jsonl")
+    /// CSV to JSON Lines with this build of `ingest`.
+    pub fn ingest(&self, ingest: &Path, input: &Input) -> Result<Sample> {
+        self.run(Command::new(ingest).arg(&input.path).arg("out"), input, "jsonl")
     }
 
-    pub(crate) fn duckdb(&self, input: &Input) -> Result<Sample> {
+    /// CSV to JSON Lines with DuckDB.
+    pub fn duckdb(&self, input: &Input) -> Result<Sample> {
         self.run(Command::new(&self.python).args(["-c", DUCKDB]).arg(&input.path), input, "jsonl")
     }
 
-    pub(crate) fn duckdb_parquet(&self, input: &Input) -> Result<Sample> {
+    /// JSON Lines to Parquet with DuckDB.
+    pub fn duckdb_parquet(&self, input: &Input) -> Result<Sample> {
         self.run(Command::new(&self.python).args(["-c", DUCKDB_PARQUET]).arg(&input.path), input, "parquet")
     }
 
-    pub(crate) fn parquet(&self, records: &str, input: &Input) -> Result<Sample> {
-        self.run(Command::new(&self.job).args([records, &input.shape.name()]).arg(&input.path), input, "parquet")
+    /// To Parquet with this build of `load`. `records` is its first argument.
+    pub fn parquet(&self, load: &Path, records: &str, input: &Input) -> Result<Sample> {
+        self.run(Command::new(load).args([records, &input.shape.name()]).arg(&input.path), input, "parquet")
     }
 
-    pub(crate) fn polars(&self, input: &Input) -> Result<Sample> {
+    /// To Parquet with Polars.
+    pub fn polars(&self, input: &Input) -> Result<Sample> {
         self.run(Command::new(&self.python).args(["-c", POLARS]).arg(&input.path), input, "parquet")
     }
 
