@@ -71,6 +71,19 @@ impl Database {
         Ok(sample)
     }
 
+    /// The bytes that the server has added to its WAL or binary log. `None` without one, which is MariaDB's default.
+    pub(crate) fn log_bytes(&self) -> Result<Option<u64>> {
+        let query = |sql| self.server.sql("information_schema", sql);
+        if matches!(self.server, SqlServer::Postgres(_)) {
+            return Ok(Some(query("SELECT pg_current_wal_insert_lsn() - '0/0'").parse()?));
+        }
+        if query("SELECT @@log_bin") == "0" {
+            return Ok(None);
+        }
+        let size = |file: &str| Ok(file.split('|').nth(1).context("a binary log has no size")?.parse::<u64>()?);
+        query("SHOW BINARY LOGS").lines().map(size).sum::<Result<u64>>().map(Some)
+    }
+
     /// Checks every balance, and the number of dead letters.
     pub(crate) fn check(&self, expected: &Expected) -> Result<()> {
         let rows = self.server.sql(SCHEMA, "SELECT cents FROM balances ORDER BY account");

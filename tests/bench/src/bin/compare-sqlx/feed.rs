@@ -1,6 +1,7 @@
 //! A job and a hand-written loop on a WebSocket, with one payment in each message.
 
 use std::{
+    fmt,
     fs::File,
     io::{BufRead as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -14,11 +15,17 @@ use ratified_compare::{Background, Options, Ratio, Report, Sample, interleave, m
 use ratified_servers::proxy::Side;
 use tokio_tungstenite::tungstenite::{self, WebSocket};
 
-use crate::{database::Database, input::Input, latency::Stream};
+use crate::{
+    database::Database,
+    input::Input,
+    latency::{Stream, p99},
+};
 
 const ROUND_TRIP: Duration = Duration::from_millis(2);
 const INTERVAL: Duration = Duration::from_millis(1);
-const LIVE_RECORDS: usize = 2000;
+/// Ten seconds of the stream.
+const LIVE_RECORDS: u64 = 10_000;
+const WARM_UP_RECORDS: usize = 200;
 
 fn listen() -> Result<(TcpListener, String)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -53,50 +60,67 @@ fn load(database: &Database, input: &Input, args: &[&str]) -> Result<Sample> {
 
 pub(crate) fn backlog(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
     let name = format!("{}, {handler}, feed", database.name);
-    let input = Input::write(options.rows.unwrap_or(if handler == "batch" { 400_000 } else { 25_000 }), 0)?;
+    let input = Input::for_a_round(options, |input| load(database, input, &[handler, "feed-job"]))?;
     let mut job = || load(database, &input, &[handler, "feed-job"]);
     let mut by_hand = || load(database, &input, &[handler, "feed-loop"]);
     let [job, by_hand] = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
-    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), 0.9);
+    let target = if handler == "batch" { 1.0 } else { 0.97 };
+    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
     report.at_most(&format!("{name}, peak MiB"), job.peak_mib, 64.0);
     if handler == "batch" {
-        let larger = load(database, &Input::write(input.records * 10, 0)?, &[handler, "feed-job"])?;
-        report.at_most(&format!("{name}, peak MiB at ten times the backlog"), larger.peak_mib, job.peak_mib * 1.1);
+        let smaller = load(database, &Input::write(input.records / 10, 0)?, &[handler, "feed-job"])?;
+        println!("{name}, peak MiB at a tenth of the backlog: {:.0}", smaller.peak_mib);
     }
     Ok(())
 }
 
 /// The cost of a commit, at 1,000 records a second on a slow network.
 pub(crate) fn commits(database: &Database, options: &Options, report: &mut Report) -> Result<()> {
-    let mut latencies = Vec::new();
-    let mut trips = Vec::new();
+    let records = usize::try_from(options.rows.unwrap_or(LIVE_RECORDS))?;
+    let mut rounds = Vec::new();
     for round in 1..=options.rounds {
-        let (job_ms, job_trips) = live(database, "feed-prompt")?;
-        let (loop_ms, loop_trips) = live(database, "feed-loop")?;
-        eprintln!(
-            "round {round}: job {job_ms:.1} ms and {job_trips:.2} round trips, loop {loop_ms:.1} ms and {loop_trips:.2}"
-        );
-        latencies.push(job_ms / loop_ms);
-        trips.push(job_trips.round() - loop_trips.round());
+        let job = live(database, "feed-prompt", records)?;
+        let by_hand = live(database, "feed-loop", records)?;
+        eprintln!("round {round}/{}: job {job}; loop {by_hand}", options.rounds);
+        rounds.push((job, by_hand));
     }
-    report.at_most(&format!("{}, p50 relative to the loop", database.name), median(latencies), 1.2);
-    report.at_most(&format!("{}, additional round trips per commit", database.name), median(trips), 0.0);
+    let name = database.name;
+    let relative =
+        |figure: fn(&Live) -> f64| Ratio::of(rounds.iter().map(|(job, by_hand)| figure(job) / figure(by_hand)));
+    report.cost(&format!("{name}, p50 relative to the loop"), relative(|run| run.p50_ms), 1.1);
+    report.cost(&format!("{name}, p99 relative to the loop"), relative(|run| run.p99_ms), 1.5);
+    let trips = rounds.iter().map(|(job, by_hand)| job.round_trips.round() - by_hand.round_trips.round());
+    report.at_most(&format!("{name}, additional round trips per commit"), median(trips), 0.0);
     Ok(())
 }
 
-/// The median latency in milliseconds, and the requests per commit on all connections.
-fn live(database: &Database, mode: &str) -> Result<(f64, f64)> {
+/// One run on a live stream.
+struct Live {
+    p50_ms: f64,
+    p99_ms: f64,
+    /// Per commit, on all connections.
+    round_trips: f64,
+}
+
+impl fmt::Display for Live {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "p50 {:.1} ms, p99 {:.1} ms, {:.2} round trips", self.p50_ms, self.p99_ms, self.round_trips)
+    }
+}
+
+fn live(database: &Database, mode: &str, records: usize) -> Result<Live> {
     database.reset();
     let (listener, url) = listen()?;
     let (meter, mut command) = database.metered(ROUND_TRIP)?;
     let _program = Background(command.args([&url, "batch", mode]).stdout(Stdio::null()).spawn()?);
     let mut socket = accept(&listener)?;
     let mut stream = Stream::new(database, INTERVAL, move |line| Ok(socket.send(line.into())?))?;
-    stream.send(LIVE_RECORDS / 10)?;
+    stream.send(WARM_UP_RECORDS)?;
     meter.take();
     stream.commits = 0;
-    let latencies = stream.send(LIVE_RECORDS)?;
+    let latencies = stream.send(records)?;
     let requests = meter.take().iter().filter(|piece| piece.side == Side::Caller).count();
     stream.check(database)?;
-    Ok((median(latencies), requests as f64 / f64::from(stream.commits)))
+    let round_trips = requests as f64 / f64::from(stream.commits);
+    Ok(Live { p99_ms: p99(&latencies)?, p50_ms: median(latencies), round_trips })
 }

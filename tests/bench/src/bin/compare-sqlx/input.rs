@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Result;
+use ratified_compare::{Options, Sample};
 use tempfile::NamedTempFile;
 
 pub(crate) const ACCOUNTS: u64 = 10_000;
@@ -14,6 +15,11 @@ pub(crate) const ACCOUNTS: u64 = 10_000;
 pub(crate) const BUSY_ACCOUNT: u64 = 0;
 /// Larger than any balance, so the CHECK constraint rejects it.
 const OVERDRAFT: i64 = -1_000_000_000_000;
+
+/// The planned length of a measured run. The margin keeps each run above 10 s.
+const ROUND_SECONDS: f64 = 12.0;
+/// A run of this length is enough to estimate a program's speed.
+const TRIAL_SECONDS: f64 = 2.0;
 
 /// The contents of the tables after a run.
 #[derive(Debug, Clone, Default)]
@@ -35,6 +41,22 @@ pub(crate) struct Input {
 }
 
 impl Input {
+    /// An input that `run` takes about [`ROUND_SECONDS`] for. `--rows` sets the size instead.
+    pub(crate) fn for_a_round(options: &Options, run: impl Fn(&Self) -> Result<Sample>) -> Result<Self> {
+        if let Some(records) = options.rows {
+            return Self::write(records, 0);
+        }
+        let mut records = 2_000;
+        loop {
+            let seconds = run(&Self::write(records, 0)?)?.seconds;
+            let records_in = |wanted: f64| (records as f64 * wanted / seconds) as u64;
+            if seconds >= TRIAL_SECONDS {
+                return Self::write(records_in(ROUND_SECONDS), 0);
+            }
+            records = records_in(1.5 * TRIAL_SECONDS);
+        }
+    }
+
     pub(crate) fn write(records: u64, rejected_percent: u64) -> Result<Self> {
         let file = NamedTempFile::with_suffix(".jsonl")?;
         let mut writer = BufWriter::new(file.reopen()?);

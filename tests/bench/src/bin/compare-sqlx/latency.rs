@@ -26,9 +26,8 @@ pub(crate) fn run(database: &Database, options: &Options, report: &mut Report) -
     let mut p50s = Vec::new();
     let mut p99s = Vec::new();
     for round in 1..=options.rounds {
-        let mut latencies = measure(database, options.rows.unwrap_or(RECORDS))?;
-        latencies.sort_by(f64::total_cmp);
-        let p99 = *latencies.get(latencies.len() * 99 / 100).context("no samples")?;
+        let latencies = measure(database, options.rows.unwrap_or(RECORDS))?;
+        let p99 = p99(&latencies)?;
         let p50 = median(latencies);
         eprintln!("round {round}/{}, stream: p50 {p50:.0} ms, p99 {p99:.0} ms", options.rounds);
         p50s.push(p50);
@@ -37,6 +36,12 @@ pub(crate) fn run(database: &Database, options: &Options, report: &mut Report) -
     println!("{}, stream, p50 in ms: {:.2}", database.name, median(p50s));
     report.at_most(&format!("{}, stream, p99 in ms", database.name), median(p99s), 250.0);
     Ok(())
+}
+
+pub(crate) fn p99(samples: &[f64]) -> Result<f64> {
+    let mut sorted = samples.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted.get(sorted.len() * 99 / 100).copied().context("no samples")
 }
 
 /// Returns the latency of each record in milliseconds.

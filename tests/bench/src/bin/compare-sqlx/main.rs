@@ -1,5 +1,6 @@
-//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, parts or both.
+//! A job with `SqlSink` adds payments to balances, on PostgreSQL and MariaDB. `--only` selects drivers, handlers and parts.
 
+mod backlog;
 mod database;
 mod feed;
 mod input;
@@ -11,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow};
-use ratified_compare::{Options, Ratio, Report, Sample, interleave, measure};
+use ratified_compare::{Options, Report, Sample, measure};
 
 use self::{
     database::Database,
@@ -19,28 +20,29 @@ use self::{
 };
 
 /// The first two use sqlx 0.9, and the others PostgreSQL.
-const DRIVERS: [&str; 4] = ["postgres", "mariadb", "sqlx08", "deadpool"];
-const PARTS: [&str; 7] = ["throughput", "feed", "commits", "per-input", "latency", "rejections", "contention"];
+const DRIVERS: [&str; 5] = ["postgres", "mariadb", "sqlx08", "deadpool", "tokio-postgres"];
+const PARTS: [&str; 8] =
+    ["throughput", "feed", "commits", "per-input", "distant", "latency", "rejections", "contention"];
 const HANDLERS: [&str; 2] = ["each", "batch"];
 /// The pause between two updates of the other session.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(20);
 
 fn main() -> Result<()> {
-    let options = Options::with_parts(&[&DRIVERS[..], &PARTS].concat());
+    let options = Options::with_parts(&[&DRIVERS[..], &HANDLERS, &PARTS].concat());
     let parts = options.selected(&PARTS);
     let mut report = Report::default();
     for driver in options.selected(&DRIVERS) {
         let database = Database::start(driver)?;
-        for handler in HANDLERS {
+        for handler in options.selected(&HANDLERS) {
             let job = Job { database: &database, options: &options, handler };
             if parts.contains(&"throughput") {
-                job.throughput(&mut report)?;
+                backlog::throughput(&database, handler, &options, &mut report)?;
             }
             if parts.contains(&"feed") {
                 feed::backlog(&database, handler, &options, &mut report)?;
             }
-            if parts.contains(&"per-input") && handler == "each" {
-                job.per_input()?;
+            if parts.contains(&"distant") && handler == "batch" {
+                backlog::distant(&database, handler, &options)?;
             }
             if parts.contains(&"rejections") {
                 job.rejections(&mut report)?;
@@ -49,6 +51,9 @@ fn main() -> Result<()> {
                 job.contention(0, &mut report)?;
                 job.contention(1, &mut report)?;
             }
+        }
+        if parts.contains(&"per-input") {
+            backlog::per_input(&database, &options, &mut report)?;
         }
         if parts.contains(&"commits") && driver != "mariadb" {
             feed::commits(&database, &options, &mut report)?;
@@ -61,6 +66,7 @@ fn main() -> Result<()> {
 }
 
 /// The output of a job.
+#[derive(Clone, Copy, Default)]
 struct Counts {
     commits: u64,
     calls: u64,
@@ -111,40 +117,6 @@ impl Job<'_> {
             }
             records = (records as f64 * seconds / sample.seconds) as u64;
         }
-    }
-
-    fn throughput(&self, report: &mut Report) -> Result<()> {
-        let name = self.name();
-        let (input, warm_up) = self.run_for(3.5, 0, |input| self.load(input))?;
-        let Counts { commits, calls } = Counts::of(&warm_up)?;
-        let per_commit = input.records.div_ceil(commits).to_string();
-        let per_call = input.records.div_ceil(calls).to_string();
-        let mut job = || self.load(&input);
-        let mut by_hand = || self.database.load(&input, &[self.handler, "loop", &per_commit, &per_call]);
-        let [job, by_hand] = interleave(self.options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
-        let rate = |sample: &Sample| input.records as f64 / sample.seconds;
-        println!("{name}, records a second: job {:.0}, loop {:.0}", rate(&job), rate(&by_hand));
-        report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), 0.95);
-        report.at_most(&format!("{name}, peak MiB"), job.peak_mib, 64.0);
-        Ok(())
-    }
-
-    /// The cost of `transaction_per_input`, beside a loop that commits each record with its offset. It has no target.
-    fn per_input(&self) -> Result<()> {
-        let name = self.name();
-        let input = Input::write(self.options.rows.unwrap_or(1_000), 0)?;
-        let mut job = || self.database.load(&input, &[self.handler, "per-input"]);
-        let mut by_hand = || self.database.load(&input, &[self.handler, "loop", "1", "1"]);
-        let [job, by_hand] = interleave(self.options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
-        let rate = |sample: &Sample| input.records as f64 / sample.seconds;
-        println!(
-            "{name}, a transaction per input, records a second: job {:.0}, loop {:.0}",
-            rate(&job),
-            rate(&by_hand)
-        );
-        let Ratio { median, lowest, highest } = Ratio::of_speeds(&job, &by_hand);
-        println!("{name}, a transaction per input, relative speed: {median:.2}, from {lowest:.2} to {highest:.2}");
-        Ok(())
     }
 
     fn rejections(&self, report: &mut Report) -> Result<()> {

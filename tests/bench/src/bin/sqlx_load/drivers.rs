@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use deadpool_postgres::tokio_postgres::types::Type;
 use ratified::{
     BoxError,
-    sinks::sql::{Driver, HandlerFuture},
+    sinks::sql::{Driver, HandlerFuture, TokioPostgres},
 };
 
 use crate::Payment;
@@ -106,6 +107,35 @@ impl Statements for deadpool_postgres::Pool {
         }
         transaction.execute(&transaction.prepare_cached(SAVE_OFFSET).await?, &[&offset]).await?;
         Ok(transaction.commit().await?)
+    }
+}
+
+impl Statements for TokioPostgres {
+    fn add<'a>(db: Self::Db<'a>, payments: &'a [Payment]) -> HandlerFuture<'a> {
+        Box::pin(async move {
+            if let [payment] = payments {
+                db.query_typed(ADD, &[(&payment.cents, Type::INT8), (&payment.account, Type::INT8)]).await?;
+            } else {
+                let (accounts, amounts): (Vec<i64>, Vec<i64>) = totals(payments).into_iter().unzip();
+                db.query_typed(ADD_BATCH, &[(&accounts, Type::INT8_ARRAY), (&amounts, Type::INT8_ARRAY)]).await?;
+            }
+            Ok(())
+        })
+    }
+
+    async fn by_hand(&self, calls: impl Iterator<Item = Call>) -> Result<(), BoxError> {
+        // This takes an idle connection without a request.
+        let mut connection = self.acquire().await?;
+        Self::lend(&mut connection).batch_execute("BEGIN").await?;
+        let mut offset = 0;
+        for call in calls {
+            let (payments, end) = call?;
+            Self::add(Self::lend(&mut connection), &payments).await?;
+            offset = end;
+        }
+        let db = Self::lend(&mut connection);
+        db.query_typed(SAVE_OFFSET, &[(&offset, Type::INT8)]).await?;
+        Ok(db.batch_execute("COMMIT").await?)
     }
 }
 

@@ -21,10 +21,12 @@ use std::{
     time::Duration,
 };
 
+use deadpool_postgres::tokio_postgres::NoTls;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use ratified::{
     job::{JobBuilder, JobSource, Page},
     prelude::*,
+    sinks::sql::TokioPostgres,
 };
 use serde::{Deserialize, Serialize};
 use tokio_tungstenite::connect_async;
@@ -56,8 +58,11 @@ async fn main() -> Result<(), BoxError> {
         ["postgres", url, rest @ ..] => run(&sqlx::PgPool::connect(url).await?, rest).await,
         ["sqlx08", url, rest @ ..] => run(&sqlx08::PgPool::connect(url).await?, rest).await,
         ["deadpool", url, rest @ ..] => {
-            let manager = deadpool_postgres::Manager::new(url.parse()?, deadpool_postgres::tokio_postgres::NoTls);
+            let manager = deadpool_postgres::Manager::new(url.parse()?, NoTls);
             run(&deadpool_postgres::Pool::builder(manager).build()?, rest).await
+        }
+        ["tokio-postgres", url, rest @ ..] => {
+            run(&TokioPostgres::new(url.parse()?, |config| async move { config.connect(NoTls).await }), rest).await
         }
         _ => Err(USAGE.into()),
     }

@@ -1,0 +1,97 @@
+//! A job and a hand-written loop load the same file.
+
+use std::{cell::Cell, time::Duration};
+
+use anyhow::Result;
+use ratified_compare::{Options, Ratio, Report, Sample, interleave, measure, median};
+
+use crate::{Counts, database::Database, input::Input};
+
+const MAX_MIB: f64 = 64.0;
+/// The round trip to a server in another region.
+const DISTANT: Duration = Duration::from_millis(20);
+
+/// The loop gets the mean sizes of the job's commits and batches in the same round.
+pub(crate) fn throughput(database: &Database, handler: &str, options: &Options, report: &mut Report) -> Result<()> {
+    let name = format!("{}, {handler}", database.name);
+    let load = |input: &Input, mode: &[&str]| database.load(input, &[&[handler], mode].concat());
+    let [job, by_hand] = compare(&name, options, load)?;
+    let target = if handler == "batch" { 1.0 } else { 0.97 };
+    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(&job, &by_hand), target);
+    report.at_most(&format!("{name}, peak MiB"), job.peak_mib, MAX_MIB);
+    Ok(())
+}
+
+/// Like [`throughput`], over a slow network. Commits that are too small show in the records a second.
+pub(crate) fn distant(database: &Database, handler: &str, options: &Options) -> Result<()> {
+    let name = format!("{}, {handler}, {DISTANT:?} per round trip", database.name);
+    let load = |input: &Input, mode: &[&str]| {
+        database.reset();
+        let (_meter, mut command) = database.metered(DISTANT)?;
+        let sample = measure(command.arg(input.file.path()).arg(handler).args(mode))?;
+        database.check(&input.expected).map(|()| sample)
+    };
+    let [job, by_hand] = compare(&name, options, load)?;
+    println!("{name}, speed relative to the loop: {}", Ratio::of_speeds(&job, &by_hand));
+    Ok(())
+}
+
+fn compare(name: &str, options: &Options, load: impl Fn(&Input, &[&str]) -> Result<Sample>) -> Result<[Sample; 2]> {
+    let input = Input::for_a_round(options, |input| load(input, &["job"]))?;
+    let counts = Cell::new(Counts::default());
+    let mut job = || {
+        let sample = load(&input, &["job"])?;
+        counts.set(Counts::of(&sample)?);
+        Ok(sample)
+    };
+    let mut by_hand = || {
+        let per_commit = input.records.div_ceil(counts.get().commits).to_string();
+        let per_call = input.records.div_ceil(counts.get().calls).to_string();
+        load(&input, &["loop", &per_commit, &per_call])
+    };
+    let samples = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
+    let Counts { commits, calls } = counts.get();
+    println!("{name}: {} records, {commits} commits, {calls} calls", input.records);
+    print_rates(name, &input, &samples);
+    Ok(samples)
+}
+
+/// `transaction_per_input`, beside a loop that commits each record with its offset.
+pub(crate) fn per_input(database: &Database, options: &Options, report: &mut Report) -> Result<()> {
+    const JOB: &[&str] = &["each", "per-input"];
+    const LOOP: &[&str] = &["each", "loop", "1", "1"];
+    let name = format!("{}, a transaction per input", database.name);
+    let input = Input::for_a_round(options, |input| database.load(input, LOOP))?;
+    let mut job_bytes = Vec::new();
+    let mut loop_bytes = Vec::new();
+    let mut job = || logged_load(database, &input, JOB, &mut job_bytes);
+    let mut by_hand = || logged_load(database, &input, LOOP, &mut loop_bytes);
+    let samples = interleave(options.rounds, [("job", &mut job), ("loop", &mut by_hand)])?;
+    print_rates(&name, &input, &samples);
+    let [job, by_hand] = &samples;
+    report.ratio(&format!("{name}, speed relative to the loop"), Ratio::of_speeds(job, by_hand), 0.6);
+    if job_bytes.is_empty() {
+        println!("{name}: the server has no binary log; set MYSQL_BIN to measure MySQL's");
+        return Ok(());
+    }
+    let relative = Ratio::of(job_bytes.iter().zip(&loop_bytes).map(|(job, by_hand)| job / by_hand));
+    println!("{name}, log bytes per commit: job {:.0}, loop {:.0}", median(job_bytes), median(loop_bytes));
+    report.cost(&format!("{name}, log bytes relative to the loop"), relative, 4.0);
+    Ok(())
+}
+
+/// Also adds the bytes that the server has logged per record to `logged`.
+fn logged_load(database: &Database, input: &Input, args: &[&str], logged: &mut Vec<f64>) -> Result<Sample> {
+    database.reset();
+    let before = database.log_bytes()?;
+    let sample = measure(&database.command(input.file.path(), args))?;
+    if let Some((before, after)) = before.zip(database.log_bytes()?) {
+        logged.push((after - before) as f64 / input.records as f64);
+    }
+    database.check(&input.expected).map(|()| sample)
+}
+
+fn print_rates(name: &str, input: &Input, samples: &[Sample; 2]) {
+    let [job, by_hand] = samples.each_ref().map(|sample| input.records as f64 / sample.seconds);
+    println!("{name}, records a second: job {job:.0}, loop {by_hand:.0}");
+}
