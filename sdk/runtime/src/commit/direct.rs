@@ -87,8 +87,8 @@ pub(super) async fn commit(
     if let Some(record) = &mut sealed.txn.record {
         claim.ledger().undecided.insert(sealed.txn.txn_id, payload.clone());
         let value = claim.commit_value(&session, payload.clone());
-        let holds_position = session.authority.coordinator().is_none();
-        *record = Arc::new((**record).clone().prepared(value, is_recorded).holding_position(holds_position));
+        let sequence = session.authority.sequence(claim.epoch, claim.ledger().next_checkpoint);
+        *record = Arc::new((**record).clone().prepared(value, is_recorded).with_sequence(sequence));
     }
 
     if let Err(error) = prepare(&session, &claim, limit, &sealed.txn, payload).await {

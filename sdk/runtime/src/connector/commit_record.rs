@@ -39,7 +39,7 @@ use std::ops::RangeInclusive;
 use ratified_protocol::TxnId;
 use thiserror::Error;
 
-use super::Key;
+use super::{Head, Key};
 use crate::error::{Cause, Certainty, SinkError};
 
 /// A key of a [`ClaimStore`](super::ClaimStore) with its new value. `None` removes the key.
@@ -65,8 +65,9 @@ pub struct CommitRecord {
     /// Known once the transaction is prepared.
     value: Option<Vec<u8>>,
     is_complete: bool,
-    /// No coordinator has the job's position, so a start continues from this record.
-    holds_position: bool,
+    /// The epoch and the number of the next checkpoint. Set if no coordinator has the job's position, so that a start
+    /// continues from this record.
+    sequence: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Error)]
@@ -86,7 +87,7 @@ impl CommitRecord {
             obsolete,
             value: None,
             is_complete: false,
-            holds_position: false,
+            sequence: None,
         }
     }
 
@@ -104,12 +105,17 @@ impl CommitRecord {
         Self { value: Some(value), is_complete, ..self }
     }
 
-    pub(crate) fn holding_position(self, holds_position: bool) -> Self {
-        Self { holds_position, ..self }
+    pub(crate) fn with_sequence(self, sequence: Option<(u64, u64)>) -> Self {
+        Self { sequence, ..self }
     }
 
     pub(crate) const fn holds_position(&self) -> bool {
-        self.holds_position
+        self.sequence.is_some()
+    }
+
+    /// Whether every reader that finds this record prefers it to the commit in that head.
+    pub(crate) fn supersedes(&self, head: Head) -> bool {
+        self.is_complete && self.sequence.is_some_and(|sequence| sequence > (head.epoch, head.number))
     }
 
     /// The key of the owner's claim.

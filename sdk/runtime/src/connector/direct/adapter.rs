@@ -188,9 +188,11 @@ impl<S: DirectSink> Direct<S> {
         if let Some(ahead) = self.write_ahead.as_ref().filter(|_| pruned.iter().any(|commit| commit.tag != 0)) {
             ahead.spool.remove_all(&txn.client, |txn, tag| pruned.contains(&Commit { txn, tag })).await?;
         }
-        let holds_position = tag == 0 && txn.record.as_ref().is_some_and(|record| record.holds_position());
-        if holds_position && self.kept.is_none() {
-            state.prune_direct(KEPT_WITH_POSITION);
+        if let Some(record) = txn.record.as_ref().filter(|record| tag == 0 && record.holds_position()) {
+            state.shorten_heads(|head| record.supersedes(head));
+            if self.kept.is_none() {
+                state.prune_direct(KEPT_WITH_POSITION);
+            }
         }
         Ok(state)
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use uuid::Uuid;
 
 use crate::{
-    connector::{Key, author::Version},
+    connector::{Head, Key, author::Version},
     error::SinkError,
 };
 
@@ -42,12 +42,18 @@ pub(super) enum Proof {
 /// Changes to the claims. `None` removes a record.
 pub(super) type Changes = BTreeMap<String, Option<Vec<u8>>>;
 
+/// The fields that a commit changes come last, because PostgreSQL does not log the unchanged start of a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
     version: Version<1>,
     key: String,
     /// Identifies the destination, and is shared by its backups and replicas.
     pub(super) id: Uuid,
+    /// The [target](super::DirectSink::target_id) of the last direct commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
+    /// The values are Base64.
+    claims: BTreeMap<String, String>,
     /// Random at each write, so that a value never returns and a late compare-and-set always fails.
     pub(super) revision: Uuid,
     /// The greatest pruned id.
@@ -55,11 +61,6 @@ pub(super) struct State {
     /// In the order of their commits.
     #[serde(serialize_with = "pack", deserialize_with = "unpack")]
     commits: Vec<Commit>,
-    /// The [target](super::DirectSink::target_id) of the last direct commit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) target: Option<String>,
-    /// The values are Base64.
-    claims: BTreeMap<String, String>,
 }
 
 impl State {
@@ -138,6 +139,24 @@ impl State {
         });
     }
 
+    /// Removes the commit from each superseded head. After a restart, it would otherwise double the size of the marker.
+    ///
+    /// A reader lists the records, and then reads their values. So a head keeps its commit unless a commit record that is
+    /// as old is about to be replaced. A reader that sees the shorter head has then listed a missing record, and starts again.
+    pub(super) fn shorten_heads(&mut self, is_superseded: impl Fn(Head) -> bool) {
+        let keys: Vec<_> = self.claims.keys().filter_map(|key| Key::parse(key)).collect();
+        let commits = keys.iter().filter_map(|key| if let Key::Commit(txn) = key { Some(*txn) } else { None });
+        let Some(oldest) = commits.min() else { return };
+        for key in keys {
+            if matches!(key, Key::Head(head) if is_superseded(head))
+                && let Ok(Some(value)) = self.claim(&key.to_string())
+                && let Some(shorter) = without_commit(&value, oldest)
+            {
+                self.claims.insert(key.to_string(), STANDARD.encode(shorter));
+            }
+        }
+    }
+
     pub(super) const fn has_pruned(&self) -> bool {
         self.pruned.is_some()
     }
@@ -171,11 +190,11 @@ impl State {
     /// Those of the newest head record that has a value. Heads sort by their age.
     pub(super) fn targets(&self) -> Vec<String> {
         #[derive(Deserialize)]
-        struct Head {
+        struct HeadValue {
             targets: Vec<String>,
         }
         let mut keys = self.claims.keys().rev().filter(|key| matches!(Key::parse(key), Some(Key::Head(_))));
-        let newest = keys.find_map(|key| serde_json::from_slice::<Head>(&self.claim(key).ok()??).ok());
+        let newest = keys.find_map(|key| serde_json::from_slice::<HeadValue>(&self.claim(key).ok()??).ok());
         newest.map(|head| head.targets).unwrap_or_default()
     }
 
@@ -187,6 +206,14 @@ impl State {
             };
         }
     }
+}
+
+/// A head's value without its commit. `None` unless that commit is `oldest` or a later one.
+fn without_commit(head: &[u8], oldest: TxnId) -> Option<Vec<u8>> {
+    let mut head: serde_json::Value = serde_json::from_slice(head).ok()?;
+    let commit = head.get_mut("commit")?.take();
+    let txn: TxnId = commit.get("txn")?.as_str()?.parse().ok()?;
+    if txn >= oldest { serde_json::to_vec(&head).ok() } else { None }
 }
 
 fn pack<S: Serializer>(commits: &[Commit], serializer: S) -> Result<S::Ok, S::Error> {
@@ -213,6 +240,25 @@ mod tests {
 
     fn commit(number: u8, tag: u32) -> Commit {
         Commit { txn: format!("01920000-0000-7000-8000-{number:012x}").parse().unwrap(), tag }
+    }
+
+    #[test]
+    fn a_superseded_head_loses_its_commit_only_beside_a_record_that_is_as_old() {
+        let head = Key::Head(Head { epoch: 2, number: 9, token: 1 }).to_string();
+        let value = format!(r#"{{"commit":{{"payload":"AQ==","txn":"{}"}},"targets":["t"]}}"#, commit(5, 0).txn);
+        let shortened = |record: Option<u8>, is_superseded: bool| {
+            let mut state = State::new("job");
+            let record = record.map(|number| (Key::Commit(commit(number, 0).txn).to_string(), Some(Vec::new())));
+            state.change_claims(&record.into_iter().chain([(head.clone(), Some(value.clone().into()))]).collect());
+            state.shorten_heads(|_| is_superseded);
+            String::from_utf8(state.claim(&head).unwrap().unwrap()).unwrap()
+        };
+        for record in [4, 5] {
+            assert_eq!(shortened(Some(record), true), r#"{"commit":null,"targets":["t"]}"#);
+        }
+        for (record, is_superseded) in [(Some(5), false), (Some(6), true), (None, true)] {
+            assert_eq!(shortened(record, is_superseded), value);
+        }
     }
 
     #[test]
