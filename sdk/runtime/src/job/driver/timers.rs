@@ -70,6 +70,10 @@ impl Attempt<'_> {
             Some(ended) => ended == Ended::EndOfInput && !clock.has_ended && !self.timers.is_empty(),
             None => self.is_tick_due(),
         };
+        // `skip` has done its work, and a rejected output of the timer would make it fail without its report.
+        if self.plan.config.allowance.as_ref().is_some_and(|allowance| allowance.has_passed()) {
+            return Ok(());
+        }
         // The call commits the state, which must not include uncommitted inputs.
         if !is_due || !self.is_committed() {
             return Ok(());

@@ -200,7 +200,7 @@ impl Allowance {
         self.progress().passed.values().flat_map(|passed| passed.letters.clone()).collect()
     }
 
-    fn has_passed(&self) -> bool {
+    pub(in crate::job) fn has_passed(&self) -> bool {
         let passed = &self.progress().passed;
         let listed = self.permissions.inputs.len();
         !passed.is_empty() && passed.values().filter(|passed| passed.is_listed).take(listed).count() == listed
