@@ -37,6 +37,11 @@ pub struct CheckpointHint {
     /// The time that writing one checkpoint should take, for a sink whose transaction holds locks. A job then collects each
     /// checkpoint before it writes, and sizes it by the measured speed, unless the program sets a size.
     pub write_time: Option<Duration>,
+    /// A shorter write time, for a sink that is faster in small transactions. A job goes down to it as long as commits take
+    /// a negligible part of the time. It does not if another sink of the job, or that of its dead letters, prefers large ones.
+    pub min_write_time: Option<Duration>,
+    /// The records per write, unless the program sets a size of checkpoints or batches. Default: 2,048.
+    pub batch_records: Option<usize>,
     /// Whether each input needs a transaction of its own, even if the program sets a size. A source with boundaries commits at
     /// each boundary instead.
     pub is_per_input: bool,
@@ -78,6 +83,20 @@ impl CheckpointHint {
         self
     }
 
+    /// Sets `min_write_time`.
+    #[must_use]
+    pub const fn min_write_time(mut self, time: Duration) -> Self {
+        self.min_write_time = Some(time);
+        self
+    }
+
+    /// Sets the records per write.
+    #[must_use]
+    pub const fn batch_records(mut self, count: usize) -> Self {
+        self.batch_records = Some(count);
+        self
+    }
+
     /// Sets `is_per_input`.
     #[must_use]
     pub const fn per_input(mut self, is_per_input: bool) -> Self {
@@ -102,6 +121,8 @@ impl CheckpointHint {
             is_per_input: self.is_per_input || other.is_per_input,
             max_interval: self.max_interval.into_iter().chain(other.max_interval).min(),
             write_time: self.write_time.into_iter().chain(other.write_time).min(),
+            min_write_time: self.min_write_time.zip(other.min_write_time).map(|(own, other)| own.max(other)),
+            batch_records: self.batch_records.zip(other.batch_records).map(|(own, other)| own.min(other)),
         }
     }
 }

@@ -109,6 +109,8 @@ pub enum Choice {
     Increasing,
     /// The stream marks the end of the input.
     UntilEnd,
+    /// The sink asks for its own size of writes, and for short checkpoints while commits are cheap.
+    SinkSizes,
 }
 
 /// A seed has one value of each row.
@@ -151,7 +153,7 @@ pub const EVENTS: &[Choice] = &[
 
 /// A seed has about half of these.
 const OPTIONS: &[Choice] =
-    &[Parks, HandsOver, Stream, BlockedRecords, TracksPosition, BeginIfUnchanged, SkipSeen, ShortDeadlines];
+    &[Parks, HandsOver, Stream, BlockedRecords, TracksPosition, BeginIfUnchanged, SkipSeen, ShortDeadlines, SinkSizes];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
 pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd];
 

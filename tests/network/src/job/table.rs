@@ -128,6 +128,10 @@ impl<R: Row> Table<R> {
             return capabilities;
         }
         capabilities.checkpoint_hint.write_time = sim.has(Choice::Savepoints).then_some(WRITE_TIME);
+        if sim.has(Choice::SinkSizes) {
+            capabilities.checkpoint_hint =
+                capabilities.checkpoint_hint.min_write_time(WRITE_TIME / 4).batch_records(12);
+        }
         let link = self.link.clone();
         capabilities = capabilities
             .tracks_position(sim.has(Choice::TracksPosition))

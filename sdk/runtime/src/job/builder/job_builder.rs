@@ -253,9 +253,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self
     }
 
-    /// The number of inputs per read.
+    /// The number of inputs per read, and of outputs per write. Default: 2,048, but a sink may ask for larger writes.
     pub fn batch_records(mut self, count: usize) -> Self {
-        self.job.settings.config.batch_records = count.max(1);
+        self.job.settings.config.set_batch_records(count);
         self
     }
 

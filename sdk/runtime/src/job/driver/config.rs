@@ -36,6 +36,10 @@ pub(in crate::job) struct JobConfig {
     pub(in crate::job) has_default_sizes: bool,
     /// See [`CheckpointHint::write_time`].
     pub(in crate::job) sink_write_time: Option<Duration>,
+    /// See [`CheckpointHint::min_write_time`].
+    pub(in crate::job) sink_min_write_time: Option<Duration>,
+    /// See [`CheckpointHint::batch_records`]. `None` if the program has set the size of batches.
+    pub(in crate::job) sink_batch_records: Option<usize>,
     /// See [`CheckpointHint::is_per_input`].
     pub(in crate::job) is_per_input: bool,
     pub(in crate::job) batch_records: usize,
@@ -72,6 +76,8 @@ impl JobConfig {
             sizes_checkpoints: false,
             has_default_sizes: false,
             sink_write_time: None,
+            sink_min_write_time: None,
+            sink_batch_records: None,
             is_per_input: false,
             batch_records: 512,
             idle_pause: None,
@@ -98,6 +104,8 @@ impl JobConfig {
             sizes_checkpoints: hint.bytes.is_none(),
             has_default_sizes: true,
             sink_write_time: hint.write_time,
+            sink_min_write_time: hint.min_write_time,
+            sink_batch_records: hint.batch_records,
             batch_records: 2048,
             reads_ahead: true,
             replay_buffer_bytes: hint.bytes.unwrap_or(0).clamp(20 * MIB, 64 * MIB) as usize,
@@ -114,6 +122,12 @@ impl JobConfig {
         self.checkpoint_records = count.max(1);
         self.sizes_checkpoints = false;
         self.has_default_sizes = false;
+    }
+
+    pub(in crate::job) fn set_batch_records(&mut self, count: usize) {
+        self.batch_records = count.max(1);
+        self.sink_batch_records = None;
+        self.sink_min_write_time = None;
     }
 
     /// Overrides the program's sizes.
@@ -138,6 +152,10 @@ impl JobConfig {
     pub(in crate::job) fn set_letter_hint(&mut self, hint: CheckpointHint) {
         let interval = hint.interval.unwrap_or(Self::basic().checkpoint_interval);
         self.letter_interval = if hint.is_prompt { Duration::ZERO } else { interval.min(self.checkpoint_interval) };
+        if !hint.is_prompt {
+            // Shorter checkpoints would leave more files of dead letters.
+            self.sink_min_write_time = None;
+        }
     }
 
     /// The pause before a source that has been idle for this long is read again. It starts at a small part of the time
@@ -150,6 +168,11 @@ impl JobConfig {
     /// The time for which the job sizes its checkpoints, unless the program has set a size.
     pub(in crate::job) fn write_time(&self) -> Option<Duration> {
         if self.has_default_sizes { self.sink_write_time } else { None }
+    }
+
+    /// The outputs per write to the sink.
+    pub(super) fn write_records(&self) -> usize {
+        self.sink_batch_records.filter(|_| self.has_default_sizes).unwrap_or(self.batch_records).max(1)
     }
 
     /// Whether a rehearsal may cut the source's transactions to find a rejected record.
@@ -177,6 +200,26 @@ impl JobConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sink_gets_its_own_sizes_unless_the_program_or_another_sink_needs_others() {
+        let time = Duration::from_millis(100);
+        let hint = CheckpointHint::default().write_time(4 * time).min_write_time(time).batch_records(9000);
+        let sizes = |hint, change: fn(&mut JobConfig)| {
+            let mut config = JobConfig::for_sink(hint);
+            change(&mut config);
+            (config.write_time().and(config.sink_min_write_time), config.write_records())
+        };
+        assert_eq!(sizes(hint, |_| {}), (Some(time), 9000));
+        assert_eq!(
+            sizes(hint, |config| config.set_letter_hint(CheckpointHint::default().prompt(true))),
+            (Some(time), 9000)
+        );
+        assert_eq!(sizes(hint, |config| config.set_letter_hint(CheckpointHint::default())), (None, 9000));
+        assert_eq!(sizes(hint, |config| config.set_batch_records(10)), (None, 10));
+        assert_eq!(sizes(hint, |config| config.set_checkpoint_records(50_000)), (None, 2048));
+        assert_eq!(sizes(hint.merge(CheckpointHint::default()), |_| {}), (None, 2048));
+    }
 
     #[test]
     fn an_idle_source_is_read_promptly_at_first_and_then_less_often() {

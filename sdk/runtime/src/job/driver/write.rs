@@ -103,7 +103,7 @@ impl Attempt<'_> {
 
     pub(super) fn chunk_records(&mut self) -> usize {
         let config = self.plan.config;
-        if config.reads_ahead { config.batch_records } else { self.checkpoints.sink().batch_records() }
+        if config.reads_ahead { config.write_records() } else { self.checkpoints.sink().batch_records() }
     }
 
     /// Sends the full batches among the unsent records.

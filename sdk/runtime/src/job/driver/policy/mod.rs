@@ -96,7 +96,7 @@ impl<'c> CheckpointPolicy<'c> {
         Self {
             config,
             cadence: Cadence::new(config, is_bounded, now).at_most(sink.checkpoint_hint.max_interval),
-            write_limit: config.write_time().map(WriteLimit::new),
+            write_limit: config.write_time().map(|time| WriteLimit::new(time, config.sink_min_write_time)),
             max_inputs: u64::MAX,
             collects: sink.holds_transaction,
         }
