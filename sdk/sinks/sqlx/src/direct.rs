@@ -149,18 +149,13 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
 
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
         let turn = self.turn.clone().try_lock_owned().ok()?;
-        let role = turn.clone()?;
+        let role = turn.as_ref()?.role.clone();
         let same_table = self.control.token_condition(target_id)?;
         let mut transaction = self.begin_deciding(key).await.ok()?;
         let scope = self.scope(&transaction.name).await.ok()?;
-        let condition = format!(
-            "{same_table} AND EXISTS (SELECT 1 FROM {} WHERE name = {} AND value = {})",
-            scope.markers,
-            text::<D::Dialect>(&transaction.name),
-            bytes::<D::Dialect>(marker.as_bytes())
-        );
-        transaction.open =
-            Some(Open::begin(self.control.clone(), scope, turn, Some(Expected { condition, role })).await.ok()?);
+        let name = text::<D::Dialect>(&transaction.name);
+        let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
+        transaction.open = Some(Open::begin(self.control.clone(), scope, turn, Some(expected)).await.ok()?);
         Some(transaction)
     }
 
@@ -199,10 +194,12 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn flush(&self, transaction: &mut SqlTransaction<D>) -> Result<(), SinkError> {
-        match &mut transaction.open {
-            Some(open) => open.flush(self.timeout).await.inspect_err(|_| self.handler.invalidation.mark_stale()),
-            None => Ok(()),
+        let Some(open) = &mut transaction.open else { return Ok(()) };
+        // The cursor row's function needs the session's own role, which a flush restores.
+        if self.move_row.is_none() && open.leave_flush_to_commit() {
+            return Ok(());
         }
+        open.flush(self.timeout).await.inspect_err(|_| self.handler.invalidation.mark_stale())
     }
 
     async fn commit(&self, mut transaction: SqlTransaction<D>, marker: Marker<'_>) -> Result<(), SinkError> {

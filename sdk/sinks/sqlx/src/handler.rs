@@ -3,7 +3,7 @@
 use std::{
     panic::AssertUnwindSafe,
     pin::Pin,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -11,6 +11,11 @@ use futures_util::FutureExt as _;
 use ratified_runtime::BoxError;
 
 use crate::{Driver, failure::Failure, invalidation::Invalidation, statements::Kind, transaction::Open};
+
+/// The size that jobs give other sinks. A batch of it has space for 31 parameters per record.
+const STANDARD_BATCH: usize = 2048;
+/// A larger batch needs fewer statements. This one is a multiple, so splitting it into standard ones leaves no remainder.
+pub(crate) const LARGE_BATCH: usize = 3 * STANDARD_BATCH;
 
 /// The result of a handler. Write it as `Box::pin(async move { ...; Ok(()) })`.
 pub type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send + 'a>>;
@@ -36,13 +41,28 @@ pub(crate) enum Function<D: Driver, R> {
 pub(crate) struct BatchSizes {
     /// The largest batch that has succeeded. A savepoint costs two round trips, so a batch up to this size gets none.
     proven: AtomicUsize,
-    /// `usize::MAX` until a batch has had too many parameters. From then on, every batch gets a savepoint.
+    /// Set once a batch above the standard size has had too many parameters.
+    is_standard: AtomicBool,
+    /// `usize::MAX` until a smaller one has had too many. From then on, every batch gets a savepoint.
     limit: AtomicUsize,
 }
 
 impl BatchSizes {
     pub(crate) const fn new() -> Self {
-        Self { proven: AtomicUsize::new(1), limit: AtomicUsize::new(usize::MAX) }
+        Self { proven: AtomicUsize::new(1), is_standard: AtomicBool::new(false), limit: AtomicUsize::new(usize::MAX) }
+    }
+
+    fn max_records(&self) -> usize {
+        let limit = self.limit.load(Relaxed);
+        if self.is_standard.load(Relaxed) { limit.min(STANDARD_BATCH) } else { limit }
+    }
+
+    fn had_too_many_parameters(&self, records: usize) {
+        if records > STANDARD_BATCH {
+            self.is_standard.store(true, Relaxed);
+        } else {
+            self.limit.store(records / 2, Relaxed);
+        }
     }
 
     fn needs_savepoint(&self, records: usize) -> bool {
@@ -109,7 +129,7 @@ async fn in_slices<D: Driver, R: Sync>(
     let mut remaining = records;
     while !remaining.is_empty() {
         let start = records.len() - remaining.len();
-        let (slice, rest) = remaining.split_at(remaining.len().min(sizes.limit.load(Relaxed)));
+        let (slice, rest) = remaining.split_at(remaining.len().min(sizes.max_records()));
         let has_savepoint = sizes.needs_savepoint(slice.len());
         if has_savepoint {
             open.connection.run("SAVEPOINT ratified_slice").await?;
@@ -123,7 +143,7 @@ async fn in_slices<D: Driver, R: Sync>(
                 return Err(of_record(failure, start));
             }
             Err(failure) if failure.kind == Kind::TooManyParameters => {
-                sizes.limit.store(slice.len() / 2, Relaxed);
+                sizes.had_too_many_parameters(slice.len());
                 if !has_savepoint {
                     // Only a new transaction undoes the statements that the handler has run before.
                     return Err(failure);
@@ -165,5 +185,20 @@ pub(crate) async fn guarded<D: Driver, T>(
             let why = format!("the handler took more than {timeout:?}; check for locks, or raise the sink's timeout");
             Err(Failure::new(Kind::Temporary, why))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handler_that_takes_only_standard_batches_needs_no_savepoint_for_them() {
+        let sizes = BatchSizes::new();
+        sizes.had_too_many_parameters(LARGE_BATCH);
+        sizes.succeeded(STANDARD_BATCH);
+        assert_eq!((sizes.max_records(), sizes.needs_savepoint(STANDARD_BATCH)), (STANDARD_BATCH, false));
+        sizes.had_too_many_parameters(STANDARD_BATCH);
+        assert_eq!((sizes.max_records(), sizes.needs_savepoint(1)), (STANDARD_BATCH / 2, true));
     }
 }

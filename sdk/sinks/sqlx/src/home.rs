@@ -249,12 +249,14 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn table_token(&self) -> Result<Option<String>, SinkError> {
         self.checked_table().await?;
         let markers = &self.tables().await?.markers;
-        let Some(ids) = D::Dialect::table_ids(&self.table, markers) else { return Ok(None) };
+        let Some((table_id, control_id)) = D::Dialect::table_id(&self.table).zip(D::Dialect::table_id(markers)) else {
+            return Ok(None);
+        };
         let Home { spelling, table_schema, .. } = self.home().await?;
         let plain = format!("table/{spelling}");
         let scoped = format!("table@{table_schema}/{spelling}");
         let query = format!(
-            "{ids}; SELECT name, {} FROM {markers} WHERE name IN ({}, {})",
+            "SELECT {table_id}, {control_id}; SELECT name, {} FROM {markers} WHERE name IN ({}, {})",
             D::Dialect::TEXT_VALUE,
             text::<D::Dialect>(&plain),
             text::<D::Dialect>(&scoped)
@@ -267,7 +269,7 @@ impl<D: Driver> Control<D> {
             if let Some(current) =
                 [valid(&plain), valid(&scoped)].into_iter().flatten().find(|old| old.table_id == table)
             {
-                let condition = format!("('{table}', '{control}') = ({ids})");
+                let condition = format!("{table_id} = '{table}' AND {control_id} = '{control}'");
                 *self.token.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some((current.token.to_owned(), condition));
                 return Ok(Some(current.token.to_owned()));

@@ -8,6 +8,7 @@ mod check_handler;
 mod connection;
 mod control;
 mod cursor_row;
+mod deferred;
 pub mod dialect;
 mod direct;
 mod driver;

@@ -7,7 +7,7 @@ use crate::{
     ServerError,
     dialect::MySql,
     identity::Name,
-    statements::{Expected, Kind, Scope, Statements, bytes, text},
+    statements::{Expected, Kind, Scope, Statements, bytes, text, to_base64},
 };
 
 const TEXT_PART_BYTES: usize = 1 << 20;
@@ -62,6 +62,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     const TEXT_VALUE: &'static str = "value";
     const BASE64_VALUE: &'static str = "TO_BASE64(value)";
     const FLUSH: &'static str = "SAVEPOINT ratified_probe; ROLLBACK TO SAVEPOINT ratified_probe; SHOW WARNINGS";
+    const FIND_DEFERRABLE: Option<&'static str> = None;
     const RECORDS_ESCAPES: bool = true;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
 
@@ -86,8 +87,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         (requests, "@ratified_text".to_owned())
     }
 
-    fn bytes(base64: &str) -> String {
-        format!("FROM_BASE64('{base64}')")
+    fn bytes(value: &[u8]) -> String {
+        format!("FROM_BASE64('{}')", to_base64(value))
     }
 
     fn text_of(bytes: &str) -> String {
@@ -147,7 +148,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     }
 
     /// ALTER TABLE and OPTIMIZE TABLE change every id that a table has.
-    fn table_ids(_: &str, _: &str) -> Option<String> {
+    fn table_id(_: &str) -> Option<String> {
         None
     }
 
@@ -175,8 +176,11 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     }
 
     /// Inside the transaction, the check would fix its snapshot before the handler has taken any lock.
-    fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool) {
-        (format!("{}; COMMIT; {}", fail_unless(&expected.condition), Self::begin(scope)), false)
+    fn begin_if(scope: &Scope, Expected { same_table, name, marker, .. }: &Expected) -> (String, bool) {
+        let markers = &scope.markers;
+        let condition =
+            format!("{same_table} AND EXISTS (SELECT 1 FROM {markers} WHERE name = {name} AND value = {marker})");
+        (format!("{}; COMMIT; {}", fail_unless(&condition), Self::begin(scope)), false)
     }
 
     fn commit(scope: &Scope, change: &str) -> String {

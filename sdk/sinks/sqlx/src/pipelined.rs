@@ -30,7 +30,7 @@ const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const MAY_BE_STALE: &str = "At this isolation level, that may be a serialization failure. Pass the driver's error itself to \
     Cause::invalid_record, and not its text";
 
-fn is_postgres<D: Driver>() -> bool {
+pub(crate) fn is_postgres<D: Driver>() -> bool {
     TypeId::of::<D::Dialect>() == TypeId::of::<Postgres>()
 }
 

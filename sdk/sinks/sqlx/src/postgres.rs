@@ -8,7 +8,7 @@ use ratified_runtime::author::sql_tables::staged_queries;
 use crate::{
     ServerError,
     dialect::Postgres,
-    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, bytes, qualified, text},
+    statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, bytes, qualified, text, to_base64},
 };
 
 const NO_COMMIT: &str = "a handler of SqlSink must not commit";
@@ -40,8 +40,10 @@ fn chain(scope: &Scope) -> String {
 }
 
 impl Statements for Postgres {
+    /// Each commit replaces a marker of about 3 kB. The options keep it out of TOAST, and leave space for the next version on
+    /// its page. The WAL then gets only the part that differs.
     const CONTROL_TABLES: &'static str = "\
-CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL);
+CREATE TABLE IF NOT EXISTS ratified_sqlx_markers (name text PRIMARY KEY, value bytea NOT NULL) WITH (fillfactor = 50, toast_tuple_target = 4000);
 CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea NOT NULL, PRIMARY KEY (name, part));
 ";
     const BEFORE_CREATE: &'static str = "SELECT FROM pg_advisory_xact_lock(hashtext('ratified_sqlx_markers'), 0);";
@@ -63,6 +65,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     const TEXT_VALUE: &'static str = "convert_from(value, 'UTF8')";
     const BASE64_VALUE: &'static str = "encode(value, 'base64')";
     const FLUSH: &'static str = "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ratified_guard";
+    const FIND_DEFERRABLE: Option<&'static str> =
+        Some("SELECT 'deferrable' FROM pg_constraint WHERE condeferrable LIMIT 1");
     const RECORDS_ESCAPES: bool = false;
     const AFTER_ROLLBACK: &'static str = "";
 
@@ -84,8 +88,13 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         (Vec::new(), text::<Self>(value))
     }
 
-    fn bytes(base64: &str) -> String {
-        format!("decode('{base64}', 'base64')")
+    /// Each commit sends its marker three times. As plain text, that is shorter and needs no decoding.
+    fn bytes(value: &[u8]) -> String {
+        let is_plain = |text: &&str| text.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'\'' | b'\\'));
+        match str::from_utf8(value).ok().filter(is_plain) {
+            Some(text) => format!("'{text}'::bytea"),
+            None => format!("decode('{}', 'base64')", to_base64(value)),
+        }
     }
 
     fn text_of(bytes: &str) -> String {
@@ -142,9 +151,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         None
     }
 
-    fn table_ids(name: &str, markers: &str) -> Option<String> {
-        let [name, markers] = [name, markers].map(text::<Self>);
-        Some(format!("SELECT {name}::regclass::oid::text, {markers}::regclass::oid::text"))
+    fn table_id(name: &str) -> Option<String> {
+        Some(format!("{}::regclass::oid::text", text::<Self>(name)))
     }
 
     fn begin_control() -> String {
@@ -159,9 +167,11 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         format!("SELECT 'escaped' FROM {} WHERE name = {}; {}", scope.markers, scope.escaped, chain(scope))
     }
 
-    fn begin_if(scope: &Scope, Expected { condition, role }: &Expected) -> (String, bool) {
+    /// One scan finds the marker, and fails the check if it also finds the `escaped` row.
+    fn begin_if(scope: &Scope, Expected { same_table, name, marker, role }: &Expected) -> (String, bool) {
         let check = format!(
-            "SELECT 1 / count(*) WHERE {condition} AND ({}) = {} AND NOT EXISTS (SELECT FROM {} WHERE name = {})",
+            "SELECT 1 / (coalesce(bool_and(name = {name} AND value = {marker}), false) AND {same_table} AND ({}) = {})::int \
+             FROM {} WHERE name IN ({name}, {})",
             Self::ROLE,
             text::<Self>(role),
             scope.markers,
@@ -248,5 +258,18 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
             text::<Self>(error.table.as_ref()?),
             text::<Self>(error.column.as_ref()?)
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bytes_that_need_no_escape_are_plain_text() {
+        assert_eq!(Postgres::bytes(br#"{"a":"b+/="}"#), r#"'{"a":"b+/="}'::bytea"#);
+        for value in [&b"a'b"[..], b"a\\b", b"a\0", b"a\n", "é".as_bytes(), b"\xff"] {
+            assert_eq!(Postgres::bytes(value), format!("decode('{}', 'base64')", to_base64(value)));
+        }
     }
 }

@@ -16,14 +16,18 @@ use crate::{
     after_commit::AfterCommit,
     control::Control,
     cursor_row::MoveRow,
-    handler::{BatchSizes, Function, Handler},
+    handler::{BatchSizes, Function, Handler, LARGE_BATCH},
     invalidation::Invalidation,
     on_begin::OnBegin,
+    pipelined::is_postgres,
     store::Store,
+    transaction::LastCommit,
 };
 
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITE_TIME: Duration = Duration::from_millis(500);
+/// PostgreSQL keeps every version of a row until the commit, so a long transaction slows a handler that updates rows repeatedly.
+const MIN_BATCH_WRITE_TIME: Duration = Duration::from_millis(125);
 
 /// Runs your statements in the transaction that commits the job's position. It takes the pool of any [`Driver`], and lends
 /// that driver's own connection type to the handler.
@@ -90,8 +94,8 @@ pub struct SqlSink<D: Driver, R> {
     pub(crate) notices: Notices,
     pub(crate) isolation_check: OnceCell<()>,
     /// The partitions of a group take turns. They would otherwise exhaust the pool, and deadlock on shared rows.
-    /// The value is the role of the last transaction, if that has committed.
-    pub(crate) turn: Arc<Mutex<Option<String>>>,
+    /// The value is set if the last transaction has committed.
+    pub(crate) turn: Arc<Mutex<Option<LastCommit>>>,
 }
 
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
@@ -120,6 +124,11 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 
     fn new(control: Arc<Control<D>>, function: Function<D, R>) -> Self {
+        let mut hint = CheckpointHint::default().write_time(WRITE_TIME);
+        // In MySQL, a larger batch could exceed max_allowed_packet.
+        if matches!(function, Function::Batch(..)) && is_postgres::<D>() {
+            hint = hint.min_write_time(MIN_BATCH_WRITE_TIME).batch_records(LARGE_BATCH);
+        }
         Self {
             control,
             handler: Handler { function, invalidation: Invalidation::default() },
@@ -131,7 +140,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             is_only_writer: false,
             is_idempotent: false,
             overwrites: None,
-            declared: Capabilities::default().checkpoint_hint(CheckpointHint::default().write_time(WRITE_TIME)),
+            declared: Capabilities::default().checkpoint_hint(hint),
             notices: Notices::default(),
             isolation_check: OnceCell::new(),
             turn: Arc::default(),

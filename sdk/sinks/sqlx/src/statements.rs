@@ -20,6 +20,8 @@ pub(crate) const LETTERS: &str = "letters/";
 pub(crate) const NOT_UNDONE: &str = "1196";
 /// The number of MySQL's error for a lock timeout, which leaves the transaction intact.
 pub(crate) const LOCK_TIMEOUT: &str = "1205";
+/// See [`Statements::FIND_DEFERRABLE`].
+pub(crate) const DEFERRABLE: &str = "deferrable";
 
 /// The isolation level of a handler's transaction. See [`SqlSink::isolation`](crate::SqlSink::isolation).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,8 +108,12 @@ pub struct Scope {
 /// What a process knows from its last commit. See [`Statements::begin_if`].
 #[derive(Debug)]
 pub struct Expected {
-    /// A condition for the marker and the table.
-    pub condition: String,
+    /// A condition that holds unless the table was recreated.
+    pub same_table: String,
+    /// The marker's name, as an expression.
+    pub name: String,
+    /// Its value, as an expression.
+    pub marker: String,
     /// The result of [`Statements::ROLE`].
     pub role: String,
 }
@@ -152,7 +158,8 @@ pub trait Statements: 'static {
     fn session(login_setting: Option<&str>) -> String;
     /// The requests that prepare a text of any size, and an expression for it.
     fn long_text(value: &str) -> (Vec<String>, String);
-    fn bytes(base64: &str) -> String;
+    /// An expression for any bytes.
+    fn bytes(value: &[u8]) -> String;
     fn text_of(bytes: &str) -> String;
     fn insert_if_absent(table: &str, values: &str) -> String;
     /// Runs `change`, and returns the number of affected rows.
@@ -172,8 +179,8 @@ pub trait Statements: 'static {
     fn job_column(name: &str, length: usize) -> String;
     /// Returns the columns of a dead-letter table that would cut or change a letter.
     fn unfit_letter_columns(name: &str) -> Option<String>;
-    /// Returns the ids of the table and of the marker table, which change when they are recreated.
-    fn table_ids(name: &str, markers: &str) -> Option<String>;
+    /// An expression for a table's id as text. The id changes when the table is recreated.
+    fn table_id(name: &str) -> Option<String>;
 
     /// Begins a durable transaction for the control tables.
     fn begin_control() -> String;
@@ -185,6 +192,9 @@ pub trait Statements: 'static {
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
+    /// Returns [`DEFERRABLE`] if the database has a constraint that `FLUSH` would check. `None` if a flush has a result to read
+    /// in any case.
+    const FIND_DEFERRABLE: Option<&'static str>;
     /// Runs a [required](Self::required) change, commits and restores the session.
     fn commit(scope: &Scope, change: &str) -> String;
     /// Whether `commit` has failed because of that row count.
@@ -207,7 +217,11 @@ pub(crate) fn qualified<DB: Statements>(schema: &str, table: &str) -> String {
 }
 
 pub(crate) fn bytes<DB: Statements>(value: &[u8]) -> String {
-    DB::bytes(&STANDARD.encode(value))
+    DB::bytes(value)
+}
+
+pub(crate) fn to_base64(value: &[u8]) -> String {
+    STANDARD.encode(value)
 }
 
 /// An expression for any text, whatever the server's rules for escapes.

@@ -8,6 +8,7 @@
 //!
 //! After a commit, the next transaction in PostgreSQL needs only one request for step 1, which fails if anything has changed. Without a
 //! pooler, it also omits the savepoint, which would cost a second transaction id. The guard's cursor then gives the proof of step 3.
+//! Steps 3 to 5 then share one request, unless the database has [deferrable constraints](crate::deferred).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -19,11 +20,12 @@ use crate::{
     attachments::{Attachments, Object},
     connection::Connection,
     control::Control,
+    deferred::{Deferrable, Flush},
     failure::{Failure, Origin},
     handler::{StartCheck, guarded},
     inserts::Required,
     sink::DEFAULT_TIMEOUT,
-    statements::{Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
+    statements::{DEFERRABLE, Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
     store,
 };
 
@@ -57,6 +59,13 @@ impl<D: Driver> fmt::Debug for SqlTransaction<D> {
     }
 }
 
+/// What a committed transaction passes on to the next.
+pub(crate) struct LastCommit {
+    /// See [`Statements::ROLE`].
+    pub(crate) role: String,
+    deferrable: Option<Deferrable>,
+}
+
 pub(crate) struct Open<D: Driver> {
     pub(crate) connection: Connection<D>,
     pub(crate) control: Arc<Control<D>>,
@@ -69,8 +78,10 @@ pub(crate) struct Open<D: Driver> {
     /// The handler is not called again. Unlike `is_flushed`, this stays set.
     has_all_records: bool,
     has_savepoint: bool,
+    flush: Flush,
+    deferrable: Option<Deferrable>,
     acquired_at: Instant,
-    turn: OwnedMutexGuard<Option<String>>,
+    turn: OwnedMutexGuard<Option<LastCommit>>,
 }
 
 impl<D: Driver> Open<D> {
@@ -78,10 +89,10 @@ impl<D: Driver> Open<D> {
     pub(crate) async fn begin(
         control: Arc<Control<D>>,
         scope: Scope,
-        mut turn: OwnedMutexGuard<Option<String>>,
+        mut turn: OwnedMutexGuard<Option<LastCommit>>,
         expected: Option<Expected>,
     ) -> Result<Self, SinkError> {
-        *turn = None;
+        let deferrable = turn.take().and_then(|last| last.deferrable);
         let (mut sql, is_guarded) = match &expected {
             Some(expected) => D::Dialect::begin_if(&scope, expected),
             None => (D::Dialect::begin(&scope), false),
@@ -104,6 +115,7 @@ impl<D: Driver> Open<D> {
                 found.0.pop().unwrap_or_default()
             }
         };
+        let flush = if has_savepoint { Flush::Separate } else { Flush::after(deferrable, Instant::now()) };
         Ok(Self {
             connection,
             control,
@@ -113,6 +125,8 @@ impl<D: Driver> Open<D> {
             is_flushed: false,
             has_all_records: false,
             has_savepoint,
+            flush,
+            deferrable,
             acquired_at,
             turn,
         })
@@ -268,17 +282,31 @@ impl<D: Driver> Open<D> {
         Ok(!self.control.run(&format!("SELECT name FROM {markers} WHERE name = {escaped}")).await?.0.is_empty())
     }
 
+    /// Returns `false` if the flush needs a request of its own. Otherwise the handler is not called again.
+    pub(crate) fn leave_flush_to_commit(&mut self) -> bool {
+        let is_left = self.flush == Flush::WithCommit;
+        self.has_all_records |= is_left;
+        is_left
+    }
+
     pub(crate) async fn flush(&mut self, timeout: Duration) -> Result<(), SinkError> {
         if self.is_flushed {
             return Ok(());
         }
         let release = if self.has_savepoint { "RELEASE SAVEPOINT ratified_start;" } else { "" };
-        let sql = format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE);
+        let search = D::Dialect::FIND_DEFERRABLE.filter(|_| self.flush == Flush::Searching);
+        let sql = match search {
+            Some(search) => format!("{release} {}; {search}; {}", D::Dialect::FLUSH, D::Dialect::ROLE),
+            None => format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE),
+        };
         let reply = match self.connection.run_within(timeout, &sql).await {
             Ok(reply) => reply,
             Err(failure) => return Err(self.explain(failure).await),
         };
         self.check_undone(&reply).await?;
+        if search.is_some() {
+            self.deferrable = Some(Deferrable { exists: reply.has(DEFERRABLE), searched_at: Instant::now() });
+        }
         // A tenant's role may not write the control tables, and must not reach the pool.
         if reply.0.last() != Some(&self.restore_role) {
             self.run(&self.restore_role.clone()).await?;
@@ -303,27 +331,45 @@ impl<D: Driver> Open<D> {
         change: &str,
         marker: Marker<'_>,
     ) -> Result<(), SinkError> {
-        let failed = |failure| self.control.failed(failure);
+        let mut sql = String::new();
+        if !self.is_flushed {
+            sql = format!("{}; {};", D::Dialect::FLUSH, self.restore_role);
+            // Attachments take requests of their own, and need the session's role too.
+            if !objects.is_empty() {
+                self.execute_commit(&std::mem::take(&mut sql), marker).await?;
+            }
+        }
         for object in objects {
-            store::replace(&mut self.connection, object).await.map_err(failed)?;
+            store::replace(&mut self.connection, object).await.map_err(|failure| self.control.failed(failure))?;
         }
         let name = self.control.marker_name(marker.key);
         let without_read = marker
             .previous
             .and_then(|previous| D::Dialect::replace_unread(&self.scope.markers, &name, previous, marker.value));
-        let mut sql = D::Dialect::commit(&self.scope, &without_read.unwrap_or_else(|| D::Dialect::required(change)));
+        sql += &D::Dialect::commit(&self.scope, &without_read.unwrap_or_else(|| D::Dialect::required(change)));
         if D::TRACKS_TRANSACTIONS {
             // The driver has yet to commit the transaction that it knows of.
             sql += "; START TRANSACTION";
         }
-        self.connection.execute(&sql).await.map_err(|failure| self.control.commit_failed(failure, marker))?;
-        *self.turn = Some(self.restore_role);
+        self.execute_commit(&sql, marker).await?;
+        *self.turn = Some(LastCommit { role: self.restore_role, deferrable: self.deferrable });
         if D::TRACKS_TRANSACTIONS {
             self.control.lease.keep(self.connection, self.acquired_at);
         } else {
             self.connection.release();
         }
         Ok(())
+    }
+
+    /// A commit that includes the flush also reports the handler's mistakes.
+    async fn execute_commit(&mut self, sql: &str, marker: Marker<'_>) -> Result<(), SinkError> {
+        let Err(failure) = self.connection.execute(sql).await else { return Ok(()) };
+        if self.is_flushed || failure.is_conflict {
+            return Err(self.control.commit_failed(failure, marker));
+        }
+        // A constraint has become deferrable since the last search. The retry flushes separately, and so finds the record.
+        let kind = if failure.kind == Kind::Record { Kind::Temporary } else { failure.kind };
+        Err(self.explain(Failure { kind, ..failure }).await)
     }
 }
 

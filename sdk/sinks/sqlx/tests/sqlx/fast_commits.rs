@@ -1,9 +1,11 @@
 //! A commit that follows another omits its reads, and keeps all guards.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use ratified::prelude::*;
 
 use crate::{
-    bank::{Bank, Db, Payment, Sink, book, booking},
+    bank::{Bank, Db, Payment, Sink, book, booking, payments},
     drivers::{Postgres, REQUESTS},
 };
 
@@ -33,12 +35,64 @@ async fn a_clean_commit_is_one_transaction<DB: Db>(bank: Bank<DB>) {
 }
 
 #[tokio::test]
-async fn a_clean_commit_without_callbacks_takes_three_requests() {
+async fn a_clean_commit_takes_two_requests_and_three_beside_a_deferrable_constraint() {
     let bank = Bank::<Postgres>::new(&Postgres::start(), "requests");
-    let mut sink = after_two_commits("loop", booking(&bank.pool)).await;
-    REQUESTS.set(0);
-    commit(&mut sink, 2).await.unwrap();
-    assert_eq!(REQUESTS.get(), 3);
+    let requests = async |sink: &mut JobSink<_>, id| {
+        REQUESTS.set(0);
+        commit::<Postgres>(sink, id).await.unwrap();
+        REQUESTS.get()
+    };
+    let mut sink = after_two_commits("plain", booking(&bank.pool)).await;
+    // One of them may repeat the search for such constraints.
+    assert_eq!(requests(&mut sink, 2).await.min(requests(&mut sink, 3).await), 2);
+
+    bank.sql("DELETE FROM ledger; ALTER TABLE ledger ADD UNIQUE (id) DEFERRABLE INITIALLY DEFERRED");
+    let mut sink = after_two_commits("deferred", booking(&bank.pool)).await;
+    assert_eq!(requests(&mut sink, 2).await, 3);
+    sink.write(Payment { id: 2, cents: 1 }).await.unwrap();
+    let error = sink.commit_position(&3).await.unwrap_err();
+    assert!(!error.is_temporary() && error.to_string().contains("duplicate key"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deferred_constraint_that_is_added_during_the_run_rejects_only_its_record() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "migrated");
+    let server = bank.server.clone();
+    let is_migrated = AtomicBool::new(false);
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        if payment.id == 3 && !is_migrated.swap(true, Relaxed) {
+            server.lock().unwrap().sql("migrated", "ALTER TABLE ledger ADD UNIQUE (id) DEFERRABLE INITIALLY DEFERRED");
+        }
+        Box::pin(book::<Postgres>(db, payment))
+    });
+    let input = [payments(0..4), payments(3..6)].concat();
+    bank.job(input, sink.transaction_per_input(true)).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([6; 3], 1));
+}
+
+/// After a restart, the marker must not also keep the last commit of the earlier run.
+#[tokio::test]
+async fn a_commit_logs_less_than_one_marker_also_after_a_restart() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "logged");
+    let number = |query| bank.sql(query).parse::<i64>().unwrap();
+    let marker_bytes = || number("SELECT octet_length(value) FROM ratified_sqlx_markers WHERE name = 'loop'");
+    let log_bytes = || number("SELECT pg_current_wal_insert_lsn() - '0/0'");
+    let sink = || SqlSink::each(&bank.pool, "ledger", |_, _: &Payment| Box::pin(async { Ok(()) }));
+    let first_run = after_two_commits::<Postgres>("loop", sink()).await;
+    let first_bytes = marker_bytes();
+    first_run.close().await.unwrap();
+
+    let mut sink = JobSink::named("loop", sink()).state_in_destination().open().await.unwrap();
+    let mut least = i64::MAX;
+    for id in 2..12 {
+        let before = log_bytes();
+        commit::<Postgres>(&mut sink, id).await.unwrap();
+        least = least.min(log_bytes() - before);
+    }
+    assert!(marker_bytes() < first_bytes + 100 && least < first_bytes, "{first_bytes}, {}, {least}", marker_bytes());
+    sink.close().await.unwrap();
+    let reopened = JobSink::named("loop", booking::<Postgres>(&bank.pool)).state_in_destination().open().await.unwrap();
+    assert_eq!(reopened.committed_position::<i64>().unwrap(), Some(11));
 }
 
 async fn a_handler_cannot_end_its_transaction<DB: Db>(bank: Bank<DB>) {

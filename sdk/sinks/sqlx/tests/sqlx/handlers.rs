@@ -125,7 +125,10 @@ async fn a_tenant_role_ends_with_the_handler<DB: Db>(bank: Bank<DB>) {
             running(&bank, &format!("SET {scope} ROLE tenant; INSERT INTO ledger (id, cents) VALUES ($id, $cents)"));
         bank.job(input, sink).run().await.unwrap();
     }
-    assert_eq!((bank.totals(), bank.letters()), ([0, 6, 6], 1));
+    // From the third commit on, the role is restored in the commit's own request.
+    let sink = running(&bank, "SET ROLE tenant; INSERT INTO ledger (id, cents) VALUES ($id, $cents)");
+    bank.job([with_a_rejection(), payments(6..10)].concat(), sink.transaction_per_input(true)).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([0, 10, 10], 1));
     for mut connection in [bank.pool.connection().await, bank.pool.connection().await] {
         DB::exec(&mut connection, "DELETE FROM rejects".to_owned()).await.unwrap();
     }
