@@ -84,6 +84,8 @@ async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
     }
     sim.state().acknowledged = 0;
     sim.note_repair();
+    // A copy may have reached the end of the input just before.
+    fleet.has_finished = false;
     Ok(())
 }
 
