@@ -1,8 +1,8 @@
 //! Exactly-once sinks for stream-processing jobs.
 //!
-//! A job commits its output together with its source position, and a coordinator preserves the outcome of each commit.
-//! A restarted job learns that outcome, so it neither loses nor duplicates records. This crate provides the job runtime,
-//! connectors, sink traits and a plain [`Client`].
+//! A job commits its output together with its source position. After a crash, it looks up the outcome of its last commit,
+//! so it neither loses nor duplicates records. That outcome is stored in the destination itself, or by a coordinator that
+//! runs inside the job or as a server. This crate provides the job runtime, connectors, sink traits and a plain [`Client`].
 //!
 //! # Example
 //!

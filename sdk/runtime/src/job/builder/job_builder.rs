@@ -57,7 +57,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         Self { job: DynJob::new(name, erase_job_source(source), steps, sink), types: PhantomData }
     }
 
-    /// Writes unreadable and rejected inputs to this sink, in the same transaction as the output.
+    /// Writes unreadable and rejected inputs to this sink. One decision commits the output and its letters, but the letters
+    /// can become visible after the output.
     ///
     /// Without a dead-letter sink, the first such input stops the job. If the input was unreadable or the sink rejected it, the
     /// job first commits the preceding inputs.
