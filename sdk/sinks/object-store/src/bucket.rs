@@ -48,7 +48,19 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 /// `seek` downloads nothing. An object that it has skipped is read if its content changes.
 ///
 /// If access to an object is denied, the source tries up to 64 other objects from all parts of the listing. If it can read
-/// one of them, the denied object is a bad file. Otherwise the job stops.
+/// one of them, the denied object is a bad file. Otherwise the job stops, even with `set_aside_bad_files`.
+///
+/// An archived object is a bad file too. To load an object that was skipped or set aside, copy it to another key.
+///
+/// # S3 settings
+///
+/// | If | Then |
+/// |---|---|
+/// | Objects are encrypted with a KMS key | Also grant `kms:Decrypt` |
+/// | The bucket is outside `us-east-1` | Set `AWS_REGION` to its region. Redirects are not followed |
+/// | The requester pays | Set `AWS_REQUEST_PAYER=true` |
+/// | The bucket is public | Set `AWS_SKIP_SIGNATURE=true` |
+/// | You use a profile | `AWS_PROFILE` is not read. Run `eval "$(aws configure export-credentials --format env)"` |
 pub trait InBucket: Sized {
     /// Reads from S3, with the credentials, region and endpoint of the `AWS_*` environment variables.
     #[must_use]

@@ -34,6 +34,14 @@ use crate::arrow::{UNDECLARED_UNIT, to_table_batch};
 /// let source = CsvSource::new("orders.csv").delimiter(b';').batches(schema_of::<Order>()?);
 /// # Ok::<(), ratified::Cause>(())
 /// ```
+///
+/// To build a schema by hand, use Arrow's `array` and `schema` crates, which `ratified::object_store::arrow` re-exports.
+/// [`ArrowFormat`] has the options for unknown columns, exact names and empty text.
+///
+/// Values, positions and dead letters are the same as with structs, so a job can switch between the two at a restart.
+///
+/// To find a row that the sink rejects, the job reads the rows around it again, one per batch. If most checkpoints have a
+/// rejected row, structs are therefore faster than batches.
 pub trait IntoBatches {
     /// Reads the columns of a schema, by name. A row with a value that its column cannot hold is one unreadable record.
     fn batches(self, schema: impl Into<ArrowFormat>) -> FileSource<RecordBatch>;

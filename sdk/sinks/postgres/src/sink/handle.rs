@@ -33,6 +33,16 @@ use serde::{Deserialize, Serialize};
 /// | ABORTED, ABORTING, 404, 410 | `ROLLBACK PREPARED` | Delete the `ratified.staged` row, and the staged rows with its id |
 /// | PREPARED | Resolve it first, as `docs/operations/backup.md` in the repository describes | The same |
 /// | OPEN | Wait for its timeout | The same |
+///
+/// # The two methods
+///
+/// | | `Prepared` | `Ledger` |
+/// |---|---|---|
+/// | Method | `PREPARE TRANSACTION` | Staging tables, from which the commit moves the rows |
+/// | Speed | Writes each row once | Much slower: writes each row twice and deletes it once |
+/// | While undecided | Holds locks, blocks `ALTER TABLE`, delays vacuum | Holds nothing |
+/// | Needs | `max_prepared_transactions` on the primary and its standbys: 17 per job by default | `CREATE` on the control schema, `SELECT` on the target |
+/// | Unsupported | Transaction poolers; row security; triggers that use `NOTIFY` or temporary tables | Insert rules; keyed writes |
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Staging {

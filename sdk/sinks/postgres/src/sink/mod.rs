@@ -143,6 +143,11 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 ///
 /// More than 64 savepoints in one transaction can slow other sessions, so keep checkpoints small if rejections are
 /// frequent. Retried rows also leave gaps in sequences.
+///
+/// # Half messages after a failover
+///
+/// If a failover or a restore has removed commits, a half-message service stops at its next new connection. Restart it to
+/// continue without the lost messages.
 pub struct PostgresSink<R> {
     settings: Arc<Settings>,
     mapping: Arc<Mapping<R>>,

@@ -84,6 +84,13 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 /// A separate connection counts the rows after the last commit, for `ratified_sdk_source_lag_records`. If the first position
 /// column is a timestamp or a date, `ratified_sdk_source_lag_seconds` is the age of the first such row. Counts stop at
 /// 1,000,000. A count is reused for 50 times its own duration, so a slow query updates the gauges less often.
+///
+/// # Changing the query
+///
+/// You can add or remove selected columns, except with `DISTINCT` or a set operation.
+///
+/// A filter such as `created_at < now() - interval '5 minutes'` does not prevent late ids. Use
+/// [`wait_for_writers`](Self::wait_for_writers), which needs no extra permissions.
 pub struct PostgresSource<R> {
     database: Database,
     query: Query,

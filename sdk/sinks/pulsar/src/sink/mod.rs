@@ -78,6 +78,40 @@ struct Settings {
 /// A partition that has missed a commit or an abort holds back its consumers until the job frees it. That is immediate for
 /// a superuser, and on a broker without authorization. Other roles must wait for all older transactions of the same Pulsar
 /// coordinator, which after a kill can take `transaction_timeout`. The job reports an outage meanwhile.
+///
+/// Pulsar 4.2.4 can drop a commit while a bundle moves. Pulsar 3.0.7 and 4.0.6 handle that failure with the same code. The
+/// repair has these limits:
+///
+/// - If the admin API is forbidden or unreachable at startup, the job warns, and runs unconfirmed until the API responds. A
+///   dropped commit can then lose or duplicate rows. After the crash of a job that had access, the start waits for the API.
+/// - If the job dies before it has confirmed, the broker may delete the rows that it needs. The job then stops, and names the
+///   input range. [`accept_commit`](Self::accept_commit) continues without those rows. If you first `seek` back to that range,
+///   its delivered rows are duplicated instead.
+/// - If the job dies before it has confirmed, and other producers keep committing to the topic, the partition aborts the dropped
+///   rows. If retention deletes that part of the topic before the restart, the loss can go unnoticed.
+///
+/// A retention policy on the output that outlasts the job's downtime rules out the last two cases.
+///
+/// # Late messages
+///
+/// A broker accepts messages of a transaction that has already ended. The sink therefore sends nothing in the last fifth of
+/// `transaction_timeout`. Messages can still be duplicated in these cases:
+///
+/// - A frozen process or the network delays them for longer than that.
+/// - They are in flight when another copy of the job takes over.
+/// - The broker drops a commit, and a delayed copy of it arrives just as the sink commits its repair.
+///
+/// Such messages can also block a partition's consumers until the job next commits to it.
+///
+/// # Schemas
+///
+/// | The topic's schema | A source reads | A sink writes |
+/// |---|---|---|
+/// | Avro | By the rules of the crate `ratified-avro` | The same |
+/// | JSON | As JSON | As JSON. A record that does not fit the schema is a dead letter |
+/// | String | `typed` yields the text, and `json` parses it | `typed` writes a string as it is, and `json` writes its JSON |
+/// | None | As JSON | As JSON, with a derived schema if the records are structs |
+/// | Any other | The job stops and names the type | The same |
 #[must_use]
 pub struct PulsarSink<R> {
     settings: Settings,
