@@ -40,6 +40,9 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// The record type is checked against a table only if the job has no steps, or declares them all `pure()`. That works
     /// for structs from files or a `KafkaSource`. The checks miss a field whose values no longer parse, and a glob that
     /// matches nothing.
+    ///
+    /// A running copy has no claim while it restarts after an outage. A new copy that starts then does not check the source
+    /// or its record type before it takes over or waits. It checks the stored state only if the running copy has a heartbeat.
     pub const fn standby(mut self, is_enabled: bool) -> Self {
         self.job.settings.is_standby = is_enabled;
         self
