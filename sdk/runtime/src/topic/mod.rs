@@ -97,6 +97,15 @@ pub use self::{
 use crate::error::SinkError;
 
 /// A transactional topic. Cheap to clone; clones batch their writes together.
+///
+/// # Limits
+///
+/// | Item | Limit |
+/// |---|---|
+/// | Message, with key and headers | 256 KiB minus 64 bytes; less if the log's frame limit is below 528 KiB. A larger message is a dead letter |
+/// | Undecided transactions per client | 10,000; then `begin` waits |
+/// | Frames per transaction | At least 26,000; then the job checkpoints early |
+/// | Reader memory | 16 MiB; about 20 MiB more in log order |
 #[derive(Clone)]
 pub struct Topic(Arc<Shared>);
 

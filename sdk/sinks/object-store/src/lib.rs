@@ -109,6 +109,14 @@ pub use self::{
 /// At startup, the sink lists the prefix to detect output that the coordinator does not know. On S3, it steps over foreign
 /// keys such as `a//b`, and after 100,000 keys skips to each target's newest objects. Wrapped stores (`PrefixStore`) and
 /// directory buckets cannot skip. They list everything, and such a key disables the check with a warning.
+///
+/// Raise `open_deadline` if that listing times out.
+///
+/// # Store settings
+///
+/// * In a versioned bucket, expire noncurrent versions and delete markers under `_ratified/`, or its listings become slow.
+/// * On a store without `DeleteObjects`, such as the S3 endpoint of Google Cloud Storage, set `with_disable_bulk_delete(true)`.
+/// * Set timeouts and retries on the store client.
 pub struct ObjectStoreSink<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,

@@ -115,6 +115,13 @@ enum Phase {
 /// | `ratified_sdk_source_lag_bytes` | The WAL after the last commit, including that of unpublished tables and other databases |
 /// | `ratified_sdk_source_lag_seconds` | The time since this process first saw that WAL |
 /// | `ratified_sdk_source_lag_records` | The estimated rows that are left of the snapshot |
+///
+/// # Contents
+///
+/// * Each row has the columns that its table had at the time of the change.
+/// * Generated columns appear only if they are published.
+/// * Ratified's own control tables are not captured, in any schema.
+/// * In a compacted Kafka topic, a truncation gets the key `{}`.
 pub struct CdcSource {
     settings: Settings,
     phase: Phase,

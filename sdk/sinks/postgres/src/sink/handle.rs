@@ -34,6 +34,13 @@ use serde::{Deserialize, Serialize};
 /// | PREPARED | Resolve it first, as `docs/operations/backup.md` in the repository describes | The same |
 /// | OPEN | Wait for its timeout | The same |
 ///
+/// # When the sink stages
+///
+/// * The program calls `staging(..)`, or the job has `direct_commit(false)`.
+/// * The sink is used by an engine, for half messages or for dead letters.
+/// * An earlier member of its `Composite` commits directly.
+/// * It appends to a table with row security, which needs `Ledger`.
+///
 /// # The two methods
 ///
 /// | | `Prepared` | `Ledger` |

@@ -94,6 +94,11 @@ impl FromStr for Durability {
 
 /// A log in NATS JetStream 2.11 or newer, shared by processes on any machines. Only this SDK can read it: ordinary
 /// subscribers see binary frames, including uncommitted data.
+///
+/// While a stream is full, the SDK stores state in JetStream consumers named `ratified-*`. Allow one for each client and named
+/// reader, and do not delete them.
+///
+/// Messages from other publishers are skipped with a warning. Do not purge them, because that leaves a gap.
 #[derive(Clone)]
 pub struct NatsLog {
     api: JetStreamApi,

@@ -78,7 +78,10 @@ impl MirrorSink {
     /// It also copies the [control tables](crate::control_tables) of the jobs that write to the source. Stop those jobs first.
     /// They then continue exactly with the target's URL.
     ///
-    /// A sequence is never moved back.
+    /// The report names any job that cannot continue, because it writes to an unpublished table.
+    ///
+    /// The role needs `SELECT` on the source's sequences and control tables, and `SELECT` and `UPDATE` on the target's
+    /// sequences. A sequence is never moved back.
     ///
     /// The result has the statements for the extensions, sequences, defaults, identity columns, constraints, indexes and
     /// triggers that the target lacks, and for filling empty materialized views. Functions, views and policies are compared by
