@@ -74,6 +74,27 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 ///
 /// An option with an id or a checkpoint applies only to that value, so you can leave it configured. After a rewind, number
 /// new checkpoints above the old last one. Otherwise a restore can fail with `Rewound` again.
+///
+/// # Lost output
+///
+/// When the destination has lost output, choose one of these:
+///
+/// * Connect to a destination that has the output.
+/// * Restore the checkpoint of the destination's last commit, with `accept_rewind_to`. The output is then exact.
+/// * Remove the sink's staged transactions, and empty the destination. Then replay all input under a new sink name. The
+///   output is exact too.
+/// * Pass the id that the error suggests to `accept_loss_through`, on every worker, and keep it configured. The output then
+///   has a gap.
+///
+/// # Reconciling after a restore of the coordinator
+///
+/// After a restore, `open` fails with `SinkAhead`, `TxnExpired` or `Unnamed`. If the sink has published those transactions,
+/// restore the newest checkpoint once with `accept_unknown_data(true)`, `on_lost(Lost::Expired, LostPolicy::Skip)` and
+/// `on_unnamed(UnnamedPolicy::Commit)`. Otherwise restore an older checkpoint to write them again.
+///
+/// If the store is lost and has no backup, `open` fails with `StoreChanged`, and you need a new sink name. If the source still
+/// has all input, empty the destination and replay without a checkpoint. Otherwise keep the destination, and start after its
+/// last record.
 pub struct EngineSink<S: TwoPhaseSink> {
     inner: DynEngineSink,
     sink: PhantomData<fn() -> S>,

@@ -77,6 +77,17 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// After a restore, an engine continues without the lost rows through `accept_loss_through`. Half messages have no claims.
 /// To continue them, delete the client's `receipts/` directory in the staging directory, and restart. If the sink then
 /// reports a missing commit, create the empty file `receipts/<txn>.json` for it.
+///
+/// # Readers
+///
+/// | Reader | Tested versions | Limit |
+/// |---|---|---|
+/// | `deltalake` | 1.2.1, 1.7.0 | |
+/// | `PyIceberg` | 0.10.0, 0.12.0 | Reads a null list of structs as an empty list |
+/// | Polars | 1.36.1, 2.2.0 | 1.36 cannot read Iceberg's `uuid` type from any writer |
+/// | pyarrow | 22.0.0, 27.0.0 | |
+/// | `DuckDB`, on Parquet files | 1.4.2, 2.0.1 | |
+/// | Spark, also for maintenance | 4.1 | |
 #[must_use]
 pub struct LakeSink<F, R> {
     target: Target,

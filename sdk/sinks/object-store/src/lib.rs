@@ -117,6 +117,9 @@ pub use self::{
 /// * In a versioned bucket, expire noncurrent versions and delete markers under `_ratified/`, or its listings become slow.
 /// * On a store without `DeleteObjects`, such as the S3 endpoint of Google Cloud Storage, set `with_disable_bulk_delete(true)`.
 /// * Set timeouts and retries on the store client.
+///
+/// Some stores return status 500 forever for an aborted upload, which stalls the job. If the upload is gone, delete
+/// `_ratified/<client>/<txn id>/<number>`. The job then reports that its staged data is lost, and names the remedy.
 pub struct ObjectStoreSink<R> {
     settings: Arc<Settings<R>>,
     backend: Arc<dyn Backend>,

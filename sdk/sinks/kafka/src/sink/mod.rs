@@ -153,7 +153,10 @@ const PRODUCER_THREADS: usize = 5;
 ///
 /// A running job reuses a few keys, so compaction shrinks the marker topic's closed segments. Kafka never compacts the
 /// active segment, which grows by 1.6 kB a commit. The sink therefore creates the topic with `segment.bytes=16777216`
-/// and `segment.ms=3600000`.
+/// and `segment.ms=3600000`. Use these settings if you create it yourself.
+///
+/// For `<prefix>.staging`, set `message.timestamp.type=LogAppendTime`. Also set `segment.bytes=134217728`, because disk
+/// space is freed by segment.
 ///
 /// A repeated commit is recognised after any number of later commits, until its client has also aborted 1,024 later
 /// transactions.

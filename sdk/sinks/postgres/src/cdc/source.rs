@@ -59,6 +59,7 @@ enum Phase {
 /// Needs the feature `cdc`.
 ///
 /// # The slot
+/// * The slot advances with the job's commits, and also while the publication is quiet.
 /// * `Job::named` rejects a slot that it did not create, until `accept` takes it over. `Job::new` takes it over with a
 ///   warning.
 /// * The temporary slot of every snapshot waits for the cluster's open and prepared transactions, as the job's own slot does.

@@ -99,6 +99,9 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// second case, specify the table's schema to continue in the original. Neither change stops the job for a dead-letter
 /// table, or for a table that has never had rows.
 ///
+/// The job also continues after `DELETE`, `TRUNCATE`, `VACUUM FULL` or a dropped partition. So it does if the whole database
+/// is dumped and restored with all its commits, or upgraded with `pg_upgrade`.
+///
 /// # Foreign keys
 /// Emit parent rows before their children, and keep related tables in one sink. The sink then writes the rows in a valid
 /// order. A job finishes each commit before it writes the next transaction, so a child can refer to a parent in an earlier

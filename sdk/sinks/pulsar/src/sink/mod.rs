@@ -84,6 +84,8 @@ struct Settings {
 ///
 /// - If the admin API is forbidden or unreachable at startup, the job warns, and runs unconfirmed until the API responds. A
 ///   dropped commit can then lose or duplicate rows. After the crash of a job that had access, the start waits for the API.
+/// - Without `consume` on the output topic, the job stops if it must read rows back. It must do so after a crash, or if a
+///   checkpoint exceeds 16 MiB.
 /// - If the job dies before it has confirmed, the broker may delete the rows that it needs. The job then stops, and names the
 ///   input range. [`accept_commit`](Self::accept_commit) continues without those rows. If you first `seek` back to that range,
 ///   its delivered rows are duplicated instead.

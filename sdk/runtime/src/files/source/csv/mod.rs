@@ -146,6 +146,14 @@ pub enum RowFault {
 /// variant's first row, with the column names in the usual conventions: `Unit Price` matches `unit_price` or `unitPrice`.
 /// It warns once about a column that no field reads. For an optional field with an irregular name, such as `unitPRICE`,
 /// use [`require_columns`](Self::require_columns) or [`rename_column`](Self::rename_column).
+///
+/// # Unusual files
+///
+/// | The file has | Result | Option |
+/// |---|---|---|
+/// | Title rows above the header | Skipped | `skip_lines` |
+/// | Quotes that are plain text | Read as CSV quoting | `quoting(false)`, or `infer_quoting` for TSV |
+/// | Quotes written as `\"`, as by Spark | Dead letters, or the job stops | `escape(b'\\')` |
 #[derive(Debug)]
 pub struct CsvSource<T> {
     cursor: Cursor<RowReader>,
