@@ -110,6 +110,7 @@ impl PartitionRun {
 /// * The same position yields the same records in the same order, also after a restart. Otherwise `seek` must fail.
 ///   Only `seek(None)` may yield a newer snapshot, since nothing has been committed then.
 /// * A checkpoint commits the position after the last record read.
+/// * When a job reads an input again, it checks the number of records and the position after them.
 /// * An unparsable record is a value, such as an `Err`, so that the transform can route it.
 /// * After a [temporary](Cause::temporary) error, `Job::named` calls `seek` again, which must reconnect. Any other error
 ///   stops the job. `Job::new` returns both kinds to its caller.

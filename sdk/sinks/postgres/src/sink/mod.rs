@@ -110,6 +110,7 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// * A child that precedes its parent succeeds only if both fall into the same checkpoint.
 /// * Emit rows that refer to each other from one input. Otherwise an unrelated missing reference in their checkpoint can make
 ///   them dead letters.
+/// * With keyed writes, rows that need each other under a deferred constraint must come from one input.
 /// * Engines and half messages do not wait for earlier commits. A parent must be in the same transaction, or already visible.
 /// * Cyclic foreign keys are slow, because the sink starts a new COPY whenever consecutive rows go to different tables. The
 ///   same applies to a trigger that may access another of the sink's tables.

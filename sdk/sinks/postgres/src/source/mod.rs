@@ -211,6 +211,8 @@ impl<R> PostgresSource<R> {
     /// Holds each row back this long before waiting for writers. Use it when a position is assigned before its INSERT
     /// starts, as with `now()` or an application's clock. Rows arrive up to twice this duration after their commit.
     ///
+    /// Also use it if the source cannot see the writers, as with standbys, foreign tables and tables behind functions.
+    ///
     /// The default is zero. A source that waits for writers uses one second if it has a timestamp position, filters on the
     /// current time, or reads from a standby.
     #[must_use]

@@ -107,6 +107,8 @@ struct Settings {
 ///
 /// # Schemas
 ///
+/// A source reads each message by its own schema version. A sink reads the topic's schema when it opens.
+///
 /// | The topic's schema | A source reads | A sink writes |
 /// |---|---|---|
 /// | Avro | By the rules of the crate `ratified-avro` | The same |

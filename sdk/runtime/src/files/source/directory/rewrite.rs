@@ -8,7 +8,7 @@ use super::{
 /// What a [`DirectorySource`](super::DirectorySource) does when a file that it has read is replaced or overwritten.
 ///
 /// With every setting, it follows renamed, rotated and compressed files. If it has seen that a file was removed, it reads
-/// the next file of that name in full.
+/// the next file of that name in full. The log and the summary name each file that is read again.
 ///
 /// | The name now holds | `Detect` (default) | `ReadAgain` | `Resume` |
 /// |---|---|---|---|
