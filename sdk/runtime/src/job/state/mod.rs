@@ -47,6 +47,9 @@ type Migration<St> = Arc<dyn Fn(&[u8]) -> Result<St, String> + Send + Sync>;
 /// when it reaches 50%, 75% and 90% of the limit.
 ///
 /// A job does not start if its type would drop or change stored data, as after a rename or a change from `f64` to `f32`.
+///
+/// To add or remove a timer, switch between `stateful` and `stateful_with_timer`. The state is kept. To retire a stateful step,
+/// keep the step, and migrate its state to `()`.
 pub struct State<St> {
     version: u32,
     max_bytes: usize,

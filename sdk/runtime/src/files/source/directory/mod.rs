@@ -87,6 +87,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// A file that reappears with the name, the modification time and the bytes of one that was read is not read again.
 ///
+/// A copy under an unrelated name is read again, so choose a glob that excludes such names. A rerun of a Spark job gives its
+/// parts new names, so they load again too. To absorb that, upsert by the rows' key. Rows that the rerun has dropped stay in
+/// the table.
+///
 /// # Buckets
 /// With the feature `object_store`, the methods `s3` and `store` make the source read a URL such as `s3://bucket/in/*.csv`.
 pub struct DirectorySource<T> {
