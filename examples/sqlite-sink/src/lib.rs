@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use ratified::direct::{DirectSink, Marker};
-use ratified::{Capabilities, SinkError};
+use ratified::author::direct::{DirectSink, Marker};
+use ratified::author::{Capabilities, SinkError};
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, params_from_iter, types::Value};
 
 /// Inserts each record as a row of an existing table.

@@ -1,5 +1,9 @@
 //! Publishes three files in the working directory, each exactly once.
-use ratified::{BoxError, Client, ClientBuilder, Recovered, TxnId};
+use ratified::{
+    BoxError, Client,
+    client::{ClientBuilder, Recovered},
+    protocol::TxnId,
+};
 use std::{env, fs, io, io::Write, path::Path};
 
 #[tokio::main]

@@ -2,7 +2,7 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 use ratified::{
-    direct::{Direct, Spool},
+    author::direct::{Direct, Spool},
     testkit::{HarnessError, KillHarness, SinkHarness, run_every_mode},
 };
 use rusqlite::Connection;
