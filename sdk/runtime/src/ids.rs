@@ -69,9 +69,7 @@ fn stepped(floor: TxnId, step: u32) -> Result<TxnId, IdError> {
 
 /// Returns the host name and the process id, for messages.
 pub(crate) fn this_process() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = if host.trim().is_empty() { "host" } else { host.trim() };
-    format!("{host}:{}", std::process::id())
+    format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), std::process::id())
 }
 
 #[cfg(test)]

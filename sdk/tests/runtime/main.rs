@@ -70,3 +70,4 @@ mod timers;
 mod topic;
 mod topic_gaps;
 mod urls;
+mod without_proc;

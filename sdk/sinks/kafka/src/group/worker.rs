@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, panic, process,
+    panic, process,
     sync::{Arc, mpsc},
 };
 
@@ -134,7 +134,7 @@ impl<S: Source> Worker<S> {
 
 /// The host and process, with a random suffix because containers can share both.
 pub(super) fn owner() -> ShortText {
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "host".to_owned());
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let suffix = uuid::Uuid::new_v4().as_fields().0;
-    ShortText::try_from(format!("{}:{}:{suffix:08x}", host.trim(), process::id())).unwrap_or_default()
+    ShortText::try_from(format!("{host}:{}:{suffix:08x}", process::id())).unwrap_or_default()
 }
