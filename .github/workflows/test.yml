@@ -33,6 +33,24 @@ jobs:
           esac
           echo "commands=$(jq --compact-output --raw-input --null-input '[inputs]' <<<"$commands")" >>"$GITHUB_OUTPUT"
 
+  macos:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+          rustup toolchain install "$version" --profile minimal
+          rustup default "$version"
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.event_name == 'push' }}
+      - run: scripts/test
+
   test:
     needs: plan
     name: ${{ matrix.command }}

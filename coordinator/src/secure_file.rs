@@ -109,7 +109,7 @@ mod tests {
         let path = |name: &str| directory.path().join(name);
         let read_error = |path: &Path| read(path, Sensitivity::Public).unwrap_err().to_string();
         assert_eq!(read_error(directory.path()), "not a regular file");
-        rustix::fs::mkfifoat(rustix::fs::CWD, path("pipe"), 0o600.into()).unwrap();
+        assert!(std::process::Command::new("mkfifo").arg(path("pipe")).status().unwrap().success());
         assert_eq!(read_error(&path("pipe")), "not a regular file");
         fs::write(path("long"), vec![b'x'; 1 << 20]).unwrap();
         assert!(read(&path("long"), Sensitivity::Public).is_ok());

@@ -188,9 +188,14 @@ fn load_continues_in_a_synced_copy_of_the_last_segment() {
     assert_eq!(after[..2], before[..2], "closed segments are already durable and must not be copied");
     assert_ne!(after[2], before[2]);
     // The old file has no name any more, so read it through its descriptor. A new batch must not change it.
-    let old = fs::read(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&old_file))).unwrap();
+    let read_old = || {
+        let mut bytes = vec![0; usize::try_from(old_file.metadata().unwrap().len()).unwrap()];
+        std::os::unix::fs::FileExt::read_exact_at(&old_file, &mut bytes, 0).unwrap();
+        bytes
+    };
+    let old = read_old();
     commit_small(&mut store, 8);
-    assert_eq!(fs::read(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&old_file))).unwrap(), old);
+    assert_eq!(read_old(), old);
 }
 
 #[test]
