@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::{
     Driver, SqlSink, SqlTransaction,
+    deferred::Deferrable,
     failure::Failure,
     on_begin::Prologue,
     sink::DEFAULT_TIMEOUT,
@@ -148,11 +149,15 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
-        let turn = self.turn.clone().try_lock_owned().ok()?;
-        let role = turn.as_ref()?.role.clone();
+        let mut turn = self.turn.clone().try_lock_owned().ok()?;
+        let last = turn.as_mut()?;
         let same_table = self.control.token_condition(target_id)?;
         let mut transaction = self.begin_deciding(key).await.ok()?;
         let scope = self.scope(&transaction.name).await.ok()?;
+        if scope.guards_session {
+            last.deferrable = Some(Deferrable::current(last.deferrable, &self.control).await);
+        }
+        let role = last.role.clone();
         let name = text::<D::Dialect>(&transaction.name);
         let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
         transaction.open = Some(Open::begin(self.control.clone(), scope, turn, Some(expected)).await.ok()?);

@@ -20,8 +20,6 @@ pub(crate) const LETTERS: &str = "letters/";
 pub(crate) const NOT_UNDONE: &str = "1196";
 /// The number of MySQL's error for a lock timeout, which leaves the transaction intact.
 pub(crate) const LOCK_TIMEOUT: &str = "1205";
-/// See [`Statements::FIND_DEFERRABLE`].
-pub(crate) const DEFERRABLE: &str = "deferrable";
 
 /// The isolation level of a handler's transaction. See [`SqlSink::isolation`](crate::SqlSink::isolation).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -192,7 +190,7 @@ pub trait Statements: 'static {
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
-    /// Returns [`DEFERRABLE`] if the database has a constraint that `FLUSH` would check. `None` if a flush has a result to read
+    /// Returns a row if the database has a constraint that `FLUSH` would check. `None` if a flush has a result to read
     /// in any case.
     const FIND_DEFERRABLE: Option<&'static str>;
     /// Runs a [required](Self::required) change, commits and restores the session.

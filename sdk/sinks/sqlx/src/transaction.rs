@@ -20,12 +20,12 @@ use crate::{
     attachments::{Attachments, Object},
     connection::Connection,
     control::Control,
-    deferred::{Deferrable, Flush},
+    deferred::Deferrable,
     failure::{Failure, Origin},
     handler::{StartCheck, guarded},
     inserts::Required,
     sink::DEFAULT_TIMEOUT,
-    statements::{DEFERRABLE, Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
+    statements::{Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
     store,
 };
 
@@ -63,7 +63,7 @@ impl<D: Driver> fmt::Debug for SqlTransaction<D> {
 pub(crate) struct LastCommit {
     /// See [`Statements::ROLE`].
     pub(crate) role: String,
-    deferrable: Option<Deferrable>,
+    pub(crate) deferrable: Option<Deferrable>,
 }
 
 pub(crate) struct Open<D: Driver> {
@@ -78,7 +78,6 @@ pub(crate) struct Open<D: Driver> {
     /// The handler is not called again. Unlike `is_flushed`, this stays set.
     has_all_records: bool,
     has_savepoint: bool,
-    flush: Flush,
     deferrable: Option<Deferrable>,
     acquired_at: Instant,
     turn: OwnedMutexGuard<Option<LastCommit>>,
@@ -115,7 +114,6 @@ impl<D: Driver> Open<D> {
                 found.0.pop().unwrap_or_default()
             }
         };
-        let flush = if has_savepoint { Flush::Separate } else { Flush::after(deferrable, Instant::now()) };
         Ok(Self {
             connection,
             control,
@@ -125,7 +123,6 @@ impl<D: Driver> Open<D> {
             is_flushed: false,
             has_all_records: false,
             has_savepoint,
-            flush,
             deferrable,
             acquired_at,
             turn,
@@ -284,7 +281,7 @@ impl<D: Driver> Open<D> {
 
     /// Returns `false` if the flush needs a request of its own. Otherwise the handler is not called again.
     pub(crate) fn leave_flush_to_commit(&mut self) -> bool {
-        let is_left = self.flush == Flush::WithCommit;
+        let is_left = !self.has_savepoint && self.deferrable.is_some_and(|found| !found.may_exist);
         self.has_all_records |= is_left;
         is_left
     }
@@ -294,19 +291,12 @@ impl<D: Driver> Open<D> {
             return Ok(());
         }
         let release = if self.has_savepoint { "RELEASE SAVEPOINT ratified_start;" } else { "" };
-        let search = D::Dialect::FIND_DEFERRABLE.filter(|_| self.flush == Flush::Searching);
-        let sql = match search {
-            Some(search) => format!("{release} {}; {search}; {}", D::Dialect::FLUSH, D::Dialect::ROLE),
-            None => format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE),
-        };
+        let sql = format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE);
         let reply = match self.connection.run_within(timeout, &sql).await {
             Ok(reply) => reply,
             Err(failure) => return Err(self.explain(failure).await),
         };
         self.check_undone(&reply).await?;
-        if search.is_some() {
-            self.deferrable = Some(Deferrable { exists: reply.has(DEFERRABLE), searched_at: Instant::now() });
-        }
         // A tenant's role may not write the control tables, and must not reach the pool.
         if reply.0.last() != Some(&self.restore_role) {
             self.run(&self.restore_role.clone()).await?;
@@ -367,8 +357,10 @@ impl<D: Driver> Open<D> {
         if self.is_flushed || failure.is_conflict {
             return Err(self.control.commit_failed(failure, marker));
         }
-        // A constraint has become deferrable since the last search. The retry flushes separately, and so finds the record.
-        let kind = if failure.kind == Kind::Record { Kind::Temporary } else { failure.kind };
+        // The handler has ignored an error, or a constraint has become deferrable since the last search. The retry flushes
+        // separately, and so can name the record.
+        let is_of_record = matches!(failure.kind, Kind::Record | Kind::Swallowed | Kind::CopyDropped);
+        let kind = if is_of_record { Kind::Temporary } else { failure.kind };
         Err(self.explain(Failure { kind, ..failure }).await)
     }
 }

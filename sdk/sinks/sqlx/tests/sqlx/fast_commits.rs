@@ -70,6 +70,24 @@ async fn a_deferred_constraint_that_is_added_during_the_run_rejects_only_its_rec
     assert_eq!((bank.totals(), bank.letters()), ([6; 3], 1));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_that_the_handler_ignores_once_is_retried() {
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "ignored");
+    let has_failed = AtomicBool::new(false);
+    let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+        let fails = payment.id == 3 && !has_failed.swap(true, Relaxed);
+        Box::pin(async move {
+            book::<Postgres>(db, payment).await?;
+            if fails {
+                Postgres::exec(db, "SELECT missing".to_owned()).await.unwrap_err();
+            }
+            Ok(())
+        })
+    });
+    bank.job(payments(0..5), sink.transaction_per_input(true)).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([5; 3], 0));
+}
+
 /// After a restart, the marker must not also keep the last commit of the earlier run.
 #[tokio::test]
 async fn a_commit_logs_less_than_one_marker_also_after_a_restart() {

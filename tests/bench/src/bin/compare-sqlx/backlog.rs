@@ -61,7 +61,7 @@ pub(crate) fn per_input(database: &Database, options: &Options, report: &mut Rep
     const JOB: &[&str] = &["each", "per-input"];
     const LOOP: &[&str] = &["each", "loop", "1", "1"];
     let name = format!("{}, a transaction per input", database.name);
-    let input = Input::for_a_round(options, |input| database.load(input, LOOP))?;
+    let input = Input::for_a_round(options, |input| database.load(input, JOB))?;
     let mut job_bytes = Vec::new();
     let mut loop_bytes = Vec::new();
     let mut job = || logged_load(database, &input, JOB, &mut job_bytes);

@@ -17,7 +17,7 @@ pub(crate) const BUSY_ACCOUNT: u64 = 0;
 const OVERDRAFT: i64 = -1_000_000_000_000;
 
 /// The planned length of a measured run. The margin keeps each run above 10 s.
-const ROUND_SECONDS: f64 = 12.0;
+const ROUND_SECONDS: f64 = 11.5;
 /// A run of this length is enough to estimate a program's speed.
 const TRIAL_SECONDS: f64 = 2.0;
 
