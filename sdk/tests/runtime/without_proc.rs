@@ -12,7 +12,10 @@ use crate::support::site::{FileJob, Row, Running, Site};
 fn without_disk(site: &Site, follow: bool) -> FileJob {
     let rows = Job::named("load").source(CsvSource::<Row>::new(site.path("in.csv")).follow(follow));
     let job = rows.map(|row| row.id).sink(FileSink::json(site.path("out"))).stop_on_signals(false);
-    job.checkpoint_interval(std::time::Duration::from_millis(20)).with_commands().state_in_destination()
+    job.checkpoint_interval(std::time::Duration::from_millis(20))
+        .with_commands()
+        .state_in_destination()
+        .durable_dir(site.path("out"))
 }
 
 fn with_disk(site: &Site, follow: bool) -> FileJob {
