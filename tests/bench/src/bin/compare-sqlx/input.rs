@@ -16,7 +16,7 @@ pub(crate) const BUSY_ACCOUNT: u64 = 0;
 /// Larger than any balance, so the CHECK constraint rejects it.
 const OVERDRAFT: i64 = -1_000_000_000_000;
 
-/// The planned length of a measured run. The margin keeps each run above 10 s.
+/// The planned length of the job's run in a round.
 const ROUND_SECONDS: f64 = 11.5;
 /// A run of this length is enough to estimate a program's speed.
 const TRIAL_SECONDS: f64 = 2.0;
