@@ -10,7 +10,13 @@ use std::{
 use futures_util::FutureExt as _;
 use ratified_runtime::BoxError;
 
-use crate::{Driver, failure::Failure, invalidation::Invalidation, statements::Kind, transaction::Open};
+use crate::{
+    Driver,
+    failure::{Failure, Origin},
+    invalidation::Invalidation,
+    statements::Kind,
+    transaction::Open,
+};
 
 /// The size that jobs give other sinks. A batch of it has space for 31 parameters per record.
 const STANDARD_BATCH: usize = 2048;
@@ -119,6 +125,12 @@ fn of_record(failure: Failure, index: usize) -> Failure {
     Failure { kind, index: Some(index), ..failure }
 }
 
+/// A handler that works with standard batches may return the driver's error about its parameters as text. Any other such error
+/// recurs with a standard batch.
+fn may_be_too_large(failure: &Failure, records: usize) -> bool {
+    records > STANDARD_BATCH && failure.kind == Kind::Permanent && failure.origin == Origin::Program
+}
+
 async fn in_slices<D: Driver, R: Sync>(
     handler: &Call<D::Connection, [R]>,
     sizes: &BatchSizes,
@@ -142,7 +154,10 @@ async fn in_slices<D: Driver, R: Sync>(
             Err(failure) if slice.len() == 1 || failure.kind == Kind::TableExists => {
                 return Err(of_record(failure, start));
             }
-            Err(failure) if failure.kind == Kind::TooManyParameters => {
+            Err(failure)
+                if failure.kind == Kind::TooManyParameters
+                    || (has_savepoint && may_be_too_large(&failure, slice.len())) =>
+            {
                 sizes.had_too_many_parameters(slice.len());
                 if !has_savepoint {
                     // Only a new transaction undoes the statements that the handler has run before.

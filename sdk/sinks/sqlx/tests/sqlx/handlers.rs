@@ -251,6 +251,21 @@ async fn a_batch_with_too_many_parameters_is_split<DB: Db>(bank: Bank<DB>) {
     assert_eq!((written(), bank.letters()), ("7|665".to_owned(), 1));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_batch_that_fails_with_a_text_is_repeated_in_standard_ones() {
+    use crate::drivers::Postgres;
+
+    let bank = Bank::<Postgres>::new(&Postgres::start(), "large");
+    let sink = SqlSink::batch(&bank.pool, "balances", |db, batch: &[Payment]| {
+        Box::pin(async move {
+            Postgres::exec(db, format!("UPDATE balances SET cents = cents + {} WHERE id = 1", batch.len())).await?;
+            if batch.len() > 2048 { Err("cannot save".into()) } else { Ok(()) }
+        })
+    });
+    bank.job(payments(0..5000), sink).checkpoint_records(5000).batch_records(5000).run().await.unwrap();
+    assert_eq!(bank.totals()[0], 5000);
+}
+
 /// InnoDB ends the whole transaction of a deadlock's victim, as this ROLLBACK does. `errors.rs` has a real deadlock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_mariadb_a_lost_nested_transaction_and_a_failover_are_retried() {
