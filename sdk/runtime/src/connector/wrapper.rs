@@ -15,7 +15,7 @@ use crate::error::SinkError;
 ///
 /// ```
 /// use async_trait::async_trait;
-/// use ratified::{Committed, SinkCommitter, SinkError, TwoPhaseSink, TxnContext, author::{Wrapped, Wrapper}};
+/// use ratified::author::{Committed, SinkCommitter, SinkError, TwoPhaseSink, TxnContext, Wrapped, Wrapper};
 ///
 /// struct Logged;
 ///

@@ -194,7 +194,7 @@ impl<S, D> SinkBuilder<S, D> {
     /// Continues although the destination has lost commits up to this id. An error about lost output names an id that
     /// covers all commits before it. It is safe to leave configured: the loss of a later commit is reported again.
     ///
-    /// Copy the id from the error that an operator has read, and convert it with `"...".parse::<ratified::TxnId>()`. Do not
+    /// Copy the id from the error that an operator has read, and convert it with `"...".parse::<ratified::protocol::TxnId>()`. Do not
     /// extract it from the message in code, because message texts may change.
     #[must_use]
     pub fn accept_loss_through(mut self, newest: TxnId) -> Self {
@@ -221,7 +221,7 @@ impl<S: TwoPhaseSink> SinkBuilder<S, EngineDriven> {
     /// The delivery guarantee. Default: exactly once.
     ///
     /// `mode(Mode::AtLeastOnce)` publishes at the barrier, without a coordinator transaction. Give it a durable pending store,
-    /// with `pending(ratified::pending::FileStore::new(dir))`. Otherwise data that was staged before a crash is never removed.
+    /// with `pending(ratified::client::pending::FileStore::new(dir))`. Otherwise data that was staged before a crash is never removed.
     ///
     /// That mode takes no claim. It checks the destination only when it opens, against the last exactly-once commit. To switch
     /// back to exactly once, set `accept_unknown_data(true)` for one run.

@@ -5,7 +5,13 @@
 //! staged.
 //!
 //! ```
-//! use ratified::{Cause, CoordinatorApi, JobSinkBuilder, job::{Job, MemorySource, Read, Source}, topic::{LocalLog, Message, Topic}};
+//! use ratified::{
+//!     Cause,
+//!     job::{Job, MemorySource, Read, Source},
+//!     protocol::CoordinatorApi,
+//!     runtime::JobSinkBuilder,
+//!     topic::{LocalLog, Message, Topic},
+//! };
 //! # use ratified_coordinator::{Config, Coordinator};
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -58,8 +58,8 @@
 //!
 //! use async_trait::async_trait;
 //! use ratified::{
-//!     ClientName, Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, TxnId,
-//!     author::{lost, sync_dir},
+//!     author::{Committed, SinkCommitter, SinkError, SinkWriter, TwoPhaseSink, TxnContext, lost, sync_dir},
+//!     protocol::{ClientName, TxnId},
 //!     testkit::{HarnessError, KillHarness, SinkHarness, run_every_mode},
 //! };
 //!

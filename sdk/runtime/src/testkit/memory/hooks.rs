@@ -76,7 +76,7 @@ impl<'a> SinkCall<'a> {
 /// does nothing. The sink is not locked while a hook runs.
 ///
 /// ```
-/// use ratified::{SinkError, testkit::{MemoryHooks, MemorySink, SinkCall}};
+/// use ratified::{author::SinkError, testkit::{MemoryHooks, MemorySink, SinkCall}};
 ///
 /// struct NoNegatives;
 ///
