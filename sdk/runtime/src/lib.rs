@@ -43,6 +43,7 @@ mod commit;
 mod connector;
 mod deprecated;
 mod disk;
+mod drill;
 mod error;
 mod files;
 pub mod half;

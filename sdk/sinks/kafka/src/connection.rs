@@ -216,12 +216,13 @@ impl Brokers {
         self.set("sasl.mechanism", "OAUTHBEARER")
     }
 
-    /// Ignores the lines of librdkafka's log that contain `text`, to test a version that lacks them.
-    #[cfg(feature = "drill")]
-    #[must_use]
-    pub fn suppress_log_lines(self, text: &str) -> Self {
-        let debug_log = DebugLog { suppressed: Some(text.to_owned()), ..DebugLog::default() };
-        Self { debug_log: Arc::new(debug_log), sink_clients: Arc::default(), ..self }
+    ratified_runtime::if_drill! {
+        /// Ignores the lines of librdkafka's log that contain `text`, to test a version that lacks them.
+        #[must_use]
+        pub fn suppress_log_lines(self, text: &str) -> Self {
+            let debug_log = DebugLog { suppressed: Some(text.to_owned()), ..DebugLog::default() };
+            Self { debug_log: Arc::new(debug_log), sink_clients: Arc::default(), ..self }
+        }
     }
 
     /// Creates a client, which connects in the background.

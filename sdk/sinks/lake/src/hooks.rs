@@ -1,4 +1,4 @@
-//! Fault injection for crash tests.
+//! Fault injection for crash tests. The methods that set these hooks need the feature `drill`.
 
 use std::sync::Arc;
 

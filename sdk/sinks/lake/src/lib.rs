@@ -30,11 +30,7 @@ mod committer;
 mod convert;
 mod encoder;
 pub mod format;
-#[cfg(feature = "drill")]
 pub mod hooks;
-#[cfg(not(feature = "drill"))]
-#[allow(unreachable_pub, reason = "public only under the `drill` feature")]
-mod hooks;
 mod memory;
 mod open;
 mod partitions;

@@ -10,8 +10,6 @@ use ratified_object_store::arrow::schema_with;
 use ratified_runtime::{Capabilities, CheckpointHint, Claims, RecordSize, SinkError, TwoPhaseSink, UnknownFields};
 use serde::{Serialize, de::DeserializeOwned};
 
-#[cfg(feature = "drill")]
-use crate::hooks::{Request, Step};
 use crate::{
     LakeCommitter, LakeHandle, LakeWriter, claims::LakeClaims, convert::Converter, format::TableFormat,
     partitions::memory_size, settings::Target, state::LakeState,
@@ -254,18 +252,21 @@ impl<F: TableFormat, R> LakeSink<F, R> {
         self
     }
 
-    /// Calls `hook` after each step of a commit.
-    #[cfg(feature = "drill")]
-    pub fn on_step(mut self, hook: impl Fn(Step) + Send + Sync + 'static) -> Self {
-        self.target.settings.hooks.on_step = Some(Arc::new(hook));
-        self
-    }
+    ratified_runtime::if_drill! {
+        /// Calls `hook` after each step of a commit.
+        pub fn on_step(mut self, hook: impl Fn(crate::hooks::Step) + Send + Sync + 'static) -> Self {
+            self.target.settings.hooks.on_step = Some(Arc::new(hook));
+            self
+        }
 
-    /// Lets `hook` delay or drop each append request, or replace its response.
-    #[cfg(feature = "drill")]
-    pub fn on_request(mut self, hook: impl Fn(Request) -> Request + Send + Sync + 'static) -> Self {
-        self.target.settings.hooks.on_request = Some(Arc::new(hook));
-        self
+        /// Lets `hook` delay or drop each append request, or replace its response.
+        pub fn on_request(
+            mut self,
+            hook: impl Fn(crate::hooks::Request) -> crate::hooks::Request + Send + Sync + 'static,
+        ) -> Self {
+            self.target.settings.hooks.on_request = Some(Arc::new(hook));
+            self
+        }
     }
 }
 

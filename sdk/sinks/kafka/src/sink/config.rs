@@ -63,7 +63,6 @@ pub enum Staging {
 /// steps too, and `Show` precedes its first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-#[cfg_attr(not(feature = "drill"), allow(unreachable_pub, reason = "public only under the `drill` feature"))]
 pub enum KafkaStep {
     /// Before the begin note is written.
     Begin,
@@ -342,12 +341,13 @@ impl KafkaSinkBuilder {
         self
     }
 
-    /// Registers a test hook, called at each [`KafkaStep`].
-    #[cfg(feature = "drill")]
-    #[must_use]
-    pub fn on_step(mut self, hook: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
-        self.settings.step_hook = Some(Arc::new(hook));
-        self
+    ratified_runtime::if_drill! {
+        /// Registers a test hook, called at each [`KafkaStep`].
+        #[must_use]
+        pub fn on_step(mut self, hook: impl Fn(KafkaStep) + Send + Sync + 'static) -> Self {
+            self.settings.step_hook = Some(Arc::new(hook));
+            self
+        }
     }
 
     /// Builds the sink without connecting.

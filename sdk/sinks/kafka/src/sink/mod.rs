@@ -72,13 +72,12 @@ use self::{
     sweep::Sweeper,
 };
 
-#[cfg(feature = "drill")]
-pub use self::config::KafkaStep;
 pub use self::{
     committer::KafkaCommitter,
     config::{
         DEFAULT_MAX_TRANSACTION_BYTES, DEFAULT_MIN_RETENTION, DEFAULT_SWEEP_EVERY, DEFAULT_TRANSACTION_TIMEOUT,
-        KafkaSinkBuilder, MAX_SWEEP_EVERY, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT, Staging,
+        KafkaSinkBuilder, KafkaStep, MAX_SWEEP_EVERY, MAX_TOPICS, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_TIMEOUT,
+        Staging,
     },
     handle::KafkaHandle,
     json::{KafkaJsonSink, KafkaJsonWriter, KafkaTypedSink},
@@ -185,10 +184,11 @@ impl KafkaSink {
         Self { sweeper: Arc::new(Sweeper::new(settings.clone(), plain.clone())), settings, plain }
     }
 
-    /// For tests: returns the client's partition in the marker and staging topics.
-    #[cfg(feature = "drill")]
-    pub fn partition_of(&self, client: &ClientName) -> i32 {
-        self.settings.owner(client).partition()
+    ratified_runtime::if_drill! {
+        /// For tests: returns the client's partition in the marker and staging topics.
+        pub fn partition_of(&self, client: &ClientName) -> i32 {
+            self.settings.owner(client).partition()
+        }
     }
 
     /// Checks the cluster's topics, creates the missing ones that `internal` selects, and caches the result.
