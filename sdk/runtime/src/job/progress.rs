@@ -132,11 +132,18 @@ impl Add for Totals {
 }
 
 pub(super) fn restarts_counter(client: &str) -> ::metrics::Counter {
-    ::metrics::counter!(description: "Temporary failures after which the job reopened.", "ratified_job_restarts_total", "client" => client.to_owned())
+    let name = "ratified_job_restarts_total";
+    ::metrics::describe_counter!(name, "Temporary failures after which the job reopened.");
+    ::metrics::counter!(name, "client" => client.to_owned())
+}
+
+pub(super) fn client_gauge(client: &str, name: &'static str, description: &'static str) -> ::metrics::Gauge {
+    ::metrics::describe_gauge!(name, description);
+    ::metrics::gauge!(name, "client" => client.to_owned())
 }
 
 pub(super) fn active_gauge(client: &str) -> ::metrics::Gauge {
-    ::metrics::gauge!(description: "1 unless this copy waits as a standby, is fenced or has failed.", "ratified_job_active", "client" => client.to_owned())
+    client_gauge(client, "ratified_job_active", "1 unless this copy waits as a standby, is fenced or has failed.")
 }
 
 /// Sets a client's gauge while it exists.
@@ -147,7 +154,8 @@ struct Outage {
 
 impl Outage {
     fn new(client: &str, since: Instant) -> Self {
-        let gauge = ::metrics::gauge!(description: "1 from a temporary failure until the job has resumed.", "ratified_job_outage", "client" => client.to_owned());
+        let gauge =
+            client_gauge(client, "ratified_job_outage", "1 from a temporary failure until the job has resumed.");
         gauge.set(1);
         Self { since, gauge }
     }

@@ -12,7 +12,12 @@ use tokio::{
 
 use crate::{
     commit::{Flags, LastStop, Replicas, RuntimeError},
-    job::{Health, JobState, activity::Activity, definition::Definition, progress::active_gauge},
+    job::{
+        Health, JobState,
+        activity::Activity,
+        definition::Definition,
+        progress::{active_gauge, client_gauge},
+    },
 };
 
 pub(in crate::job) struct Control {
@@ -77,10 +82,14 @@ impl Control {
         let is_parked = matches!(state, JobState::Parked(_));
         // A 0 from a process that has just restarted would end the alert.
         if view.has_read_flags || is_parked {
-            let client = self.job.name.to_string();
-            let parked = metrics::gauge!(description: "1 from an error that parks the job until a copy makes progress.", "ratified_job_parked", "client" => client.clone());
+            let client = self.job.name.as_str();
+            let parked = client_gauge(
+                client,
+                "ratified_job_parked",
+                "1 from an error that parks the job until a copy makes progress.",
+            );
             parked.set(u8::from(is_parked));
-            let paused = metrics::gauge!(description: "1 while an operator has paused the job.", "ratified_job_paused", "client" => client);
+            let paused = client_gauge(client, "ratified_job_paused", "1 while an operator has paused the job.");
             paused.set(u8::from(matches!(state, JobState::Paused(_))));
         }
         self.health.set(state);

@@ -26,7 +26,7 @@ use crate::{
         checks::redriven::check_redriven,
         definition::{Definition, clients::redrive_client, split::Split},
         driver::{Driver, config::JobConfig},
-        progress::{Reporter, active_gauge},
+        progress::{Reporter, active_gauge, client_gauge},
         rejects::Siblings,
         repeat::Repeatability,
     },
@@ -71,7 +71,8 @@ impl Splits {
         run_source: impl Future<Output = Result<(), JobError>>,
     ) -> Result<Summary, RunError> {
         let started = Instant::now();
-        let fenced = metrics::gauge!(description: "1 if another instance took the job over.", "ratified_job_fenced", "client" => self.job.name.to_string());
+        let fenced =
+            client_gauge(self.job.name.as_str(), "ratified_job_fenced", "1 if another instance took the job over.");
         fenced.set(0);
         active_gauge(self.job.name.as_str()).set(1);
         let run = async {

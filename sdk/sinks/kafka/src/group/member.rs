@@ -236,11 +236,7 @@ impl Member {
             has_revoked: AtomicBool::new(false),
             group: settings.group.clone(),
             identity,
-            foreign: metrics::gauge!(
-                description: "Consumers of other programs that hold partitions in the job's group.",
-                "ratified_kafka_foreign_consumers",
-                "group" => settings.group.to_string()
-            ),
+            foreign: foreign_gauge(settings.group.to_string()),
             foreign_warning: LogLimiter::default(),
             inspect_at: Mutex::new(Instant::now() + INSPECT_INTERVAL),
         };
@@ -313,6 +309,12 @@ fn poll(consumer: &BaseConsumer<Context>, settings: &Settings) {
     }
     context.foreign.set(0);
     commit();
+}
+
+fn foreign_gauge(group: String) -> metrics::Gauge {
+    let name = "ratified_kafka_foreign_consumers";
+    metrics::describe_gauge!(name, "Consumers of other programs that hold partitions in the job's group.");
+    metrics::gauge!(name, "group" => group)
 }
 
 fn join_error(settings: &Settings, error: &DriverError) -> Cause {

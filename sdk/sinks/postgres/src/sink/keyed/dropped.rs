@@ -21,8 +21,12 @@ impl Dropped {
         if count == 0 {
             return;
         }
-        metrics::counter!(description: "Upserts that were dropped because their key was deleted with a higher version.", "ratified_postgres_dropped_upserts_total")
-            .increment(count);
+        let name = "ratified_postgres_dropped_upserts_total";
+        metrics::describe_counter!(
+            name,
+            "Upserts that were dropped because their key was deleted with a higher version."
+        );
+        metrics::counter!(name).increment(count);
         let mut total = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         total.count = total.count.saturating_add(count);
         if total.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
