@@ -154,6 +154,18 @@ need_macos_toolchain() {
   exit 1
 }
 
+# Sets OLDEST_RUST to the directory with the toolchain of the SDK's rust-version.
+need_oldest_rust() {
+  local version
+  version="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' sdk/Cargo.toml)"
+  OLDEST_RUST="$TOOLS/rust-$version/bin"
+  [ -x "$OLDEST_RUST/cargo" ] && return 0
+  say "installing Rust $version from conda-forge"
+  micromamba create --quiet --yes --prefix "${OLDEST_RUST%/bin}" --override-channels --channel conda-forge "rust=$version" && return 0
+  echo "cannot install Rust $version; install micromamba, and check that it reaches conda-forge" >&2
+  exit 1
+}
+
 need_linters() {
   need_packages python3-venv shellcheck npm
   need_python "$TOOLS/python" scripts/lint/requirements.txt
