@@ -16,6 +16,8 @@ use crate::model::entropy::Rng;
 
 /// The job must catch up within this time after the last event, or after the last command that a stop has advised.
 const CATCH_UP_MS: u64 = 120_000;
+/// On the slowest network, a checkpoint of two records takes over 600 ms.
+const TINY_CHECKPOINT_MS_PER_INPUT: u64 = 400;
 /// The longest wait of a parked job before it retries by itself.
 const LONGEST_PARKING_MS: u64 = 300_000;
 const MAX_FINAL_COMMANDS: u32 = 40;
@@ -124,7 +126,9 @@ async fn finish(fleet: &mut Fleet) -> Checked {
         input.count = end;
         input.has_ended = sim.is_finite();
     });
-    let mut deadline = sim.world.now_ms() + CATCH_UP_MS;
+    // A `seek` can leave all input to be written again.
+    let backlog_ms = if sim.has(Choice::TinySizes) { end * TINY_CHECKPOINT_MS_PER_INPUT } else { 0 };
+    let mut deadline = sim.world.now_ms() + CATCH_UP_MS + backlog_ms;
     // No command follows the repair of a sink, and the delay of the retry doubles with each parking.
     if sim.has(Choice::BrokenSink) && sim.has(Choice::Parks) {
         deadline += LONGEST_PARKING_MS;
@@ -137,7 +141,7 @@ async fn finish(fleet: &mut Fleet) -> Checked {
         sleep_ms(4 * POLL_MS).await;
         if supervise(fleet).await? {
             commands += 1;
-            deadline = sim.world.now_ms() + CATCH_UP_MS;
+            deadline = sim.world.now_ms() + CATCH_UP_MS + backlog_ms;
         }
     }
     health::check_running(fleet).await?;
