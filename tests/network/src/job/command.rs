@@ -23,6 +23,7 @@ use super::{
 /// After this many attempts, the faults end.
 const DISTURBED_ATTEMPTS: u32 = 2;
 const COMMAND_LIMIT: Duration = Duration::from_secs(240);
+pub(super) const OUTDATED_PREVIEW: &str = "has moved since the preview";
 
 pub(super) type Response = Result<CommandReport, RunError>;
 
@@ -140,12 +141,21 @@ async fn attempt(sim: &Sim, command: &Command, mut options: CommandOptions) -> C
     Ok(result)
 }
 
+/// Changes when the job commits.
+fn progress(sim: &Sim) -> (usize, usize, u64) {
+    let state = sim.state();
+    (state.database.rows.len(), state.database.letters.len(), state.acknowledged)
+}
+
 /// Returns the result of the first attempt that succeeds, or that fails although nothing has disturbed it.
 pub(super) async fn execute(sim: &Sim, command: &Command, options: CommandOptions) -> Checked<Response> {
     for _ in 0..DISTURBED_ATTEMPTS {
         let started = sim.world.now_ms();
+        let earlier_progress = progress(sim);
         match attempt(sim, command, options.clone()).await? {
             Some(Ok(report)) if report.undelivered == 0 => return Ok(Ok(report)),
+            // A copy has committed during the question, and the error advises to run the command again.
+            Some(Err(error)) if error.to_string().contains(OUTDATED_PREVIEW) && progress(sim) != earlier_progress => {}
             Some(response) if started > sim.state().disturbed_until + SETTLE_MS => return Ok(response),
             _ => {}
         }

@@ -6,7 +6,7 @@ use ratified_runtime::job::{Command, CommandOptions, DeadLetter, SeekTarget};
 
 use super::{
     choices::Choice,
-    command::{self, Prompt, apply, execute, read_status},
+    command::{self, OUTDATED_PREVIEW, Prompt, apply, execute, read_status},
     fleet::{Fleet, POLL_MS},
     input::{Origin, Record, TRANSACTION_INPUTS, first_number, letter_subject},
     link::Link,
@@ -187,7 +187,7 @@ async fn seek_beside_copies(sim: &Sim) -> Checked {
             Err(format!("{command:?} replays input, but the operator has confirmed: {}", prompt.preview()))
         }
         Ok(_) => start_pass(sim, Some(target)),
-        Err(error) if asks && error.contains("has moved since the preview") => Ok(()),
+        Err(error) if asks && error.contains(OUTDATED_PREVIEW) => Ok(()),
         Err(error) if sim.state().model.is_stateful() && error.contains("use `seek --to start`") => Ok(()),
         Err(error) => Err(format!("{command:?} fails: {error}")),
     }
