@@ -24,6 +24,7 @@ use super::{
 const DISTURBED_ATTEMPTS: u32 = 2;
 const COMMAND_LIMIT: Duration = Duration::from_secs(240);
 pub(super) const OUTDATED_PREVIEW: &str = "has moved since the preview";
+const RUNNING: &str = "stop it first";
 
 pub(super) type Response = Result<CommandReport, RunError>;
 
@@ -147,6 +148,11 @@ fn progress(sim: &Sim) -> (usize, usize, u64) {
     (state.database.rows.len(), state.database.letters.len(), state.acknowledged)
 }
 
+/// Of two copies that start together without `standby`, the loser can remove the winner's heartbeat until its next beat.
+fn may_lack_heartbeat(sim: &Sim, at_ms: u64) -> bool {
+    sim.has(Choice::RollingDeploy) && sim.state().deployed_at.is_some_and(|deploy| at_ms <= deploy + SETTLE_MS)
+}
+
 /// Returns the result of the first attempt that succeeds, or that fails although nothing has disturbed it.
 pub(super) async fn execute(sim: &Sim, command: &Command, options: CommandOptions) -> Checked<Response> {
     for _ in 0..DISTURBED_ATTEMPTS {
@@ -156,6 +162,9 @@ pub(super) async fn execute(sim: &Sim, command: &Command, options: CommandOption
             Some(Ok(report)) if report.undelivered == 0 => return Ok(Ok(report)),
             // A copy has committed during the question, and the error advises to run the command again.
             Some(Err(error)) if error.to_string().contains(OUTDATED_PREVIEW) && progress(sim) != earlier_progress => {}
+            Some(Err(error)) if error.to_string().contains(RUNNING) && may_lack_heartbeat(sim, started) => {
+                sleep_ms(SETTLE_MS).await;
+            }
             Some(response) if started > sim.state().disturbed_until + SETTLE_MS => return Ok(response),
             _ => {}
         }

@@ -63,6 +63,7 @@ async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
         Choice::Deploy if sim.has(Choice::OneCopy) => fleet.stop_all().await?,
         Choice::Deploy => {
             fleet.start_copy();
+            sim.state().deployed_at = Some(sim.world.now_ms());
             sim.after_requests(60).await;
             if sim.has(Choice::Standbys) || sim.one_in(2) {
                 sim.log(format!("{} is asked to stop", fleet.copies[0].link.name));

@@ -67,6 +67,8 @@ pub(super) struct State {
     pub(super) down_until: BTreeMap<Server, u64>,
     /// When the latest fault has ended, or will end.
     pub(super) disturbed_until: u64,
+    /// When a deploy last started a copy beside the others.
+    pub(super) deployed_at: Option<u64>,
     pub(super) race: Option<Race>,
     pub(super) pauses: Pauses,
     pub(super) is_sink_broken: bool,
