@@ -14,6 +14,8 @@ use super::{
 /// Archives are searched this many directories below their log, as in `archive/2024-03/`.
 const MAX_DEPTH: usize = 2;
 const MAX_LINKS: usize = 8;
+/// A search can miss a file that moves meanwhile. One rotation may rename a file, compress it and move the archive.
+pub(super) const MAX_SEARCHES: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Generation {

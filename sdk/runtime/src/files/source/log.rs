@@ -14,7 +14,7 @@ use super::{
     FilePosition, FileRecord, FileSourceError,
     cursor::Reader,
     error::failed,
-    generations::{self, Generation},
+    generations::{self, Generation, MAX_SEARCHES},
     input::{Input, Tail},
     rotated::{self, Kinship},
     typed::{Decode, Decoder, Demand, Format},
@@ -97,10 +97,18 @@ impl<T: Send + 'static> Log<T> {
             Err(error) if error.is_moved() && at.offset > 0 => error,
             found => return found,
         };
-        let Ok(generations) = self.generations() else { return Err(error) };
+        let Ok(mut generations) = self.generations() else { return Err(error) };
         let holder =
             |file: &Generation| Some(LogReader { kinship: file.kinship, ..self.reader_at(&file.path, at).ok()? });
         let mut found = generations.iter().rev().find_map(holder);
+        for _ in 1..MAX_SEARCHES {
+            if found.is_some() {
+                break;
+            }
+            let Some(changed) = self.generations().ok().filter(|now| *now != generations) else { break };
+            generations = changed;
+            found = generations.iter().rev().find_map(holder);
+        }
         if let (None, Some(_), Some(newest)) = (&found, first_line, generations.last()) {
             let copy = Input::open(&newest.path, self.tail).and_then(|input| self.reader(input));
             found = copy.ok().map(|copy| LogReader { kinship: newest.kinship, ..copy });

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::files::source::{
     FileSourceError,
+    generations::MAX_SEARCHES,
     rotated::{self, Kinship},
     typed::Decoder,
 };
@@ -97,6 +98,11 @@ impl<T: Send + 'static> Files<T> {
         if let Some(objects) = &self.objects {
             return objects.find(self, current, visit);
         }
+        (0..MAX_SEARCHES).find_map(|_| self.search(current, visit).transpose()).transpose()
+    }
+
+    /// Tries the file's own name, and then its possible successors in one listing.
+    fn search(&self, current: &Current, visit: &mut Visit) -> Result<Option<Decoder<T>>, FileSourceError> {
         let known = current.identity.unwrap_or(0);
         let (holder, is_same) = (self.stat(&current.name)?, |file: &Found| file.is(known, current.traits));
         let holder = holder.filter(|file| {

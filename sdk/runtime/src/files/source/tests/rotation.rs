@@ -3,6 +3,7 @@
 use std::{
     io::Write as _,
     path::Path,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -294,6 +295,26 @@ async fn a_line_that_reaches_a_rotated_file_too_late_stops_the_source() {
     while matches!(source.read(9).await.unwrap(), Read::Records(_)) {}
     append(&logger.path(1), "late\n");
     assert!(source.read(9).await.unwrap_err().to_string().contains("those lines were not read"));
+}
+
+#[tokio::test]
+async fn a_log_resumes_in_a_generation_that_moves_during_the_search() {
+    let mut logger = Logger::new(Scheme::Logrotate);
+    logger.write(false);
+    let (_, positions) = read_all(&mut LineSource::new(logger.path(0)), None, 1).await.unwrap();
+    (0..2).for_each(|_| logger.rotate(false));
+    let mut source = FileSource::from(LineSource::new(logger.path(0)));
+    let (format, [newest, listed, shifted]) = (source.format.clone(), [1, 2, 3].map(|age| logger.path(age)));
+    // The search opens the newest generation first.
+    source.format = Arc::new(move |input| {
+        if input.path() == newest && listed.exists() {
+            fs::rename(&listed, &shifted).unwrap();
+        }
+        format(input)
+    });
+    let (rest, _) = read_all(&mut source, positions.last(), 9).await.unwrap();
+    assert_eq!(Vec::from_iter(rest.into_iter().map(|line| line.into_value().unwrap())), ["line 1", "line 2"]);
+    assert!(logger.path(3).exists());
 }
 
 #[tokio::test]
