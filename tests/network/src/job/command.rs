@@ -7,7 +7,7 @@ use std::{
 };
 
 use ratified_runtime::job::{ClientStatus, Command, CommandOptions, CommandReport, RunError, SeekTarget};
-use tokio::{sync::Notify, time::timeout};
+use tokio::{sync::Notify, time::sleep};
 
 use super::{
     choices::Choice,
@@ -88,6 +88,14 @@ impl Drop for Prompt {
     }
 }
 
+/// `skip` commits the input that it searches, so it gets more time if it writes rows.
+async fn overdue(link: &Link) {
+    sleep(COMMAND_LIMIT).await;
+    if link.life().is_skipping && link.sim.state().writer == link.name {
+        sleep(2 * COMMAND_LIMIT).await;
+    }
+}
+
 /// Runs the command until `kill` is ready. Returns `None` if that comes first.
 pub(super) async fn run(
     link: &Link,
@@ -104,7 +112,8 @@ pub(super) async fn run(
     let result = tokio::select! {
         biased;
         () = kill => None,
-        result = timeout(COMMAND_LIMIT, execution) => Some(result.map_err(|_| format!("{command:?} hangs"))?),
+        result = execution => Some(result),
+        () = overdue(link) => return Err(format!("{command:?} hangs")),
     };
     link.life().is_dead = true;
     if matches!(command, Command::Seek(_) | Command::Accept | Command::Reset) && !link.life().is_preview {

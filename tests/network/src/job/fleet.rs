@@ -25,6 +25,8 @@ pub(super) struct Process {
     was_ready: bool,
     /// The last parking that the operator has seen.
     parking: Option<Interruption>,
+    /// The operator has stopped it in order to start it again.
+    is_restarting: bool,
     pub(super) task: JoinHandle<Exit>,
 }
 
@@ -38,7 +40,7 @@ impl Process {
             program::build(&link, state_version).start()
         };
         let task = tokio::spawn(link.clone().run(main));
-        Self { link, handles, was_ready: false, parking: None, task }
+        Self { link, handles, was_ready: false, parking: None, is_restarting: false, task }
     }
 
     pub(super) const fn stop(&self) -> &StopHandle {
@@ -70,11 +72,13 @@ pub(super) struct Fleet {
     pub(super) copies: Vec<Process>,
     /// A copy has exited at the end of the input.
     pub(super) has_finished: bool,
+    /// A copy has exited for a restart, which takes place even if another has finished meanwhile.
+    is_restart_due: bool,
 }
 
 impl Fleet {
     pub(super) fn new(sim: &Sim) -> Self {
-        Self { sim: sim.clone(), copies: Vec::new(), has_finished: false }
+        Self { sim: sim.clone(), copies: Vec::new(), has_finished: false, is_restart_due: false }
     }
 
     pub(super) fn start_copy(&mut self) {
@@ -83,6 +87,9 @@ impl Fleet {
 
     pub(super) fn start_missing_copies(&mut self) {
         let wanted = if self.sim.has(Choice::Standbys) { 3 } else { 1 };
+        if std::mem::take(&mut self.is_restart_due) && self.has_finished {
+            self.start_copy();
+        }
         while self.copies.len() < wanted && !self.has_finished {
             self.start_copy();
         }
@@ -101,6 +108,7 @@ impl Fleet {
         let mut advised = self.read_parkings()?;
         while let Some(index) = self.copies.iter().position(|copy| copy.task.is_finished()) {
             let mut copy = self.copies.remove(index);
+            self.is_restart_due |= copy.is_restarting;
             let name = &copy.link.name;
             let Exit { result, text } = (&mut copy.task).await.map_err(|panic| format!("{name}: {panic}"))?;
             let was_asked_to_stop = copy.stop().is_stopped();
@@ -145,7 +153,10 @@ impl Fleet {
             }
             match predict_parking(&copy.link, &error.cause)? {
                 None => {}
-                Some(Remedy::Restart) => copy.stop().stop(),
+                Some(Remedy::Restart) => {
+                    copy.is_restarting = true;
+                    copy.stop().stop();
+                }
                 // Only the slow retry, or another copy, continues the job.
                 Some(Remedy::RepairSink) => self.sim.state().is_sink_broken = false,
                 Some(Remedy::Follow(advice)) => advised = Some(advice),

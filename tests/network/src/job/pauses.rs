@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ratified_runtime::job::{Command, CommandOptions, JobState};
 
 use super::{
-    command::{apply, execute, read_status},
+    command::{execute, read_status},
     fleet::Fleet,
     health,
     input::TRANSACTION_INPUTS,
@@ -91,9 +91,11 @@ pub(super) async fn end(fleet: &Fleet) -> Checked {
         return Ok(());
     }
     sim.state().pauses.forbids_output = false;
-    apply(sim, &Command::Resume).await?;
+    let response = execute(sim, &Command::Resume, CommandOptions::default()).await?;
+    let report = response.map_err(|error| format!("Resume fails: {error}"))?;
     let state = &mut *sim.state();
     state.pauses.resumed_at = state.database.writes;
-    state.pauses.may_be_restored = false;
+    // If a failover has lost the pause too, `resume` finds none until a copy that knows it has stored it again.
+    state.pauses.may_be_restored &= !report.is_applied;
     Ok(())
 }

@@ -69,7 +69,13 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
 
     // A step consumes its input, which a channel without copies cannot repeat.
     let is_flaky = sim.has(Choice::Flaky) || sim.has(Choice::StatefulThenFlaky);
-    if is_flaky && life.met_fault && sim.has(Choice::NoRecordCopies) && text.contains("call keep_copies()") {
+    // A job that is stopping at a bad record has given up its outputs, and a timeout of its transaction can hide that error.
+    let was_stopping = life.met_bad_record && sim.has(Choice::NoDeadLetters);
+    if (is_flaky || was_stopping)
+        && life.met_fault
+        && sim.has(Choice::NoRecordCopies)
+        && text.contains("call keep_copies()")
+    {
         return Ok(Remedy::Restart);
     }
     drop(state);
