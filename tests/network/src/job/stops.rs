@@ -58,7 +58,15 @@ pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<R
     // A stop request ends the retries, and the next run finishes the work.
     let is_unfinished = error.is_temporary()
         || matches!(error, JobError::StopIncomplete { .. } | JobError::Runtime(RuntimeError::CloseIncomplete { .. }));
-    if copy.stop().is_stopped() && is_unfinished && (life.met_fault || has_rival || state.database.failovers > 0) {
+    // On a slow network, a search for rejected records or for a size that fits can outlast a short `close_deadline`.
+    let is_slow = matches!(error, JobError::StopIncomplete { .. })
+        && sim.has(Choice::ShortDeadlines)
+        && sim.max_latency_ms > 4
+        && (life.met_bad_record || sim.has(Choice::CapacityLimit));
+    if copy.stop().is_stopped()
+        && is_unfinished
+        && (life.met_fault || has_rival || is_slow || state.database.failovers > 0)
+    {
         return Ok(Remedy::Restart);
     }
 
