@@ -10,7 +10,7 @@ use std::{
 use super::{
     Settings,
     bucket::Objects,
-    finished::{Finished, Found, incomplete, tag},
+    finished::{Finished, Found, identity, incomplete, tag},
     listing::Selection,
     position::{DirectoryPosition, Entry, State, hash},
 };
@@ -155,6 +155,22 @@ impl<T: Send + 'static> Files<T> {
             Err(error) if error.is_moved() || error.is_of_one_file() => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Whether a file is a copy of the start of another. `None` if one has changed so that the comparison proves nothing, as
+    /// at the end of a compression.
+    pub(super) fn repeats(&self, file: &Found, original: &Found) -> Result<Option<bool>, FileSourceError> {
+        let is_disturbed = match self.end(file) {
+            Some(end) if self.holds(original, &end)? => return Ok(Some(true)),
+            Some(_) => self.has_left(original)?,
+            None => self.stat(&file.name)?.is_none_or(|now| now.stamp != file.stamp),
+        };
+        Ok((!is_disturbed).then_some(false))
+    }
+
+    /// Whether a file has been moved, replaced or truncated since it was listed.
+    pub(super) fn has_left(&self, file: &Found) -> Result<bool, FileSourceError> {
+        Ok(self.stat(&file.name)?.is_none_or(|now| !now.is(identity(file.stamp), file.traits) || now.size < file.size))
     }
 
     /// The end of a line that was taken as complete at this position, and has been continued since.

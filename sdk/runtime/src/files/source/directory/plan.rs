@@ -89,7 +89,9 @@ impl Planner {
         // A listing can miss a file that is being renamed, so only a second one confirms a departure.
         let mut survey = files.survey(finished, false)?;
         let before: HashSet<_> = self.departed(files, finished, &survey).iter().map(|old| old.entry.name).collect();
+        let mut first_listing = Vec::new();
         if !before.is_empty() {
+            first_listing = survey.changed;
             (survey, self.copies) = (files.survey(finished, true)?, HashMap::new());
         }
         let departed = self.departed(files, finished, &survey);
@@ -104,8 +106,9 @@ impl Planner {
         if !self.hold_copies(&mut draft, &new, &departed.iter().map(|old| old.entry.name).collect())? {
             return Ok(Plan { is_stale: true, ..Plan::default() });
         }
+        let is_moving = has_successor_moved(files, &unexplained, first_listing.iter().chain(&survey.changed))?;
         for old in unexplained {
-            if !before.contains(&old.entry.name) {
+            if is_moving || !before.contains(&old.entry.name) {
                 draft.held.extend(old.holder.map(|file| &*file.name));
                 draft.plan.is_stale = true;
             } else if draft.is_gone(old)? {
@@ -143,7 +146,9 @@ impl Planner {
         absent.chain(replaced).collect()
     }
 
-    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone.
+    /// Holds back the files that repeat a log or a file that is being compressed. They continue it once it is gone. A file
+    /// whose comparison was disturbed waits for the next listing.
+    ///
     /// Returns false if an original has been truncated or has moved since the listing.
     fn hold_copies<'a, T: Send + 'static>(
         &mut self,
@@ -152,8 +157,13 @@ impl Planner {
         departed: &HashSet<u128>,
     ) -> Result<bool, FileSourceError> {
         let (files, known) = (draft.files, std::mem::take(&mut self.copies));
-        for file in new.iter().filter(|file| file.is_selected && !draft.arrivals.taken.contains(&*file.name)) {
+        let new_names = LazyCell::new(|| HashSet::<&str>::from_iter(new.iter().map(|file| &*file.name)));
+        for file in new.iter().filter(|file| file.is_selected) {
+            if draft.arrivals.taken.contains(&*file.name) {
+                continue;
+            }
             let mut is_copy = known.get(&file.name) == Some(&file.stamp);
+            let mut is_disturbed = false;
             let infixed = rotated::infixed_logs(&file.name);
             let infixed = infixed.iter().map(|(log, kinship)| (log.as_str(), *kinship == Kinship::Named));
             for (origin, is_named) in rotated::origins(&file.name).map(|origin| (origin, true)).chain(infixed) {
@@ -161,14 +171,20 @@ impl Planner {
                 if is_copy || !(entry.is_some() || (is_named && files.selection.selects(origin, false))) {
                     continue;
                 }
+                let listed_in_place = entry.filter(|entry| !departed.contains(&entry.name));
                 let Some(original) = files.stat(origin)? else {
                     // It was there when it was listed, so it has just been compressed or renamed.
-                    draft.plan.is_stale |= entry.is_some_and(|entry| !departed.contains(&entry.name));
+                    draft.plan.is_stale |= listed_in_place.is_some() || new_names.contains(origin);
                     continue;
                 };
+                // It has just been rotated. With `only`, the listing may not have covered it.
+                draft.plan.is_stale |= files.settings.only.is_none()
+                    && listed_in_place.is_some_and(|entry| !original.is(identity(entry.stamp), entry.traits));
                 let may_be_copy = is_named && (is_compressed(file) || file.created >= original.created);
                 if may_be_copy && !draft.arrivals.is_spoken_for(file)? {
-                    is_copy = files.end(file).map_or(Ok(false), |end| files.holds(&original, &end))?;
+                    let repeats = files.repeats(file, &original)?;
+                    is_copy = repeats == Some(true);
+                    is_disturbed |= repeats.is_none();
                 }
                 if let Some(entry) = entry.filter(|entry| !is_copy && original.is(identity(entry.stamp), entry.traits))
                     && entry.stamp != original.stamp
@@ -179,26 +195,58 @@ impl Planner {
                     return Ok(false);
                 }
             }
-            for archive in rotated::archives(&file.name).filter(|archive| draft.finished.get(archive).is_some()) {
-                // Unpacking sets the archive's time only at its end.
-                let archive =
-                    files.stat(&archive)?.filter(|archive| file.is_fresh || archive.traits.is_as_old_as(file.traits));
-                if !is_copy && let Some((archive, end)) = archive.and_then(|archive| Some((archive, files.end(file)?)))
-                {
-                    is_copy = files.holds(&archive, &end)?;
-                    draft.plan.is_settling |= is_copy && !archive.traits.is_as_old_as(file.traits);
-                }
-            }
-            if is_copy {
+            let is_copy = if is_copy { Some(true) } else { draft.is_being_unpacked(file, departed)? };
+            if is_disturbed || is_copy != Some(false) {
                 draft.held.insert(&file.name);
-                self.copies.extend((!file.is_fresh).then(|| (file.name.clone(), file.stamp)));
+            }
+            if is_copy == Some(true) && !file.is_fresh {
+                self.copies.insert(file.name.clone(), file.stamp);
             }
         }
         Ok(!draft.plan.is_stale)
     }
 }
 
+/// Whether a listed file that may continue a departed one has moved again. Only the next listing then shows what is gone.
+fn has_successor_moved<'a, T: Send + 'static>(
+    files: &Files<T>,
+    departed: &[&Departed<'_>],
+    listed: impl Iterator<Item = &'a Found>,
+) -> Result<bool, FileSourceError> {
+    let Some(oldest) = departed.iter().map(|old| old.entry.traits).min_by_key(|traits| traits.modified) else {
+        return Ok(false);
+    };
+    let identities: HashSet<_> = departed.iter().map(|old| identity(old.entry.stamp)).collect();
+    for file in listed {
+        let may_be_archive = is_compressed(file) && file.traits.is_as_recent_as(oldest);
+        if (may_be_archive || identities.contains(&identity(file.stamp))) && files.has_left(file)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 impl<'a, T: Send + 'static> Draft<'a, T> {
+    /// Whether a file repeats a finished archive that still exists. `None` if the comparison was disturbed.
+    fn is_being_unpacked(&mut self, file: &Found, departed: &HashSet<u128>) -> Result<Option<bool>, FileSourceError> {
+        for name in rotated::archives(&file.name).filter(|archive| self.finished.get(archive).is_some()) {
+            let repeats = match self.files.stat(&name)? {
+                None => departed.contains(&hash(&name)).then_some(false),
+                // Unpacking sets the archive's time only at its end.
+                Some(archive) if file.is_fresh || archive.traits.is_as_old_as(file.traits) => {
+                    let repeats = self.files.repeats(file, &archive)?;
+                    self.plan.is_settling |= repeats == Some(true) && !archive.traits.is_as_old_as(file.traits);
+                    repeats
+                }
+                Some(_) => Some(false),
+            };
+            if repeats != Some(false) {
+                return Ok(repeats);
+            }
+        }
+        Ok(Some(false))
+    }
+
     /// Passes the position of each departed file to its successor. Returns those that have none.
     fn follow<'d>(&mut self, departed: &'d [Departed<'a>]) -> Result<Vec<&'d Departed<'a>>, FileSourceError> {
         let (mut copied, mut unexplained, mut followed) = (Vec::new(), Vec::new(), Vec::new());

@@ -29,6 +29,7 @@ use crate::{
 /// A read returns after this long among files without records, so that the job can checkpoint or stop.
 const MAX_READ_TIME: Duration = Duration::from_millis(500);
 const MAX_NAMED_FILES: usize = 10;
+const REMOVED_UNREAD: &str = "a file was removed or renamed before it was read";
 
 pub(super) struct DirectoryReader<T> {
     files: Files<T>,
@@ -335,7 +336,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
                     if matches!(moved, Err(FileSourceError::Changed { .. })) {
                         self.planner.overwritten.insert(file.name);
                     } else if self.finished.last(&file.name).is_none() && self.files.stat(&file.name)?.is_none() {
-                        tracing::warn!(file = file.name, "a file was removed or renamed before it was read");
+                        tracing::warn!(file = file.name, "{REMOVED_UNREAD}");
                     }
                     // The rest of the listing may be out of order now.
                     (self.queue, self.queued_bytes, self.next_listing) = (Vec::new(), 0, Instant::now());
@@ -404,6 +405,11 @@ impl<T: Send + 'static> DirectoryReader<T> {
         if is_same && settings.on_rewrite != OnRewrite::ReadAgain {
             // The next listing waits for an upload that has started again, or reports the change.
             return if has_returned_more { Err(FileSourceError::Replaced { path, lines }) } else { Ok(()) };
+        }
+        if self.files.objects.is_none() && current.at.offset == 0 && !has_returned_more {
+            // The next listing finds its successor, as for a file that has left before its visit.
+            tracing::warn!(file = current.name, "{REMOVED_UNREAD}");
+            return Ok(());
         }
         let (position, is_partial) = (format!("{}:{lines}", current.name), current.at.offset < current.length);
         if is_partial && settings.accepted_loss.as_ref() != Some(&position) {

@@ -1,10 +1,6 @@
 //! Directories and globs.
 
-use std::{
-    path::Path,
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::{path::Path, time::Duration};
 
 use super::*;
 use crate::job::{decode_position, encode_position};
@@ -42,7 +38,7 @@ pub(super) async fn following(path: &Path) -> DirectorySource<String> {
 }
 
 /// A slow read may be idle before it has found everything, so this reads several times.
-async fn steps(source: &mut DirectorySource<String>) -> Vec<(String, DirectoryPosition)> {
+pub(super) async fn steps(source: &mut DirectorySource<String>) -> Vec<(String, DirectoryPosition)> {
     let mut steps = Vec::new();
     for _ in 0..20 {
         if let Read::Records(mut lines) = source.read(1).await.unwrap() {
@@ -122,27 +118,6 @@ async fn a_partly_read_file_that_is_removed_is_reported() {
     assert!(error.contains(r#"accept_loss("input:1")"#), "{error}");
     assert_eq!(run(source(dir.path()).accept_loss("input:1"), &mut after(0)).await.unwrap(), "x");
     assert_eq!(run(source(dir.path()), &mut after(1)).await.unwrap(), "x");
-}
-
-#[tokio::test]
-async fn a_partly_read_file_is_found_although_it_moves_during_a_listing() {
-    for moving_listing in 0..4 {
-        let (dir, path) = file("a\nb\n");
-        let all = steps(&mut following(dir.path()).await).await;
-        let (first, second) = (dir.path().join("old/first"), dir.path().join("second"));
-        fs::create_dir(dir.path().join("old")).unwrap();
-        fs::rename(path, &first).unwrap();
-        // A listing calls the filter before it looks at the file, and has already passed the parent directory.
-        let listings = AtomicUsize::new(0);
-        let source = source(dir.path()).filter(move |name| {
-            if name == "old/first" && listings.fetch_add(1, Ordering::Relaxed) == moving_listing {
-                fs::rename(&first, &second).unwrap();
-            }
-            true
-        });
-        let rest = run(source, &mut encode_position(&all[0].1).ok()).await;
-        assert_eq!(rest.as_deref(), Ok("b"), "listing {moving_listing}");
-    }
 }
 
 #[tokio::test]

@@ -13,6 +13,8 @@ mod deliveries;
 #[cfg(feature = "csv")]
 mod dialects;
 mod directories;
+#[cfg(feature = "gzip")]
+mod moves;
 mod objects;
 #[cfg(feature = "csv")]
 mod paths;

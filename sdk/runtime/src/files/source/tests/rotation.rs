@@ -120,7 +120,7 @@ impl Logger {
     }
 }
 
-fn gzip(path: &Path) {
+pub(super) fn gzip(path: &Path) {
     let archive = fs::File::create(format!("{}.gz", path.display())).unwrap();
     let mut encoder = flate2::write::GzEncoder::new(archive, Default::default());
     encoder.write_all(&fs::read(path).unwrap()).unwrap();
