@@ -89,5 +89,5 @@ def metrics_in_source(source: Path) -> Iterator[str]:
     for file in [*source.glob("sdk/**/src/**/*.rs"), *source.glob("coordinator/src/**/*.rs")]:
         code = re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", file.read_text())[0]
         relative = str(file.relative_to(source))
-        if "tests" not in relative and "metrics" in relative + code:
+        if "tests" not in relative and re.search(r"metrics|_gauge\(", relative + code):
             yield from (f"metric {name}" for name in re.findall(r'"(ratified_[a-z_]*[a-z])"', code))
