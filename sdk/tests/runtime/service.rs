@@ -107,8 +107,9 @@ async fn the_log_does_not_grow_with_the_commits_and_names_the_location_of_a_dead
     assert!(site.job().checkpoint_records(1).batch_records(1).run().await.unwrap().commits >= 40);
     let log = log.text();
     assert!((2..10).contains(&log.lines().count()), "{log}");
-    let warning = log.lines().find(|line| line.contains("WARN")).unwrap();
-    assert!(["job=load", "line 6", "rejects"].iter().all(|part| warning.contains(part)), "{warning}");
+    // A low limit of open files causes another warning.
+    let names_letter = |line: &str| ["WARN", "job=load", "line 6", "rejects"].iter().all(|part| line.contains(part));
+    assert!(log.lines().any(names_letter), "{log}");
 }
 
 #[tokio::test]
