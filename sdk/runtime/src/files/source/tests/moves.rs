@@ -112,13 +112,15 @@ async fn an_archive_may_be_renamed_at_any_time() {
     }
 }
 
-/// The source spends most of each listing on the comparison, so that is where the removal usually falls.
+/// The source spends most of each listing on the comparison, so that is where the removal usually falls. The delays only
+/// vary that moment, and the assertions hold for any.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_is_not_read_again_if_its_original_is_removed_during_their_comparison() {
     for delay_ms in [20, 35, 50] {
         let (dir, path) = file(format!("{}\n", "x".repeat(99_999)).repeat(20));
         let mut live = following(dir.path()).await;
-        assert_eq!(steps(&mut live).await.len(), 20);
+        // A slow read may be idle.
+        assert_eq!(steps(&mut live).await.len() + steps(&mut live).await.len(), 20);
         gzip(&path);
         let removal = std::thread::spawn(move || {
             std::thread::sleep(Duration::from_millis(delay_ms));
