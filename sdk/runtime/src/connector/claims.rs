@@ -33,7 +33,8 @@ pub trait ClaimStore: Send + Sync + 'static {
     /// Reads a record; `None` if it does not exist.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError>;
 
-    /// Writes a record, replacing any of that key.
+    /// Writes a record, replacing any of that key. A concurrent `get` should return the old value or the new one, because commands
+    /// read heartbeats while they change.
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError>;
 
     /// Removes a record, if it exists.

@@ -52,16 +52,16 @@ impl ClaimStore for ClaimDirectory {
         on_disk(move || if_found(fs::read(&path)).map_err(at("read", &path))).await
     }
 
-    // The runtime tolerates a value that a crash cut short, so the file needs no temporary name.
+    // The runtime tolerates a value that a crash cut short, so the sync can come last.
     async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
         let (dir, path, value) = (self.0.clone(), self.file(key), value.to_vec());
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
             fs::create_dir_all(&dir).map_err(at("create", &dir))?;
-            let mut file = File::create(&path).map_err(at("create", &path))?;
+            let file = write_record(&dir, &path, &value).map_err(at("write", &path))?;
             if !value.is_empty() {
-                file.write_all(&value).and_then(|()| file.sync_data()).map_err(at("write", &path))?;
+                file.sync_data().map_err(at("write", &path))?;
             }
             dir.ancestors().take(created + 1).try_for_each(sync_dir)
         })
@@ -71,6 +71,20 @@ impl ClaimStore for ClaimDirectory {
     async fn delete(&self, key: &str) -> Result<(), SinkError> {
         let path = self.file(key);
         on_disk(move || if_found(fs::remove_file(&path)).map(drop).map_err(at("remove", &path))).await
+    }
+}
+
+/// Replaces an existing record atomically, because other processes read heartbeats and flags while they change.
+fn write_record(dir: &Path, path: &Path, value: &[u8]) -> io::Result<File> {
+    match File::create_new(path) {
+        Ok(mut file) => file.write_all(value).map(|()| file),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            // The temporary name starts with a dot, so a file that a crash leaves is not a record.
+            let mut file = tempfile::Builder::new().make_in(dir, |path: &Path| File::create_new(path))?;
+            file.as_file_mut().write_all(value)?;
+            Ok(file.persist(path)?)
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -85,4 +99,33 @@ async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, SinkError> {
     blocking(move || work().map_err(|error| error.permanent_or(SinkError::indeterminate))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_read_that_overlaps_a_replacement_gets_a_whole_value() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ClaimDirectory(dir.path().join("client"));
+        store.put("alive", b"first beat").await.unwrap();
+        let reader = File::open(store.file("alive")).unwrap();
+
+        store.put("alive", b"second").await.unwrap();
+        assert_eq!(io::read_to_string(reader).unwrap(), "first beat");
+        assert_eq!(store.get("alive").await.unwrap().unwrap(), b"second");
+        assert_eq!(fs::read_dir(&store.0).unwrap().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_failed_replacement_leaves_no_temporary_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = ClaimDirectory(dir.path().to_owned());
+        fs::create_dir(store.file("pause")).unwrap();
+
+        let error = store.put("pause", b"value").await.unwrap_err();
+        assert!(error.to_string().contains("_pause"), "{error}");
+        assert_eq!(fs::read_dir(&store.0).unwrap().count(), 1);
+    }
 }
