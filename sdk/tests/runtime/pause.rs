@@ -58,6 +58,20 @@ async fn a_pause_outlasts_a_deploy_and_the_loss_of_its_record() {
 }
 
 #[tokio::test]
+async fn a_pause_says_if_the_job_has_never_run_in_this_place() {
+    for service in services().await {
+        let report = service.execute(Command::Pause).await;
+        assert!(report.is_applied && report.to_string().contains("load has never run here"), "{report}");
+        service.execute(Command::Resume).await;
+
+        let replica = service.start("first").await;
+        service.write_next().await;
+        assert_eq!(service.execute(Command::Pause).await.notes, [""; 0]);
+        replica.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_dry_run_displaces_no_owner_and_a_seek_or_reset_needs_no_stop() {
     for service in services().await {
         let replicas = [service.start("first").await, service.start("second").await];

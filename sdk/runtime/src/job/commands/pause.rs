@@ -17,6 +17,8 @@ use crate::{
 
 const PAUSE_EFFECT: &str = "pause: no copy commits or holds a lock until `resume`, also after restarts and deploys. Meanwhile a \
     replication slot keeps growing, and other unread input can expire";
+const NEVER_RAN: &str =
+    "has never run here. To pause a job that is running, use its working directory and its configuration";
 const UNFINISHED: &str = "a command has not finished; if it has ended, run it again, and then `resume`";
 
 impl Operator {
@@ -39,8 +41,13 @@ impl Operator {
                  crashed, add --force"
             )));
         }
-        self.reject_if_running(&name, &self.glance().await?)?;
+        let found = self.glance().await?;
+        self.reject_if_running(&name, &found)?;
         self.report.changes.push(format!("{name}: {PAUSE_EFFECT}"));
+        // A job can also wait or park before its first `open`.
+        if found.item.is_none() && owners.is_empty() && self.required_copies()?.flags.stop.is_none() {
+            self.report.notes.push(format!("{name} {NEVER_RAN}"));
+        }
         if !self.is_confirmed().await {
             return Ok(());
         }

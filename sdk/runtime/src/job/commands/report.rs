@@ -114,7 +114,7 @@ impl ClientStatus {
             claim if is_beating || claim == Claim::Live => "running",
             // A claim with an expired heartbeat is that of a dead copy.
             Claim::Unconfirmed if self.heartbeats.is_empty() => "running, unless its process has crashed",
-            Claim::DirectoryOnly => "starting or retrying, unless a command has its state directory",
+            Claim::DirectoryOnly => "starting or retrying, or held by another command",
             _ if has_problem => "stopped",
             Claim::Unknown => "unknown",
             _ => "not running",
