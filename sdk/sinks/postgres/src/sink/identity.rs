@@ -90,6 +90,52 @@ pub(super) async fn renew(connected: &Connected, settings: &Settings, client: &C
     connected.session.query_typed("record the target tables", &sql, &[(&sink, Type::TEXT)]).await.map(drop)
 }
 
+/// The recorded tables of a sink that still have their recorded names.
+#[cfg(feature = "cdc")]
+pub(super) struct IntactTables(Vec<u32>);
+
+#[cfg(feature = "cdc")]
+impl IntactTables {
+    const DOING: &str = "update the records of the target tables";
+    /// The tables of one row of `staged`. Only rows whose `sink` starts with `$1` are records.
+    const RECORDED: &str = "jsonb_to_recordset(CASE WHEN starts_with(sink, $1) THEN parts::jsonb -> 'tables' END) \
+         AS t (schema text, name text, oid oid)";
+
+    pub(super) async fn read(session: &Session, settings: &Settings) -> Result<Self, Failure> {
+        let sql = format!(
+            "SELECT ARRAY(SELECT t.oid FROM {}, {} JOIN pg_class AS c ON c.oid = t.oid AND relname = t.name \
+                 JOIN pg_namespace AS n ON n.oid = relnamespace AND nspname = t.schema WHERE starts_with(sink, $1))",
+            settings.own("staged"),
+            Self::RECORDED
+        );
+        let prefix = Kind::Tables.named(settings.sink.as_str(), "");
+        let row = session.query_typed_one(Self::DOING, &sql, &[(&prefix, Type::TEXT)]).await?;
+        row.try_get(0).map(Self).map_err(|error| Failure::new(Self::DOING, error))
+    }
+
+    /// Removes the tables that the open transaction has since dropped or renamed from the records. A migration without rows
+    /// is no commit of the job, so it writes no record of its own.
+    pub(super) async fn forget_displaced(mut self, session: &Session, settings: &Settings) -> Result<(), Failure> {
+        let present = BTreeSet::from_iter(Self::read(session, settings).await?.0);
+        self.0.retain(|oid| !present.contains(oid));
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let (table, recorded) = (settings.own("staged"), Self::RECORDED);
+        // The role may lack UPDATE.
+        let sql = format!(
+            "WITH outdated AS (DELETE FROM {table} WHERE starts_with(sink, $1) \
+                 AND EXISTS (SELECT FROM {recorded} WHERE t.oid = ANY ($2)) RETURNING sink, txn_id, parts) \
+             INSERT INTO {table} (sink, client, txn_id, parts, id, staged_at) \
+             SELECT sink, '', txn_id, jsonb_set(parts::jsonb, '{{tables}}', \
+                 (SELECT coalesce(jsonb_agg(t ORDER BY t.oid), '[]') FROM {recorded} WHERE t.oid <> ALL ($2)) \
+                 )::text, {NOT_STAGED} FROM outdated"
+        );
+        let prefix = Kind::Tables.named(settings.sink.as_str(), "");
+        session.query_typed(Self::DOING, &sql, &[(&prefix, Type::TEXT), (&self.0, Type::OID_ARRAY)]).await.map(drop)
+    }
+}
+
 /// An expression that changes when OIDs are assigned again.
 fn origin(connected: &Connected, settings: &Settings) -> String {
     let Connected { system, database, .. } = connected;

@@ -15,6 +15,7 @@ use crate::{
         config::Settings,
         connect::{COMMITTER, connect},
         control::{self, or_empty},
+        identity::IntactTables,
         notes::NOT_STAGED,
     },
 };
@@ -224,7 +225,9 @@ impl Notes {
         // The row's lock also keeps a replaced process from applying the migration after its successor.
         let claim = format!("DELETE FROM {} WHERE sink = $1 AND txn_id = $2", self.table());
         if !is_announced || session.execute(DOING, &claim, &[&self.key, &migration.id]).await? > 0 {
+            let intact = IntactTables::read(&session, &self.settings).await?;
             Migrator::new(self.settings.clone(), mirrored).apply(&session, migration, &mut false).await?;
+            intact.forget_displaced(&session, &self.settings).await?;
         }
         Ok(session.end(DOING, "COMMIT").await?)
     }

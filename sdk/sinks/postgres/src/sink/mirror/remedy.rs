@@ -91,9 +91,9 @@ impl Migrator {
                     };
                     Ok(stop(vec![&reason], &foreign, &[&Step::new(Need::Operator, sql, String::new())]))
                 }
-                None if is_copied(version) => Ok(SinkError::unusable(format!(
-                    "{reason}. Alter the target so that it takes the row, and restart the job"
-                ))),
+                None if is_copied(version) && !self.has_newer_types(version).await? => Ok(SinkError::unusable(
+                    format!("{reason}. Alter the target so that it takes the row, and restart the job"),
+                )),
                 _ => {
                     unproven.insert(version.oid, reason.clone());
                     Ok(self.copy_and_retry(&unproven).await)
@@ -101,6 +101,12 @@ impl Migrator {
             }
         };
         explained.await.unwrap_or_else(|error| error)
+    }
+
+    /// Whether a type has changed since the snapshot. A value prints with the present definition of its type, even in a snapshot.
+    async fn has_newer_types(&self, version: &TableSchema) -> Result<bool, SinkError> {
+        let Some(migration) = &version.migration else { return Ok(false) };
+        Ok(self.mirrored.publication.catalog().await.map_err(source_error)?.types != migration.current.types)
     }
 
     /// Stops for the statements that the job has left out, such as a missing partition. Otherwise returns the tables that

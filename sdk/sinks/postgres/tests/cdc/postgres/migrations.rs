@@ -1,5 +1,8 @@
 //! A mirror that follows DDL.
 
+use std::sync::{Arc, Once};
+
+use ratified::job::Job;
 use ratified_postgres::control_tables;
 
 use super::{mirror::Mirror, reader::*};
@@ -222,6 +225,59 @@ async fn a_table_that_returns_loses_the_partitions_that_were_dropped_meanwhile()
     mirror.server.sql("DROP TABLE t0; CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD TABLE t");
     mirror.run().await.unwrap();
     assert_eq!(mirror.target("TABLE t ORDER BY id"), mirror.server.sql("TABLE t ORDER BY id"));
+}
+
+#[tokio::test]
+async fn a_table_that_leaves_and_returns_behind_a_filter_is_no_loss() {
+    let mirror = Mirror::following(
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1);
+        CREATE PUBLICATION p FOR TABLE t, u",
+    )
+    .await;
+    // No record reaches the sink, so the job applies each migration outside a commit.
+    for sql in ["DROP TABLE u", "CREATE TABLE u (id int PRIMARY KEY); ALTER PUBLICATION p ADD TABLE u"] {
+        mirror.server.sql(sql);
+        let (source, sink) = mirror.connectors();
+        let job = Job::named("mirror").source(source).filter(|_| false).sink(sink);
+        Box::pin(job.coordinator(mirror.coordinator.base_url()).stop_on_signals(false).run()).await.unwrap();
+    }
+    mirror.run().await.unwrap();
+
+    mirror.target("DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY)");
+    let error = mirror.run().await.unwrap_err();
+    assert!(error.contains("table public.t was dropped or recreated") && !error.contains("public.u"), "{error}");
+}
+
+#[tokio::test]
+async fn a_detached_partition_returns_to_a_parent_whose_key_has_grown() {
+    let mirror = Mirror::following(&format!("{PARTITIONS}; CREATE PUBLICATION p FOR ALL TABLES")).await;
+    mirror.assert_equal_after("ALTER TABLE t DETACH PARTITION t0").await;
+    mirror
+        .assert_equal_after(
+            "UPDATE t SET v = 'a'; ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, v); DROP TABLE t0;
+            CREATE TABLE t0 PARTITION OF t FOR VALUES FROM (0) TO (10); INSERT INTO t VALUES (1, 'b')",
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn a_type_that_gains_a_field_during_a_copy_is_followed() {
+    let mirror = Arc::new(Mirror { follows: (true, true), ..Mirror::new("").await });
+    // The source cannot read all of `first` ahead, so it reads `second` after the change.
+    mirror.server.sql(
+        "CREATE TABLE first AS SELECT id, repeat('x', 10000) AS v FROM generate_series(1, 4000) AS id; ALTER TABLE first ADD PRIMARY KEY (id);
+        CREATE TYPE pair AS (f int); CREATE TABLE second (id int PRIMARY KEY, v pair); INSERT INTO second VALUES (1, ROW(3));
+        CREATE PUBLICATION p FOR TABLE first, second",
+    );
+    let (shared, once) = (mirror.clone(), Once::new());
+    let alter_once = move |_: &_| {
+        once.call_once(|| drop(shared.server.sql("ALTER TYPE pair ADD ATTRIBUTE g int")));
+        true
+    };
+    let (source, sink) = mirror.connectors();
+    let job = Job::named("mirror").source(source).filter(alter_once).sink(sink);
+    Box::pin(job.coordinator(mirror.coordinator.base_url()).stop_on_signals(false).run()).await.unwrap();
+    assert_eq!(mirror.target("SELECT v FROM second"), mirror.server.sql("SELECT v FROM second"));
 }
 
 #[tokio::test]

@@ -178,6 +178,7 @@ impl Reconciler<'_> {
                 self.model.edit_family(id, |stored| stored.columns.retain(|other| other.name != column.name));
             }
         }
+        self.match_not_null(id, parent, &reason);
         self.vacate_default(Need::FollowSchema, table, parent, &reason);
         self.alter(Need::FollowSchema, parent, &format!("ATTACH PARTITION {} {}", table.quoted(), table.bound), reason);
         let rules = self.model.get(parent).rules.clone();
@@ -185,6 +186,19 @@ impl Reconciler<'_> {
             (stored.parents, stored.is_partition, stored.bound) = (vec![parent], true, table.bound.clone());
             stored.rules.extend(rules);
         });
+    }
+
+    /// ATTACH PARTITION requires each NOT NULL of the parent, including those of its primary key.
+    fn match_not_null(&mut self, id: u64, parent: u64, reason: &str) {
+        let above = self.model.get(parent).clone();
+        let is_in_key = |name: &String| above.rules.iter().any(|rule| rule.is_primary && rule.columns.contains(name));
+        for column in above.columns.iter().filter(|column| column.is_not_null || is_in_key(&column.name)) {
+            if self.model.get(id).column(&column.name).is_some_and(|own| !own.is_not_null) {
+                let action = format!("ALTER COLUMN {} SET NOT NULL", identifier(&column.name));
+                self.alter(Need::FollowSchema, id, &action, reason.to_owned());
+                self.model.edit_column(id, &column.name, |stored| stored.is_not_null = true);
+            }
+        }
     }
 
     /// Creates a partition that is published under its root.
