@@ -27,9 +27,13 @@ const DROP_RULE: &str = "WITH index AS (SELECT coalesce(pg_partition_root(indexr
      WHERE contype <> 'f' AND conindid IN (TABLE index) \
        OR contype = 'c' AND conname = $2 AND coninhcount = 0 AND conrelid IN (SELECT pg_partition_ancestors(to_regclass($1))) \
      UNION ALL SELECT format('DROP INDEX %s', oid::regclass) FROM index LIMIT 1";
-/// The statement that drops the primary key of table `$1`, if that has column `$2`.
+/// The statement that drops the primary key of table `$1`, or the one of a parent from which it comes, if that has column `$2`.
 const DROP_KEY: &str = "SELECT format('ALTER TABLE %s DROP CONSTRAINT %I; ', conrelid::regclass, conname) FROM pg_constraint \
-     JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = to_regclass($1) AND contype = 'p' AND attname = $2";
+     JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE contype = 'p' AND conparentid = 0 AND attname = $2 \
+       AND conrelid IN (SELECT to_regclass($1) UNION SELECT pg_partition_ancestors(to_regclass($1)))";
+/// The highest table above partition `$1` in which column `$2` is NOT NULL. Only that table can drop the constraint.
+const NOT_NULL_PARENT: &str = "SELECT relid::text FROM pg_partition_ancestors(to_regclass($1)) WITH ORDINALITY AS above (relid, height) \
+     JOIN pg_attribute ON attrelid = relid WHERE height > 1 AND attname = $2 AND attnotnull ORDER BY height DESC LIMIT 1";
 
 fn is_copied(version: &TableSchema) -> bool {
     version.migration.as_ref().is_some_and(|migration| migration.replaced.get(&version.oid) == Some(&Scope::Whole))
@@ -152,6 +156,7 @@ impl Migrator {
             (.., Some(column)) => {
                 let table = qualified(Some(&version.schema), &version.name);
                 let key = find(DROP_KEY, &table, column).await?.unwrap_or_default();
+                let table = find(NOT_NULL_PARENT, &table, column).await?.unwrap_or(table);
                 Some(format!("{key}ALTER TABLE {table} ALTER COLUMN {} DROP NOT NULL", identifier(column)))
             }
             _ => None,

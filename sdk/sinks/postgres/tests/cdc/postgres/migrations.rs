@@ -261,6 +261,15 @@ async fn a_detached_partition_returns_to_a_parent_whose_key_has_grown() {
 }
 
 #[tokio::test]
+async fn the_remedy_for_a_null_in_a_partition_alters_the_parent_that_forbids_it() {
+    let mirror =
+        Mirror::following(&format!("{PARTITIONS}; UPDATE t SET v = 'a'; CREATE PUBLICATION p FOR ALL TABLES")).await;
+    mirror.target("CREATE UNIQUE INDEX ON t (id); ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, v)");
+    mirror.follow_error("INSERT INTO t VALUES (16, NULL)", "violates not-null constraint").await;
+    mirror.assert_equal_after("INSERT INTO t VALUES (0, NULL)").await;
+}
+
+#[tokio::test]
 async fn a_type_that_gains_a_field_during_a_copy_is_followed() {
     let mirror = Arc::new(Mirror { follows: (true, true), ..Mirror::new("").await });
     // The source cannot read all of `first` ahead, so it reads `second` after the change.
