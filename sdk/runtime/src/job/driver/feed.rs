@@ -123,14 +123,15 @@ impl Feed {
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
 
+        // Batches may hold other rows the second time.
+        let has_same_inputs = !source.splits_records && !source.varies_on_replay;
         let gate = Shared::default();
         let transformer = Transformer {
             reader,
             transformation: plan.transformation.clone(),
             prepares_letters: !inputs.can_repeat.after_restart() && (traits.has_handler || config.allowance.is_some()),
             inputs,
-            // Batches may hold other rows the second time.
-            history: (traits.step.may_hide_state() && !source.splits_records).then(|| plan.history.clone()),
+            history: (traits.step.may_hide_state() && has_same_inputs).then(|| plan.history.clone()),
             gate: gate.clone(),
             pace: pace.clone(),
             stop: plan.stop.clone(),

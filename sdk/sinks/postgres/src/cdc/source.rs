@@ -459,7 +459,8 @@ impl Source for CdcSource {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(self.settings.until_caught_up).has_boundaries(true);
-        capabilities.commits_start(matches!(self.phase, Phase::Claiming))
+        let may_copy = self.settings.copies_tables || self.settings.feeds_mirror();
+        capabilities.varies_on_replay(may_copy).commits_start(matches!(self.phase, Phase::Claiming))
     }
 
     ratified_runtime::deprecated_flags!(source);
