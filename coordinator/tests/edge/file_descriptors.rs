@@ -61,9 +61,19 @@ async fn accepting_resumes_when_descriptors_become_available() {
             Command::new("prlimit").args([format!("--pid={}", process.id()), format!("--nofile={files}:")]).status();
         assert!(status.unwrap().success());
     };
+    // A client with a pool may switch to a new connection, which the coordinator could not accept.
+    let mut connection = TcpStream::connect(process.address).await.unwrap();
+    let mut accept_errors = async || {
+        let metrics = round_trip(&mut connection, "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("ratified_accept_errors_total ")?.parse::<u64>().ok())
+            .unwrap()
+    };
+    assert_eq!(accept_errors().await, 0);
     set_file_limit("3");
     let mut waiting = connect_idle("127.0.0.1", &process).await.unwrap();
-    while process.metric("ratified_accept_errors_total").await < 2 {}
+    while accept_errors().await < 2 {}
     set_file_limit("1024");
     let get = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     tokio::io::AsyncWriteExt::write_all(&mut waiting, get).await.unwrap();

@@ -9,7 +9,8 @@
 
 use std::{
     fs::{self, File},
-    io::{Seek, SeekFrom, Write},
+    io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
+    net::TcpStream,
     os::unix::process::ExitStatusExt,
     path::PathBuf,
     process::ExitStatus,
@@ -374,6 +375,18 @@ async fn failed_segment_allocation_rejects_new_transactions_and_lets_existing_on
     }
 }
 
+/// Prepares a transaction on an open connection, and returns whether that was acknowledged.
+fn prepare_on(mut connection: &TcpStream, c: &Session, n: u64, payload: &str) -> io::Result<bool> {
+    let body = json!({"epoch": c.epoch, "payload": payload}).to_string();
+    let head = format!("POST {}/prepare HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}", c.path(n), body.len());
+    connection.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+    let (mut reader, mut head) = (BufReader::new(connection), String::new());
+    while reader.read_line(&mut head)? > "\r\n".len() {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
+    Ok(head.starts_with("HTTP/1.1 200"))
+}
+
 /// Switching to the preallocated segment opens no file. Only allocating the one after it needs a new descriptor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn process_without_file_descriptors_uses_the_preallocated_segment_before_it_exits() {
@@ -387,21 +400,17 @@ async fn process_without_file_descriptors_uses_the_preallocated_segment_before_i
         fs::metadata(&next).is_ok_and(|metadata| metadata.len() == 65_536).then_some(())
     })
     .await;
+    // A client with a pool may switch to a new connection, which the coordinator could not accept.
+    let connection = TcpStream::connect(ratifyd.address().current().unwrap()).unwrap();
+    assert!(prepare_on(&connection, &c, 1, "").unwrap());
     let before = segments(&ratifyd).len();
     let log_start = ratifyd.log().len();
     // Open descriptors stay valid. With a limit of zero, even a closed connection frees none for reuse.
     let pid = Pid::from_raw(i32::try_from(ratifyd.pid()).unwrap());
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(0), maximum: Some(0) }).unwrap();
     let payload = "A".repeat(26_000);
-    let mut acknowledged = 0;
-    for n in 1..=20 {
-        let body = json!({"epoch": c.epoch, "payload": payload});
-        let prepared = c.raw.try_call("POST", &(c.path(n) + "/prepare"), Some(&body)).await;
-        if !prepared.is_ok_and(|reply| reply.status == 200) {
-            break;
-        }
-        acknowledged = n;
-    }
+    let acknowledged =
+        (2..=20).take_while(|n| prepare_on(&connection, &c, *n, &payload).unwrap_or(false)).last().unwrap();
     let line = wait_for_store_failure(&mut ratifyd, log_start).await;
     let names_the_cause =
         line.starts_with(&format!("the store failed: allocate {}: Too many open files", next.display()));
