@@ -228,6 +228,37 @@ async fn a_table_that_returns_loses_the_partitions_that_were_dropped_meanwhile()
 }
 
 #[tokio::test]
+async fn a_table_that_returns_without_any_of_its_old_partitions_is_followed() {
+    for new in ["DEFAULT", "FOR VALUES FROM (0) TO (100)"] {
+        let tables = format!("{PARTITIONS}; CREATE TABLE u (id int); CREATE PUBLICATION p FOR TABLE t, u");
+        let mirror = Mirror::following(&tables).await;
+        mirror.assert_equal_after("ALTER PUBLICATION p DROP TABLE t").await;
+        mirror.server.sql(&format!(
+            "DROP TABLE t0, t1; CREATE TABLE rest PARTITION OF t {new}; INSERT INTO t VALUES (1); ALTER PUBLICATION p ADD TABLE t"
+        ));
+        mirror.run().await.unwrap();
+        assert_eq!(mirror.target("SELECT id FROM t"), "1", "{new}");
+    }
+}
+
+#[tokio::test]
+async fn a_plain_column_takes_the_name_of_a_generated_one_above_two_levels_of_partitions() {
+    for publication in [BY_ROOT, "CREATE PUBLICATION p FOR TABLE t"] {
+        let mirror = Mirror::following(&format!(
+            "{PARTITIONS}; ALTER TABLE t ADD g int GENERATED ALWAYS AS (id + 1) STORED;
+            CREATE TABLE t2 PARTITION OF t DEFAULT PARTITION BY HASH (id);
+            CREATE TABLE t20 PARTITION OF t2 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+            INSERT INTO t VALUES (25); UPDATE t SET v = 'v' || id; {publication}"
+        ))
+        .await;
+        mirror.server.sql("ALTER TABLE t RENAME g TO h; ALTER TABLE t RENAME v TO g; ALTER TABLE t RENAME h TO v");
+        mirror.run().await.unwrap();
+        let rows = "SELECT id, g, v FROM t ORDER BY id";
+        assert_eq!(mirror.target(rows), mirror.server.sql(rows), "{publication}");
+    }
+}
+
+#[tokio::test]
 async fn a_table_that_leaves_and_returns_behind_a_filter_is_no_loss() {
     let mirror = Mirror::following(
         "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1);

@@ -58,6 +58,12 @@ impl Reconciler<'_> {
             let (name, owner) = (identifier(&column.name), self.model.owner(id, &column.name));
             if stored.generated.is_some() {
                 let reason = format!("column {name} of table {table} is generated only in the target");
+                // PostgreSQL rejects DROP EXPRESSION for a table with two levels of partitions or children.
+                if self.model.children(owner).any(|(child, _)| self.model.children(child).next().is_some()) {
+                    self.drop_column(Need::FollowSchema, id, &column.name, reason);
+                    self.add_column(table, id, column);
+                    continue;
+                }
                 self.alter(Need::FollowSchema, owner, &format!("ALTER COLUMN {name} DROP EXPRESSION"), reason);
                 self.model.edit_column(owner, &column.name, |stored| stored.generated = None);
             }

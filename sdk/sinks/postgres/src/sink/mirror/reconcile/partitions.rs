@@ -88,7 +88,8 @@ impl Reconciler<'_> {
         let current = self.current;
         for table in current.tables.iter().filter(|table| self.previous.table(table.oid).is_none()) {
             let may_detach = !self.migration.is_first && !self.migration.keeps_removed;
-            let Some(id) = self.counterpart(current, table).filter(|id| may_detach && self.follows(table, *id)) else {
+            let is_same_table = |id: &u64| self.follows(table, *id) || self.gets_partitions(table, *id);
+            let Some(id) = self.counterpart(current, table).filter(|id| may_detach && is_same_table(id)) else {
                 continue;
             };
             let is_stray = |child: &Stored| {
@@ -151,6 +152,14 @@ impl Reconciler<'_> {
         let bounds: Vec<_> =
             self.model.children(id).map(|(_, child)| &child.bound).filter(|bound| *bound != DEFAULT_BOUND).collect();
         has_key && (bounds.is_empty() || bounds.iter().any(is_known))
+    }
+
+    /// Whether a target table has or will get a partition that is published under its own name.
+    fn gets_partitions(&self, table: &Table, id: u64) -> bool {
+        let is_below =
+            |part: &Table| self.model.find(part.key()).is_none_or(|own| self.model.get(own).partition_of() == Some(id));
+        let mut parts = self.current.tables.iter().filter(|part| part.parent == table.oid && !part.is_hidden());
+        self.model.get(id).partition_key == table.partition_key && parts.any(is_below)
     }
 
     /// Attaches a table that is published under its own name.
