@@ -374,9 +374,6 @@ pub struct SourceCapabilities {
     /// Whether the program names where a job without a position starts, such as a time or another consumer's offsets. Such a
     /// job also starts on a destination that is not empty. This flag is read before the first `seek`.
     pub has_explicit_start: bool,
-    /// Whether the source may return other records after a `seek` to the same position, such as a new copy of a table. The job then
-    /// does not compare a transform's outputs with those before an outage, so it cannot detect hidden state.
-    pub varies_on_replay: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,
     /// The time between a [`read`](super::Source::read) that finds nothing and the next. A stop interrupts that wait.
@@ -417,13 +414,6 @@ impl SourceCapabilities {
     #[must_use]
     pub const fn has_explicit_start(mut self, has_explicit_start: bool) -> Self {
         self.has_explicit_start = has_explicit_start;
-        self
-    }
-
-    /// Sets `varies_on_replay`.
-    #[must_use]
-    pub const fn varies_on_replay(mut self, varies_on_replay: bool) -> Self {
-        self.varies_on_replay = varies_on_replay;
         self
     }
 

@@ -38,6 +38,9 @@ pub struct SourceProgress {
     pub lag_time: Option<Duration>,
     /// The files whose end is not read yet, because it may be incomplete.
     pub waiting_files: Option<u64>,
+    /// Whether another read from the same position may return other records than the last one, such as a new copy of a table.
+    /// After an outage, the job does not compare a transform's outputs for these records and the uncommitted ones after them.
+    pub varies_on_replay: bool,
 }
 
 impl SourceProgress {
@@ -80,6 +83,13 @@ impl SourceProgress {
     #[must_use]
     pub fn waiting_files(mut self, count: impl Into<Option<u64>>) -> Self {
         self.waiting_files = count.into();
+        self
+    }
+
+    /// Sets `varies_on_replay`.
+    #[must_use]
+    pub const fn varies_on_replay(mut self, varies_on_replay: bool) -> Self {
+        self.varies_on_replay = varies_on_replay;
         self
     }
 }

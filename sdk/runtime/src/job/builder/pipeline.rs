@@ -91,7 +91,8 @@ fn value_of<J: JobSource>(record: RecordOf<J>) -> Item<J::Value> {
 /// After an outage, the job cannot compare even the number of outputs:
 ///
 /// * if it has an async transform;
-/// * if it reads from Kafka, or captures changes with a mirror or `copy_tables`;
+/// * if it reads from Kafka;
+/// * around a migration or a table's copy in change capture;
 /// * for a batch in which the transform itself failed;
 /// * before the first commit, if the source cannot rewind.
 ///

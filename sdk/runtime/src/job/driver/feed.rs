@@ -86,7 +86,12 @@ impl Producer for Transformer {
         if let Some(history) = &self.history
             && self.inputs.can_repeat.in_same_order()
         {
-            history.lock().await.check(&emitted.counts)?;
+            let mut history = history.lock().await;
+            if read.end.progress.varies_on_replay {
+                history.skip(emitted.counts.inputs());
+            } else {
+                history.check(&emitted.counts)?;
+            }
         }
         Ok(Some((read, emitted)))
     }
@@ -123,15 +128,14 @@ impl Feed {
         reader.blocks = block_format.map(BlockReads::new);
         let (reader, reading) = Stage::start("ratified-read", reader, config.reads_ahead)?;
 
-        // Batches may hold other rows the second time.
-        let has_same_inputs = !source.splits_records && !source.varies_on_replay;
         let gate = Shared::default();
         let transformer = Transformer {
             reader,
             transformation: plan.transformation.clone(),
             prepares_letters: !inputs.can_repeat.after_restart() && (traits.has_handler || config.allowance.is_some()),
             inputs,
-            history: (traits.step.may_hide_state() && has_same_inputs).then(|| plan.history.clone()),
+            // Batches may hold other rows the second time.
+            history: (traits.step.may_hide_state() && !source.splits_records).then(|| plan.history.clone()),
             gate: gate.clone(),
             pace: pace.clone(),
             stop: plan.stop.clone(),

@@ -16,6 +16,8 @@ pub(super) struct History {
     transformed: usize,
     /// The number and the inputs of a commit whose outcome is not known yet.
     committing: Option<(u64, usize)>,
+    /// The end of the last skipped batch, until a later input is committed. The next attempt may have other inputs up to there.
+    skipped_until: Option<usize>,
 }
 
 impl History {
@@ -27,6 +29,9 @@ impl History {
         }
         self.committed();
         self.transformed = 0;
+        if self.skipped_until.take().is_some() {
+            self.counts.clear();
+        }
     }
 
     pub(super) fn committing(&mut self, checkpoint: u64, inputs: usize) {
@@ -37,6 +42,14 @@ impl History {
         let inputs = self.committing.take().map_or(0, |(_, inputs)| inputs);
         self.counts.drain(..inputs.min(self.counts.len()));
         self.transformed = self.transformed.saturating_sub(inputs);
+        self.skipped_until = self.skipped_until.and_then(|end| end.checked_sub(inputs));
+    }
+
+    /// Passes a batch that the source may have returned differently before, or may do so later. That also shifts later inputs.
+    pub(super) fn skip(&mut self, inputs: usize) {
+        self.counts.truncate(self.transformed);
+        self.transformed += inputs;
+        self.skipped_until = Some(self.transformed);
     }
 
     /// Records the next batch, or compares it with its first run.
@@ -63,6 +76,32 @@ mod tests {
         let mut counts = Counts::default();
         each.iter().for_each(|count| counts.push(*count, 1));
         counts
+    }
+
+    #[test]
+    fn a_skipped_batch_ends_the_comparison_with_the_previous_attempt() {
+        let mut history = History::default();
+        history.check(&counts(&[1, 1, 1, 1])).unwrap();
+        history.resume(1);
+        history.check(&counts(&[1])).unwrap();
+        history.skip(1);
+        history.check(&counts(&[0, 0])).unwrap();
+    }
+
+    #[test]
+    fn the_comparison_returns_once_an_input_after_a_skipped_batch_is_committed() {
+        for skipped in [0, 2] {
+            for committed in 0..=skipped + 2 {
+                let mut history = History::default();
+                history.check(&counts(&[1])).unwrap();
+                history.skip(skipped);
+                history.check(&counts(&[1, 1])).unwrap();
+                history.committing(1, committed);
+                history.resume(2);
+                let is_compared = history.check(&counts(&[0, 0, 0, 0, 0])).is_err();
+                assert_eq!(is_compared, committed == skipped + 2, "{skipped} skipped, {committed} committed");
+            }
+        }
     }
 
     #[test]

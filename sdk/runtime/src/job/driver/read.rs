@@ -236,7 +236,9 @@ impl Producer for Reader {
                     info.count = records.len();
                     info.rows += more.rows;
                     info.bytes += more.bytes;
+                    let varies = info.end.progress.varies_on_replay;
                     info.end = more.end;
+                    info.end.progress.varies_on_replay |= varies;
                     info.read_at = more.read_at;
                 }
                 result => self.deferred = Some(result),

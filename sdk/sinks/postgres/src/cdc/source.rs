@@ -133,6 +133,8 @@ pub struct CdcSource {
     bytes_read: u64,
     /// The commit time of the last record, unless the source has caught up since.
     last_commit_ms: Option<i64>,
+    /// The last read belongs to a span, which another attempt may fill with other records.
+    is_in_span: bool,
     snapshot_rows: watch::Sender<Option<u64>>,
     job: OwnFiles,
     /// The job's sink would write the document `"123"` without its quotes.
@@ -180,6 +182,7 @@ impl CdcSource {
             acknowledged,
             bytes_read: 0,
             last_commit_ms: None,
+            is_in_span: false,
             snapshot_rows: watch::Sender::new(None),
         })
     }
@@ -304,6 +307,7 @@ impl CdcSource {
     async fn read_stream(&mut self, mut stream: Box<Stream>, max_records: usize) -> Result<Read<Change>, Cause> {
         let error = match Box::pin(stream.read(max_records, &mut self.memory)).await {
             Ok(read) => {
+                self.is_in_span = stream.has_read_span;
                 if !stream.is_inside {
                     self.position = stream.position.clone();
                 }
@@ -399,6 +403,7 @@ impl Source for CdcSource {
 
     async fn read(&mut self, max_records: usize) -> Result<Read<Change>, Cause> {
         let max_records = max_records.max(1);
+        self.is_in_span = false;
         if self.at_boundary() && self.memory.is_holding(self.acknowledged >= self.position.lsn).await? {
             return Ok(Read::Idle);
         }
@@ -459,8 +464,7 @@ impl Source for CdcSource {
 
     fn capabilities(&self) -> SourceCapabilities {
         let capabilities = SourceCapabilities::default().bounded(self.settings.until_caught_up).has_boundaries(true);
-        let may_copy = self.settings.copies_tables || self.settings.feeds_mirror();
-        capabilities.varies_on_replay(may_copy).commits_start(matches!(self.phase, Phase::Claiming))
+        capabilities.commits_start(matches!(self.phase, Phase::Claiming))
     }
 
     ratified_runtime::deprecated_flags!(source);
@@ -523,7 +527,8 @@ impl Source for CdcSource {
     fn progress(&self) -> SourceProgress {
         let age = |ms: i64| (UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs())).elapsed().ok();
         let lag_time = self.last_commit_ms.and_then(age).unwrap_or_default();
-        let progress = SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time);
+        let progress =
+            SourceProgress::default().bytes_read(self.bytes_read).lag_time(lag_time).varies_on_replay(self.is_in_span);
         match &self.phase {
             Phase::Snapshot(initial) => progress.lag_records(initial.0.estimated_remainder()),
             _ => progress.lag_bytes(

@@ -75,6 +75,8 @@ pub(super) struct Stream {
     pub(super) is_inside: bool,
     /// The position is ahead of the connection, which must be replaced.
     pub(super) is_spent: bool,
+    /// The last read was part of a span. Its records may still be in the batch after its end.
+    pub(super) has_read_span: bool,
     start: Lsn,
     opened_at: Instant,
     overlap: Option<Overlap>,
@@ -171,6 +173,7 @@ impl Stream {
             position,
             is_inside: false,
             is_spent: false,
+            has_read_span: false,
             batch: Batch::default(),
             held: None,
             is_in_transaction: false,
@@ -225,6 +228,7 @@ impl Stream {
     }
 
     pub(super) async fn read(&mut self, max_records: usize, memory: &mut Memory) -> Result<Read<Change>, Cause> {
+        self.has_read_span = self.span.is_some() || (self.has_read_span && self.is_inside);
         let changes = match &mut self.stage {
             Stage::Streaming => return self.stream(max_records, memory).await,
             Stage::Preparing(task) => {

@@ -1,5 +1,7 @@
 //! A filter between the source and a mirror selects rows, and never hides a migration.
 
+use std::{collections::HashSet, sync::Mutex};
+
 use ratified::job::Job;
 use ratified_postgres::cdc::{Change, Value};
 
@@ -67,4 +69,24 @@ async fn a_copy_that_replaces_uncommitted_changes_is_not_blamed_on_the_filter() 
     run_filtered(&mirror).await.unwrap();
     let rows = "SELECT count(*), sum(id) FROM t";
     assert_eq!(mirror.target(rows), mirror.server.sql(&format!("{rows} WHERE tenant = 'a'")));
+}
+
+#[tokio::test]
+async fn a_filter_that_remembers_its_inputs_is_detected_after_an_outage() {
+    let mirror = Mirror::following(SHOP).await;
+    // A sequence is not transactional, so only the first insert fails.
+    mirror.target(
+        "CREATE SEQUENCE calls; ALTER TABLE t ADD CHECK
+        (CASE nextval('calls') WHEN 1 THEN pg_terminate_backend(pg_backend_pid()) ELSE true END) NOT VALID",
+    );
+    mirror.server.sql("INSERT INTO t VALUES (3, 'a', 3)");
+    let seen = Mutex::new(HashSet::new());
+    let is_new =
+        move |change: &Change| seen.lock().unwrap().insert(format!("{:?}", change.after().map(|row| row.get("id"))));
+    let (source, sink) = mirror.connectors();
+    let job = Job::named("mirror").source(source).filter(is_new).sink(sink);
+    let result = Box::pin(job.coordinator(mirror.coordinator.base_url()).stop_on_signals(false).run()).await;
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("it emitted 1 records for an input, then 0"), "{error}");
+    mirror.assert_equal_after("SELECT").await;
 }
