@@ -72,7 +72,7 @@ impl Frozen {
             return Ok(true);
         }
         check_copy(settings, control, &self.catalog, &copied).await?;
-        self.watchdog = Some(watchdog::watch(settings.publication.database.clone(), self.connection.pid));
+        self.watchdog = Some(watchdog::watch(&settings.publication.database, control, self.connection.pid).await);
         // Unlike LOCK TABLE, a query needs only column privileges.
         let locks: String = copied.iter().map(|table| format!("SELECT FROM {} LIMIT 0;", table.own_rows())).collect();
         let locked = self.connection.query(&locks).await;

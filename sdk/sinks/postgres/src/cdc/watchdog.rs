@@ -10,32 +10,59 @@
 use std::{convert::Infallible, time::Duration};
 
 use ratified_runtime::Cause;
-use tokio::time::sleep;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
-use super::{APPLICATION, publication::query_json, session_settings, task::Task};
+use super::{
+    APPLICATION,
+    publication::{Control, query_json},
+    session_settings,
+    task::Task,
+};
 use crate::{
     Database,
     database::{Failure, Session, detect_dead_client, literal},
 };
 
 const POLL: Duration = Duration::from_millis(250);
+const START_POLL: Duration = Duration::from_millis(5);
 /// A short copy ends by itself within this time.
 const GRACE_PERIOD: &str = "500 ms";
 /// The bounds of the time without a poll after which the server ends the copy. Between them, `Database::timeout` applies.
 const MIN_SILENCE: Duration = Duration::from_secs(5);
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
+/// Set once an attempt to run the guard has failed or ended.
+type Attempted = watch::Sender<bool>;
+
 /// Watches the server process of a copy until the task is dropped.
-pub(super) fn watch(database: Database, pid: i32) -> Task<Infallible> {
-    Task::spawn(async move {
-        let mut guard_task = None;
-        loop {
-            if let Err(error) = poll(&database, pid, &mut guard_task).await {
-                tracing::warn!(%error, "cannot check whether the copy blocks another session");
-                sleep(retry_delay(&database)).await;
-            }
+///
+/// Returns when the guard runs or has failed to start. A client that took its locks earlier could vanish unguarded.
+pub(super) async fn watch(database: &Database, control: &Control, pid: i32) -> Task<Infallible> {
+    let attempted = Attempted::new(false);
+    let task = Task::spawn(keep_polling(database.clone(), pid, attempted.clone()));
+    let is_running = format!(
+        "EXISTS (SELECT FROM pg_stat_activity WHERE application_name = {} AND wait_event = 'PgSleep')",
+        literal(&guard_application(pid))
+    );
+    let deadline = Instant::now() + max_silence(database);
+    while matches!(control.is_true(&is_running).await, Ok(false)) && !*attempted.borrow() && Instant::now() < deadline {
+        sleep(START_POLL).await;
+    }
+    task
+}
+
+async fn keep_polling(database: Database, pid: i32, attempted: Attempted) -> Result<Infallible, Cause> {
+    let mut guard_task = None;
+    loop {
+        if let Err(error) = poll(&database, pid, &mut guard_task, &attempted).await {
+            attempted.send_replace(true);
+            tracing::warn!(%error, "cannot check whether the copy blocks another session");
+            sleep(retry_delay(&database)).await;
         }
-    })
+    }
 }
 
 fn max_silence(database: &Database) -> Duration {
@@ -52,9 +79,16 @@ fn application(pid: i32) -> String {
     format!("{APPLICATION} watchdog {pid}")
 }
 
+fn guard_application(pid: i32) -> String {
+    format!("{APPLICATION} guard {pid}")
+}
+
 /// Keeps the guard running on the server until the copy has ended.
-async fn guard(database: Database, pid: i32) -> Result<(), Cause> {
-    while let Err(error) = run_guard(&database, pid).await {
+async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(), Cause> {
+    loop {
+        let result = run_guard(&database, pid).await;
+        attempted.send_replace(true);
+        let Err(error) = result else { break };
         tracing::warn!(%error, "if this host vanishes, the source may keep the locks of the copy");
         if error.certainty().is_none() {
             break;
@@ -66,7 +100,7 @@ async fn guard(database: Database, pid: i32) -> Result<(), Cause> {
 
 async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
     let doing = "guard the copy";
-    let session = Session::connect(database, &format!("{APPLICATION} guard {pid}")).await?;
+    let session = Session::connect(database, &guard_application(pid)).await?;
     // The statement must outlive its client.
     session.run(doing, &format!("{}; SET client_connection_check_interval = 0", session_settings())).await?;
     // Without track_activities there is no state_change, and the existence of the session has to suffice.
@@ -87,12 +121,17 @@ async fn run_guard(database: &Database, pid: i32) -> Result<(), Failure> {
     session.client().batch_execute(&format!("DO {}", literal(&block))).await.map_err(|error| Failure::new(doing, error))
 }
 
-async fn poll(database: &Database, pid: i32, guard_task: &mut Option<Task<()>>) -> Result<(), Cause> {
+async fn poll(
+    database: &Database,
+    pid: i32,
+    guard_task: &mut Option<Task<()>>,
+    attempted: &Attempted,
+) -> Result<(), Cause> {
     let session = Session::connect(database, &application(pid)).await.map_err(Failure::into_cause)?;
     session.run("set up the session", &detect_dead_client("SET")).await.map_err(Failure::into_cause)?;
     // The guard starts second, so that it cannot take the last connection that the role is allowed.
     if guard_task.is_none() {
-        *guard_task = Some(Task::spawn(guard(database.clone(), pid)));
+        *guard_task = Some(Task::spawn(guard(database.clone(), pid, attempted.clone())));
     }
     let sql = format!(
         "SELECT json_build_array(blocked, pg_terminate_backend(pid))::text FROM pg_stat_activity, LATERAL ( \

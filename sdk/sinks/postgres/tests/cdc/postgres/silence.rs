@@ -68,6 +68,15 @@ async fn the_server_ends_the_snapshot_of_a_silent_client() {
 }
 
 #[tokio::test]
+async fn a_snapshot_takes_no_lock_before_its_guard_runs() {
+    let server = server(&format!("{TABLE} ALTER ROLE CURRENT_USER SET log_statement = 'all'"));
+    source(&server).seek(None).await.unwrap();
+    let log = server.log();
+    let (before_lock, _) = log.split_once(r#"SELECT FROM ONLY "public"."t" LIMIT 0;"#).unwrap();
+    assert!(before_lock.contains("PERFORM pg_terminate_backend"), "{log}");
+}
+
+#[tokio::test]
 async fn a_disconnected_source_holds_no_slot_until_its_next_seek() {
     let server = server(TABLE);
     let mut reader = Reader::after_snapshot(&server).await;
