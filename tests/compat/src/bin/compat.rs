@@ -1,7 +1,7 @@
 //! Runs the programs of earlier releases, which `build-release` has put into `DIR`.
 //!
 //! * `compat generate DIR [NAME...]` writes the fixtures that do not exist yet.
-//! * `compat campaign DIR [NAME...]` upgrades interrupted jobs and a live cluster, using the whole earthquake data.
+//! * `compat campaign DIR [NAME...]` upgrades interrupted jobs and a live cluster, using 1,700 rows of the earthquake data.
 //! * `compat takeover DIR [NAME...]` replaces running jobs of 0.3.0 and later that commit directly, and starts the old
 //!   program again.
 //!
@@ -12,6 +12,8 @@ use std::{env, error::Error, io, path::Path};
 use ratified_compat::{Api, Backend, Programs, Release, Scenario, rolling_upgrade};
 
 const FIXTURE_ROWS: usize = 20;
+/// Divides into equal transactions. A job whose input has no end commits only full ones before it is stopped.
+const CAMPAIGN_ROWS: usize = 1700;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -74,7 +76,7 @@ async fn campaign(dir: &Path, names: &[String], new: &Programs) {
         let (commit, old) = (release.commit(), Programs::in_dir(&dir.join(release.commit())));
         for backend in backends(release.backends(), names) {
             for api in [Api::Original, Api::Named] {
-                let jobs = Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(new, api).await;
+                let jobs = Scenario::interrupt(release, backend, &old, CAMPAIGN_ROWS).await.resume(new, api).await;
                 println!(
                     "{commit}, {backend:?}, {api:?} API: {jobs} killed jobs finished exactly once after the upgrade"
                 );
@@ -83,7 +85,7 @@ async fn campaign(dir: &Path, names: &[String], new: &Programs) {
         let mixed = Programs { job: old.job.clone(), ..new.clone() };
         for backend in backends(&[Backend::Local, Backend::Postgres], names) {
             let jobs =
-                Scenario::interrupt(release, backend, &old, usize::MAX).await.resume(&mixed, Api::Original).await;
+                Scenario::interrupt(release, backend, &old, CAMPAIGN_ROWS).await.resume(&mixed, Api::Original).await;
             println!("{commit}, {backend:?}: {jobs} old jobs finished exactly once on the new coordinator");
         }
         if backends(release.backends(), names).any(|backend| backend == Backend::Etcd) {
