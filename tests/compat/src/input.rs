@@ -51,6 +51,11 @@ pub(crate) fn write_joined(dir: &Path) {
     fs::write(dir.join("joined.json"), objects + "\n").unwrap();
 }
 
+/// Whether the files with rows are enough to fill further pages of the directory index.
+pub(crate) fn inbox_fills_pages(dir: &Path) -> bool {
+    files(&dir.join("inbox")).len() > 2 * BLANK_FILES
+}
+
 pub(crate) fn last_in_inbox(dir: &Path) -> PathBuf {
     files(&dir.join("inbox")).pop().unwrap()
 }

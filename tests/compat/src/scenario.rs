@@ -165,6 +165,11 @@ impl Scenario {
                 fs::rename(&file, &aside).unwrap();
                 expect_stop(&mut command(), "was restored to an earlier commit").await;
                 fs::rename(&aside, &file).unwrap();
+                // The restore has removed the later pages, so the job cannot tell whether files are missing.
+                if input::inbox_fills_pages(self.dir.path()) {
+                    expect_stop(&mut command(), "seek --to destination").await;
+                    run(command().env("COMMAND", "recover"));
+                }
             }
             ("direct-sqlx-escaped", Server::Postgres(server)) => {
                 expect_stop(&mut command(), "DELETE FROM").await;
