@@ -26,6 +26,7 @@ use crate::{
 };
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
+const CAMPAIGN_CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.config/campaign.toml");
 
 /// The tests that one run of a program launches.
 pub struct Scenario {
@@ -69,6 +70,9 @@ impl Scenario {
         let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.args(["test", "--locked", "--manifest-path", WORKSPACE, "--package=ratified-crash", "--test=matrix"]);
         cargo.arg(format!("--features=drills,{}", self.features));
+        // These select the same build of the dependencies for every scenario, and for the rest of `scripts/campaign`.
+        cargo.args(["--package=ratified-features", "--features=ratified-features/connectors"]);
+        cargo.args(["--config", CAMPAIGN_CONFIG]);
         if !cfg!(debug_assertions) {
             cargo.arg("--release");
         }
