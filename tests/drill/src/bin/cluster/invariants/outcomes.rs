@@ -30,20 +30,23 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub(crate) struct OutcomeChecker {
     urls: Vec<String>,
-    /// Counts the requests of all clones, and so selects the next coordinator.
-    requests: Arc<AtomicUsize>,
+    /// Counts the checks of all clones, and so selects the coordinator that a check asks first.
+    checks: Arc<AtomicUsize>,
 }
 
 impl OutcomeChecker {
     pub(crate) fn new(urls: Vec<String>) -> Self {
-        Self { urls, requests: Arc::default() }
+        Self { urls, checks: Arc::default() }
     }
 
     /// Returns whether the transaction is committed, according to the first coordinator that gives a definite response.
     /// Retries until one does.
     pub(crate) async fn is_committed(&self, client: &ClientName, id: TxnId) -> bool {
+        // Retries keep their own position. With the shared counter, other callers could advance it by whole rounds
+        // between two attempts, and this check would ask the same paused coordinator forever.
+        let mut index = self.checks.fetch_add(1, Ordering::Relaxed);
         loop {
-            let index = self.requests.fetch_add(1, Ordering::Relaxed) % self.urls.len().max(1);
+            index = (index + 1) % self.urls.len().max(1);
             // Without a usable URL nothing can be checked, so report a failure.
             let Some(address) = self.urls.get(index).and_then(|url| url.strip_prefix("http://")) else { return false };
             let request = http_get(address, format!("/v1/clients/{client}/txns/{id}"));
@@ -87,7 +90,37 @@ fn parse_is_committed(response: &str) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    async fn respond(listener: &TcpListener, response: &str) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(response.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_retry_asks_the_next_coordinator_whatever_other_callers_do() {
+        let healthy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let broken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
+        let checker = OutcomeChecker::new(vec![url(&healthy), url(&broken)]);
+        let coordinators = async {
+            let (first_attempt, _) = broken.accept().await.unwrap();
+            // Another caller starts a check before this attempt fails.
+            checker.checks.fetch_add(1, Ordering::Relaxed);
+            drop(first_attempt);
+            tokio::select! {
+                () = respond(&healthy, "HTTP/1.1 200 OK\r\n\r\n{\"state\":\"COMMITTED\"}") => {}
+                () = respond(&broken, "HTTP/1.1 404 Not Found\r\n\r\n{}") => {}
+            }
+        };
+        let (client, id) = ("caller".parse().unwrap(), TxnId::try_from(uuid::Uuid::now_v7()).unwrap());
+        let (is_committed, ()) = tokio::join!(checker.is_committed(&client, id), coordinators);
+        assert!(is_committed, "the retry went to the same coordinator");
+    }
 
     #[test]
     fn any_definite_response_other_than_committed_is_a_contradiction() {
