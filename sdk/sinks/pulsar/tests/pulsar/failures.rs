@@ -322,7 +322,10 @@ async fn slow_a_job_follows_its_topics_and_coordinator_between_two_brokers() {
         }
         wait_for("the messages", || (running.is_finished() || brokers.count(&to) >= 100 * round).then_some(()));
     }
+    // A stop during an outage is an error. This message shows that the job has recovered from the last move.
+    brokers.produce(&from, 1, [400]);
+    wait_for("the last message", || (running.is_finished() || brokers.count(&to) > 400).then_some(()));
     stop.stop();
     running.await.unwrap().unwrap();
-    assert_eq!(numbers(&brokers, &to), (0..400).collect::<Vec<_>>());
+    assert_eq!(numbers(&brokers, &to), (0..=400).collect::<Vec<_>>());
 }
