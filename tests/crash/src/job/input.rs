@@ -42,9 +42,10 @@ impl Row {
         match letter.reason.split_once(UNREADABLE) {
             Some((_, n)) => Self::unreadable(number(n).unwrap_or(0)),
             None => {
-                // The letter of a stateful job holds the output: a JSON object, or a table's key, input and value.
+                // The letter of a stateful job holds the output: a JSON object, SQLite's values, or a table's key,
+                // input and value.
                 let content = &letter.content;
-                let input = content.split_once("\"n\":").or_else(|| content.split_once('\t'));
+                let input = ["\"n\":", "[Integer(", "\t"].into_iter().find_map(|before| content.split_once(before));
                 Self::rejected(number(input.map_or(content, |(_, rest)| rest)).unwrap_or(0))
             }
         }
