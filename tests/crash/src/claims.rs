@@ -109,4 +109,8 @@ impl ClaimStore for TracedClaims {
         self.pass("forget", "commits");
         self.inner.store().forget_commits().await
     }
+
+    async fn resume_after(&self, last: Option<TxnId>) -> Result<(), SinkError> {
+        self.inner.store().resume_after(last).await
+    }
 }

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
+use ratified_protocol::TxnId;
 
 use super::{Key, Place};
 use crate::error::SinkError;
@@ -48,6 +49,16 @@ pub trait ClaimStore: Send + Sync + 'static {
 
     /// Removes the client's commit markers for the `reset` command, and none of its output. The default does nothing.
     async fn forget_commits(&self) -> Result<(), SinkError> {
+        Ok(())
+    }
+
+    /// Tells a dead-letter sink that a job without a disk resumes after the commit `last`, or from the start.
+    ///
+    /// A restore may have removed later commits from the whole destination. The job writes their letters again, so a sink
+    /// whose own records outlive a restore must stop reporting those commits as lost. It must still report the loss of `last`
+    /// or of an earlier commit. The default does nothing.
+    async fn resume_after(&self, last: Option<TxnId>) -> Result<(), SinkError> {
+        let _ = last;
         Ok(())
     }
 }

@@ -50,4 +50,11 @@ pub trait StateStore: Send + Sync + 'static {
     fn local_directory(&self) -> Option<&Path> {
         None
     }
+
+    /// Whether the output can be restored without this store. The job then keeps some superseded snapshots, because a restored
+    /// commit may refer to one. This is asked only of a [sink's own store](crate::Capabilities::state_store), and assumed for
+    /// any other. Default: `false`.
+    fn outlives_restores(&self) -> bool {
+        false
+    }
 }

@@ -22,6 +22,9 @@
 //! 2. The next write restores that copy and deletes the receipts after the head. Only a command or a new job reaches that
 //!    write.
 //!
+//! A job writes no records to its dead-letter table. If it keeps its state in the destination, it names its last commit
+//! instead. The receipts are then deleted if the table has lost only later commits.
+//!
 //! A handle with another table id is a loss if it names the same location. With another location, the program has moved to a
 //! new table.
 
@@ -29,7 +32,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use ratified_runtime::{
-    ClaimStore, Claims, ClientName, SinkError,
+    ClaimStore, Claims, ClientName, SinkError, TxnId,
     author::{is_commit_record, records_of_commit},
 };
 use tokio::sync::Mutex;
@@ -220,5 +223,12 @@ impl ClaimStore for LakeClaims {
             staging.remove(head).await?;
         }
         staging.delete_receipts(|txn| Some(txn) != state.head).await
+    }
+
+    async fn resume_after(&self, last: Option<TxnId>) -> Result<(), SinkError> {
+        let Records::RolledBack(view, copies) = self.records().await? else { return Ok(()) };
+        let receipts = view.staging.receipts().await?;
+        let lacks_earlier_commit = receipts.iter().any(|(txn, _)| view.is_after_head(*txn) && Some(*txn) <= last);
+        if lacks_earlier_commit { Ok(()) } else { roll_back(&view, copies).await }
     }
 }

@@ -69,4 +69,9 @@ impl StateStore for LakeState {
         }
         Ok(())
     }
+
+    /// A catalog or a table's log can go back in time without these files.
+    fn outlives_restores(&self) -> bool {
+        true
+    }
 }

@@ -246,8 +246,14 @@ mod lake {
 
     #[test]
     #[cfg(feature = "delta")]
-    fn slow_delta_survives_a_restore() -> Checked {
+    fn delta_survives_a_restore() -> Checked {
         Harness::new(Lake::start(None)).without_disk().survives_restores()
+    }
+
+    #[test]
+    #[cfg(feature = "iceberg")]
+    fn slow_iceberg_survives_a_restore() -> Checked {
+        Harness::new(Lake::start(Some(ratified_servers::IcebergCatalog::apache()))).without_disk().survives_restores()
     }
 }
 

@@ -183,8 +183,8 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
     /// If the input is read-only, set `index_dir` to a directory that every host can write. Without one, the job notices
     /// only a restore that happens while it runs, so restore removed files before you start it.
     ///
-    /// A separate `state_store` is not restored with the destination. The job keeps two superseded snapshots there, and up
-    /// to 32 if they fit in 64 MiB. For an older commit, restore the store too.
+    /// A separate `state_store` is not restored with the destination, nor is a lake's with its catalog or log. The job keeps
+    /// two superseded snapshots there, and up to 32 if they fit in 64 MiB. For an older commit, restore the store too.
     ///
     /// # Switching an existing job
     /// 1. Add this call, and keep the `state_dir` or `coordinator` call.

@@ -265,6 +265,8 @@ fn choose_state_store(
         check_directories(&capabilities, configured_store.as_ref(), &process.durable_dirs)?;
         if configured_store.is_none() {
             let beside_output = capabilities.services.state_store.map(|create| create());
+            settings.config.keeps_spare_snapshots =
+                beside_output.as_ref().is_some_and(|store| store.outlives_restores());
             settings.earlier_store = std::mem::replace(&mut settings.config.state_store, beside_output);
         }
         let limit = steps().states().iter().map(|state| state.max_bytes()).sum();

@@ -84,6 +84,27 @@ pub(crate) async fn restored_table(lake: &Lake<impl Fixture>) {
     assert_eq!(lake.ids(), [1, 3]);
 }
 
+/// A dead-letter table takes part only in the commits that have letters.
+pub(crate) async fn restored_dead_letters(lake: &Lake<impl Fixture>) {
+    let kept = lake.append(1).await;
+    let without_letters = new_txn().txn_id;
+    lake.run("save_history");
+    let lost = lake.append(2).await;
+    lake.run("lose_history");
+
+    // The job's output still has the commit whose letters are lost.
+    for last in [lost.0.txn_id, new_txn().txn_id] {
+        open(lake).await.store().resume_after(Some(last)).await.unwrap();
+        assert!(verify(lake, &kept).await.unwrap_err().is_lost());
+    }
+
+    open(lake).await.store().resume_after(Some(without_letters)).await.unwrap();
+    verify(lake, &kept).await.unwrap();
+    assert!(verify(lake, &lost).await.unwrap_err().is_lost());
+    lake.append(3).await;
+    assert_eq!(lake.ids(), [1, 3]);
+}
+
 /// The staging directory is outside the table, so it survives.
 pub(crate) async fn recreated_table(lake: &Lake<impl Fixture>) {
     let outside = tempfile::tempdir().unwrap();

@@ -43,7 +43,8 @@ macro_rules! tests {
         $crate::suite::tests!($fixture, false, damage_is_reported:
             failures::missing_staged_file, failures::rollback, failures::lost_history, failures::recreated_table,
             failures::outside_prefix, failures::schema_changes, failures::changed_partitioning,
-            continuity::records, continuity::restored_table, continuity::recreated_table, continuity::another_table);
+            continuity::records, continuity::restored_table, continuity::restored_dead_letters,
+            continuity::recreated_table, continuity::another_table);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
             data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings,
             values::declared_types, values::undeclared_units, values::characters);

@@ -107,6 +107,7 @@ impl<'a> Takeover<'a> {
             }
             _ => {}
         }
+        session.retry_claims(limit, || self.resume_dead_letters(&client, last)).await?;
         if let Some(last) = last {
             self.heads.note_commit(&client, last);
         }
@@ -122,6 +123,14 @@ impl<'a> Takeover<'a> {
             abandoned: staged.into_iter().filter(|txn| Some(*txn) != last).collect(),
             last_committed: found.last,
         })
+    }
+
+    /// Dead-letter sinks get no head records, so nothing else tells them that a restore has moved the job back.
+    async fn resume_dead_letters(&self, client: &ClientName, last: Option<TxnId>) -> Result<(), RuntimeError> {
+        for claims in self.session.committer.claims(client).iter().filter(|claims| !claims.is_guarded) {
+            claims.store.resume_after(last).await.map_err(store_error)?;
+        }
+        Ok(())
     }
 
     /// Fails, before anything is written, if the records are not this job's to adopt. A command has checked that itself.
