@@ -81,7 +81,7 @@ async fn storage_error_at_startup_is_reported_and_the_next_start_finds_all_data(
                     println!("{context}: {status}: {line}");
                     // Errors up to the locking of the directory precede the load, so they have their own messages.
                     let data = ratifyd.data_dir();
-                    let lock_steps = [("list", ""), ("create the data directory", ""), ("open", "/LOCK")];
+                    let lock_steps = [("list", ""), ("create the data directory", ""), ("open", ""), ("open", "/LOCK")];
                     let is_reported = |(action, file): (&str, &str)| {
                         line.starts_with(&format!("{action} {}{file}: ", data.display()))
                     };
