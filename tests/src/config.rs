@@ -28,6 +28,11 @@ impl Config {
             .with("gc_retention_seconds", 0)
     }
 
+    /// Returns a configuration that evicts no outcome in any test. The campaign's loads exceed the default limit.
+    pub fn keeping_every_outcome() -> Self {
+        Self::new().with("transaction_meta_persist_count", 1_000_000)
+    }
+
     /// Returns the file's contents.
     pub fn to_toml(&self) -> String {
         self.0.iter().map(|(key, value)| format!("{key} = {value}\n")).collect()

@@ -94,7 +94,7 @@ async fn kill_under_load(label: &str, config: Config, keep: Option<usize>, defau
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_requests_survive_every_kill() {
-    kill_under_load("everything kept", Config::new(), None, 1).await;
+    kill_under_load("everything kept", Config::keeping_every_outcome(), None, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -64,7 +64,7 @@ fn assert_store_failure(ratifyd: &Ratifyd, status: ExitStatus, log_start: usize)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_sync_under_load_exits_and_loses_nothing_acknowledged() {
     let (seed, mut rng) = seeded("failed syncs under load", 31);
-    let mut ratifyd = Ratifyd::stopped(&Config::new());
+    let mut ratifyd = Ratifyd::stopped(&Config::keeping_every_outcome());
     let fiu = Fiu::new(ratifyd.scratch_dir());
     ratifyd.run_inside(fiu.around());
     ratifyd.start_again().await;
@@ -263,14 +263,15 @@ async fn failed_log_write_or_sync_loses_nothing_acknowledged_when_unsynced_data_
     let endings = every_error()
         .flat_map(|(errno, times)| ["pwrite64", "fdatasync"].map(|call| Ending::Failure(call, errno, times)));
     // Keep the default segment size. With small segments, the allocator thread would reach the fault's call count too.
-    run_with_power_losses("failing segments, unsynced bytes lost", 41, &Config::new(), endings.take(rounds)).await;
+    let config = Config::keeping_every_outcome();
+    run_with_power_losses("failing segments, unsynced bytes lost", 41, &config, endings.take(rounds)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_loss_that_discards_unsynced_data_loses_nothing_acknowledged() {
     let rounds = usize::try_from(from_environment("TEST_KILLS", 20)).unwrap();
     let endings = [Ending::KillBeforeSync, Ending::KillAnywhere].into_iter().cycle();
-    let config = Config::new().with("log_segment_bytes", 65_536);
+    let config = Config::keeping_every_outcome().with("log_segment_bytes", 65_536);
     run_with_power_losses("power cuts, unsynced bytes lost", 51, &config, endings.take(rounds)).await;
 }
 
@@ -293,7 +294,7 @@ fn log_position(ratifyd: &Ratifyd) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn file_size_limit_tears_a_batch_and_loses_nothing_acknowledged() {
     let (seed, mut rng) = seeded("segments that are written no further", 81);
-    let mut ratifyd = Ratifyd::stopped(&Config::new());
+    let mut ratifyd = Ratifyd::stopped(&Config::keeping_every_outcome());
     // The size limit also applies to the file that receives stderr, so keep that file small.
     ratifyd.run_inside(ProcessWrapper::none().with("RUST_LOG", "error"));
     ratifyd.start_again().await;
@@ -301,8 +302,12 @@ async fn file_size_limit_tears_a_batch_and_loses_nothing_acknowledged() {
     for _ in 0..from_environment("TEST_FAULTS", 10) {
         load.until_responses(rng.random_range(100..200)).await;
         let log_start = ratifyd.log().len();
-        let limit = log_position(&ratifyd) + rng.random_range(1..2000);
-        assert!(limit > log_start as u64 + 1000, "stderr would reach the limit too: {limit}");
+        // Each round adds an exit message to stderr, which must have room for one more below the limit.
+        let position = poll::until_some("the segment to outgrow stderr", || {
+            Some(log_position(&ratifyd)).filter(|position| *position > log_start as u64 + 1000)
+        })
+        .await;
+        let limit = position + rng.random_range(1..2000);
         let pid = Pid::from_raw(i32::try_from(ratifyd.pid()).unwrap());
         prlimit(pid, Resource::Fsize, Rlimit { current: Some(limit), maximum: None }).unwrap();
         let line = wait_for_store_failure(&mut ratifyd, log_start).await;
