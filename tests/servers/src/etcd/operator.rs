@@ -62,7 +62,8 @@ impl Etcd {
             retry_later()
         });
         // The last replayed entries may have exceeded the quota again.
-        self.defragment(member);
+        self.shrink(member);
+        self.disarm();
         self.wait_until_healthy(member);
     }
 
@@ -70,6 +71,19 @@ impl Etcd {
     fn defragment(&self, member: usize) {
         let _ = self.try_ctl_at(&[member], &["defrag", "--command-timeout=30s"]);
         let _ = self.try_ctl(&["alarm", "disarm"]);
+    }
+
+    /// Compacts and defragments one member.
+    ///
+    /// Members compact in the background, and `--physical` waits only for the one that serves the request. It also waits
+    /// if the revision is already compacted. An earlier defragmentation would keep the deleted values.
+    fn shrink(&self, member: usize) {
+        self.compact_at(&[member]);
+        self.ctl_until_ok(&[member], &["defrag", "--command-timeout=30s"]);
+    }
+
+    fn disarm(&self) {
+        self.ctl_until_ok(&self.all_members(), &["alarm", "disarm"]);
     }
 
     /// Saves a snapshot, and returns its path for [`restore`](Self::restore).
@@ -138,9 +152,10 @@ impl Etcd {
     /// When `etcdctl` keeps failing.
     pub fn free_space(&self) {
         self.ctl_until_ok(&self.all_members(), &["del", FILLER_PREFIX, "--prefix"]);
-        self.compact();
-        self.ctl_until_ok(&self.all_members(), &["defrag", "--command-timeout=30s"]);
-        self.ctl_until_ok(&self.all_members(), &["alarm", "disarm"]);
+        for member in self.all_members() {
+            self.shrink(member);
+        }
+        self.disarm();
     }
 
     /// Compacts etcd's history up to the current revision. A concurrent compaction is not an error.
@@ -148,12 +163,16 @@ impl Etcd {
     /// # Panics
     /// When `etcdctl` keeps failing.
     pub fn compact(&self) {
+        self.compact_at(&self.all_members());
+    }
+
+    fn compact_at(&self, members: &[usize]) {
         // Every response has the current revision in its header, even for a missing key.
-        let response = self.ctl_until_ok(&self.all_members(), &["get", "nothing", "--write-out=json"]);
+        let response = self.ctl_until_ok(members, &["get", "nothing", "--write-out=json"]);
         let revision =
             response.split_once("\"revision\":").map(|(_, rest)| rest.split([',', '}']).next().unwrap_or_default());
         let revision = revision.unwrap_or_else(|| panic!("no revision: {response}"));
-        wait_for("the compaction", || match self.try_ctl(&["compaction", "--physical", revision]) {
+        wait_for("the compaction", || match self.try_ctl_at(members, &["compaction", "--physical", revision]) {
             Err(error) if !error.contains("has been compacted") => retry_later(),
             _ => Some(()),
         });
