@@ -48,7 +48,7 @@ pub fn cargo_command() -> Result<Command, Box<dyn Error>> {
     // apart from the real ones.
     let build_dir = env::var_os("CARGO_BUILD_BUILD_DIR").map_or(target, PathBuf::from);
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["--offline", "--locked"]).current_dir(&copy);
+    cargo.arg("--locked").current_dir(&copy);
     cargo.env("CARGO_BUILD_BUILD_DIR", build_dir).env("CARGO_TARGET_DIR", copy.join("target"));
     Ok(cargo)
 }
