@@ -46,8 +46,7 @@ impl Scenario {
             };
             replace(job, &coordinator, command(old, &coordinator, "old"), command(new, &coordinator, "new")).await;
             if backend == Backend::Kafka && !reads_new_markers {
-                expect_stop(&mut command(old, &coordinator, "old"), "version 2").await;
-                Process::start(&mut command(new, &coordinator, "new")).succeeds().await;
+                refuse_rollback(command(old, &coordinator, "old"), || command(new, &coordinator, "new")).await;
                 continue;
             }
             if !job.is_diskless() {
@@ -82,6 +81,21 @@ fn sql_jobs(server: &Postgres, dir: &Path) -> Vec<Job> {
 
 fn one_commit(command: &mut Command) -> &mut Command {
     command.env("KILL_AT", "acked").env("KILL_SKIP", "0")
+}
+
+/// A release that cannot read the new Kafka marker must stop, and the new one must then finish the job.
+///
+/// The replaced process may have written the record of its last commit again. The old release then trusts that record
+/// instead of the marker, and stores its position before it finds the later commit. The job needs a seek after that.
+async fn refuse_rollback(mut old: Command, new: impl Fn() -> Command) {
+    let mut old = Process::start(&mut old);
+    assert!(!old.wait().await.success(), "the old release did not stop");
+    if !old.log().contains("version 2") {
+        assert!(old.log().contains("unknown transactions"), "the old release stopped for another reason");
+        expect_stop(&mut new(), "seek --to destination").await;
+        Process::start(new().env("COMMAND", "recover")).succeeds().await;
+    }
+    Process::start(&mut new()).succeeds().await;
 }
 
 /// The new process commits once while the old one is frozen, and the old one must then fail.
