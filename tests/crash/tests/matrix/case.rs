@@ -89,6 +89,11 @@ pub(crate) trait Destination {
         [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
     }
 
+    /// Applies a remedy that the error gives for the destination itself. Returns `false` if it gives none.
+    fn repair(&self, _job: &JobSpec, _error: &str) -> bool {
+        false
+    }
+
     /// Removes the staged data of an abandoned sink name, before the output is recreated.
     fn discard_staged(&self, job: &JobSpec) {
         ["staged", OUT].iter().for_each(|spool| remove_dir(&job.dir.join(spool)));

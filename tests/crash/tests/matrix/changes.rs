@@ -356,6 +356,11 @@ impl<D: Destination> Case<'_, D> {
             let log = process.stderr();
             let error = log.rsplit_once("error: ").map_or("", |(_, error)| error);
             self.history.push(format!("stopped: {error}"));
+            if self.harness.destination.repair(&self.job, error) {
+                process = self.job.start();
+                is_command = false;
+                continue;
+            }
             let Some((before, command)) = first_command(error).filter(|_| commands.len() < 2) else {
                 return Err(self.failure(&format!("the job has no way out\n{log}")));
             };

@@ -1,5 +1,7 @@
 //! The Delta Lake and Iceberg sinks, read with Python's `deltalake` and PyIceberg.
 
+use std::fs;
+
 use ratified_crash::job::{Api, Connector, JobSpec, LETTERS, OUT, Row};
 use ratified_servers::{
     IcebergCatalog,
@@ -121,6 +123,20 @@ impl Destination for Lake {
         for (name, metadata) in self.saved.iter().filter(|(_, metadata)| !metadata.is_null()) {
             self.request(Method::POST, "register", Some(json!({"name": name, "metadata-location": metadata})));
         }
+    }
+
+    /// Removes the files after a gap in a Delta log.
+    fn repair(&self, job: &JobSpec, error: &str) -> bool {
+        let Some((place, rest)) = error.split_once("lacks version ") else { return false };
+        let missing: u64 = rest.split_once('.').unwrap().0.parse().unwrap();
+        let part = [OUT, LETTERS].into_iter().find(|part| place.contains(&format!("/{part}/"))).unwrap();
+        let mut later: Vec<_> = fs::read_dir(job.dir.join(part).join(DELTA_LOG)).unwrap().map(Result::unwrap).collect();
+        later.retain(|file| {
+            let name = file.file_name().into_string().unwrap();
+            name.split('.').next().unwrap().parse().is_ok_and(|version: u64| version > missing)
+        });
+        later.iter().for_each(|file| fs::remove_file(file.path()).unwrap());
+        !later.is_empty()
     }
 
     /// The job creates the tables again.

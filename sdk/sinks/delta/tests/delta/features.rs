@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Delta,
-    suite::{Lake, Row, append, assert_stops, new_txn, row, stage},
+    suite::{Lake, Row, append, assert_stops, commit, new_txn, row, stage},
 };
 
 pub(crate) fn field(name: &str, data_type: impl Into<Value>, metadata: Value) -> Value {
@@ -154,6 +154,32 @@ async fn invalid_locations_and_damaged_logs_are_permanent_errors() {
     ] {
         assert_stops(DeltaSink::<Row>::records(location).create_table().committer().await, text);
     }
+}
+
+#[tokio::test]
+async fn a_restore_during_a_commit_leaves_a_gap_in_the_log_with_two_remedies() {
+    let lake = Lake::<Delta>::start(false);
+    lake.append(1).await;
+    lake.append(2).await;
+    let log = lake.directory().await.join("_delta_log");
+    let [lost, late] = [2, 3].map(|version| log.join(format!("{version:020}.json")));
+    let (copy, restored) = (fs::read(&lost).unwrap(), lost.clone());
+    let sink = lake.sink().on_request(move |request| {
+        fs::remove_file(&restored).unwrap();
+        request
+    });
+    let staged = lake.stage(3).await;
+    assert_stops(commit(&sink, &staged).await, "lacks version 2");
+
+    fs::write(&lost, copy).unwrap();
+    assert_eq!(lake.commit(&staged).await.unwrap(), Committed::Already);
+    assert_eq!(lake.ids(), [1, 2, 3]);
+
+    fs::remove_file(lost).unwrap();
+    assert_stops(lake.commit(&staged).await, "remove the files of later versions");
+    fs::remove_file(late).unwrap();
+    assert!(lake.commit(&staged).await.unwrap_err().is_lost());
+    assert_eq!(lake.ids(), [1]);
 }
 
 fn write_commit(table: &Path, version: u64, action: &Value) {
