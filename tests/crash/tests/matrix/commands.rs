@@ -3,7 +3,7 @@
 use std::fs;
 
 use ratified::job::DeadLetter;
-use ratified_crash::{Ended, LISTED};
+use ratified_crash::{Ended, LISTED, RECOVERY};
 
 use crate::{
     case::{Case, Checked, Destination, Harness},
@@ -67,12 +67,23 @@ impl<D: Destination> Harness<D> {
             steps.retain(is_new);
             // Only calls to the coordinator come between two listings.
             steps.dedup_by(|(next, _), (point, _)| next == point && point.ends_with(LISTED));
-            survey.require(steps.len() > 2, || format!("`{command}` only passed {steps:?}"))?;
-            for (number, (point, nth)) in steps.into_iter().enumerate() {
+            let mut kills = 0;
+            for (number, (point, nth)) in steps.iter().cloned().enumerate() {
                 let mut case = self.operated();
                 let command = case.prepare(*task)?;
                 case.history.push(format!("`{command}` is killed at {point} #{nth}"));
-                case.job.command(&command).run_to(&point, nth).kill();
+                let mut process = case.job.command(&command).held_at(&point, nth).start();
+                if let Err(ended) = process.until_held() {
+                    // A backup may lack claim records that were not flushed, which changes the command's recovery.
+                    let may_differ = task.needs_backup() && point.starts_with(RECOVERY);
+                    case.require(ended == Ended::Finished && may_differ, || {
+                        format!("the command only passed {:?}\n{}", process.trace, process.stderr())
+                    })?;
+                    case.verify()?;
+                    continue;
+                }
+                process.kill();
+                kills += 1;
                 // A supervisor may start the job before the operator repeats the command.
                 if task.resolves_stop() && number % 2 == 1 {
                     case.job.run();
@@ -80,6 +91,7 @@ impl<D: Destination> Harness<D> {
                 case.apply(&command)?;
                 case.verify()?;
             }
+            assert!(kills > 2, "`{command}` was killed at only {kills} of {steps:?}");
         }
         Ok(())
     }

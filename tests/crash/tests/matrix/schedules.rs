@@ -87,7 +87,9 @@ impl<D: Destination> Case<'_, D> {
         // Nothing happens between `decided` and this call.
         points.retain(|(point, _)| point != "out.commit");
         for (point, passes) in points {
-            self.kill_at(&point, passes.min(2))?;
+            // A job that aborts only some transactions may not do so twice with other input.
+            let is_occasional = point.ends_with(".abort") && u64::from(passes) < self.enough_txns();
+            self.kill_at(&point, if is_occasional { 1 } else { passes.min(2) })?;
         }
         Ok(self)
     }
