@@ -50,6 +50,7 @@ async fn explained<T>(call: BoxFuture<'_, Result<T, RuntimeError>>) -> Result<T,
 /// Keep the sink's name stable across restarts, without a run id or a host name.
 ///
 /// After an error, all calls fail. If it is [temporary](RuntimeError::is_temporary), open the sink again from the last completed checkpoint.
+/// Otherwise [`close`](Self::close) it. A copy with another coordinator does not know this one's staged data, and stops if it remains.
 ///
 /// Calls are not cancellation-safe: dropping a call's future stops the runtime. Dropping the runtime leaves prepared
 /// transactions prepared.

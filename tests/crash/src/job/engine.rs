@@ -6,7 +6,9 @@ use std::{
     path::Path,
 };
 
-use ratified::{Barrier, BoxError, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, Snapshot, UnnamedPolicy};
+use ratified::{
+    Barrier, BoxError, CheckpointId, EngineSinkBuilder, Lost, LostPolicy, RuntimeError, Snapshot, UnnamedPolicy,
+};
 use ratified_coordinator::{Config, Coordinator};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -20,20 +22,27 @@ struct Completed {
     snapshot: Option<Vec<u8>>,
 }
 
-/// Runs one attempt. A state directory holds the engine's coordinator, its pending store and its checkpoints.
+/// Runs one attempt. A state directory holds the engine's coordinator, its pending store and its checkpoints. No other
+/// attempt shares those, so such an engine restarts once after a temporary error.
 pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
-    let Some(dir) = &job.spec.state_dir else { return attempt(job, &job.spec.dir, sink).await };
+    let Some(dir) = &job.spec.state_dir else { return attempt(job, &job.spec.dir, job.builder(sink)?).await };
     fs::create_dir_all(dir)?;
     let coordinator = Coordinator::start(Config::local(dir.join("coordinator"))).await?;
     let spec = JobSpec { url: coordinator.base_url(), pending: dir.join("pending"), ..job.spec.clone() };
-    attempt(&Workload { spec, ..job.clone() }, dir, sink).await?;
+    let job = Workload { spec, ..job.clone() };
+    let builder = job.builder(sink)?;
+    match attempt(&job, dir, builder.clone()).await {
+        Err(error) if error.downcast_ref().is_some_and(RuntimeError::is_temporary) => {
+            attempt(&job, dir, builder).await?
+        }
+        result => result?,
+    }
     Ok(coordinator.shutdown().await?)
 }
 
 /// Every fifth checkpoint is declined, and every fourth notification is lost.
-async fn attempt<S: RowSink>(job: &Workload, home: &Path, sink: S) -> Result<(), BoxError> {
+async fn attempt<S: RowSink>(job: &Workload, home: &Path, mut builder: EngineSinkBuilder<S>) -> Result<(), BoxError> {
     let Workload { spec, control } = job;
-    let mut builder: EngineSinkBuilder<S> = job.builder(sink)?;
     if spec.accepts_unknown {
         builder = builder.on_lost(Lost::Expired, LostPolicy::Skip).on_unnamed(UnnamedPolicy::Commit);
     }
@@ -52,36 +61,41 @@ async fn attempt<S: RowSink>(job: &Workload, home: &Path, sink: S) -> Result<(),
     let Completed { mut id, mut position, snapshot } = load(&dir, "completed")?;
     let snapshot = snapshot.as_deref().map(Snapshot::from_bytes).transpose()?;
     let mut sink = builder.open(spec.sink_name().parse()?, Some(CheckpointId::new(id)), snapshot).await?;
-    let mut is_last = false;
-    while !is_last {
-        let end = spec.records.min(position + spec.per_txn);
-        for n in position..end {
-            sink.write(Row::new(n).into()).await?;
+    let checkpoints = async {
+        let mut is_last = false;
+        while !is_last {
+            let end = spec.records.min(position + spec.per_txn);
+            for n in position..end {
+                sink.write(Row::new(n).into()).await?;
+            }
+            id += 1;
+            position = end;
+            is_last = end == spec.records;
+            let checkpoint = CheckpointId::new(id);
+            let barrier = if is_last { Barrier::last(checkpoint) } else { Barrier::checkpoint(checkpoint) };
+            let snapshot = Some(sink.pre_commit(barrier).await?.to_bytes().to_vec());
+            if id.is_multiple_of(5) && !is_last {
+                sink.checkpoint_aborted(checkpoint)?;
+                continue;
+            }
+            let stored = store(&drafts, &dir, "completed", &Completed { id, position, snapshot });
+            let newest: u64 = load(&dir, "attempt")?;
+            if newest != attempt {
+                return Err(format!("attempt {attempt} was superseded by attempt {newest}").into());
+            }
+            stored?;
+            control.pass_named("stored");
+            if !id.is_multiple_of(4) || is_last {
+                sink.checkpoint_completed(checkpoint)?;
+                control.pass_named("notified");
+            }
         }
-        id += 1;
-        position = end;
-        is_last = end == spec.records;
-        let checkpoint = CheckpointId::new(id);
-        let barrier = if is_last { Barrier::last(checkpoint) } else { Barrier::checkpoint(checkpoint) };
-        let snapshot = Some(sink.pre_commit(barrier).await?.to_bytes().to_vec());
-        if id.is_multiple_of(5) && !is_last {
-            sink.checkpoint_aborted(checkpoint)?;
-            continue;
-        }
-        let stored = store(&drafts, &dir, "completed", &Completed { id, position, snapshot });
-        let newest: u64 = load(&dir, "attempt")?;
-        if newest != attempt {
-            return Err(format!("attempt {attempt} was superseded by attempt {newest}").into());
-        }
-        stored?;
-        control.pass_named("stored");
-        if !id.is_multiple_of(4) || is_last {
-            sink.checkpoint_completed(checkpoint)?;
-            control.pass_named("notified");
-        }
-    }
-    sink.flush_commits().await?;
-    Ok(sink.close().await?)
+        Ok::<_, BoxError>(sink.flush_commits().await?)
+    };
+    let result = checkpoints.await;
+    // A copy that has lost to one with another coordinator must remove its own staged data.
+    let closed = sink.close().await;
+    result.and(closed.map_err(Into::into))
 }
 
 fn load<T: DeserializeOwned + Default>(dir: &Path, name: &str) -> io::Result<T> {
