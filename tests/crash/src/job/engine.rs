@@ -22,22 +22,27 @@ struct Completed {
     snapshot: Option<Vec<u8>>,
 }
 
-/// Runs one attempt. A state directory holds the engine's coordinator, its pending store and its checkpoints. No other
-/// attempt shares those, so such an engine restarts once after a temporary error.
+/// Runs the engine. A state directory holds its coordinator, its pending store and its checkpoints.
 pub(super) async fn run<S: RowSink>(job: &Workload, sink: S) -> Result<(), BoxError> {
-    let Some(dir) = &job.spec.state_dir else { return attempt(job, &job.spec.dir, job.builder(sink)?).await };
+    let Some(dir) = &job.spec.state_dir else { return supervise(job, &job.spec.dir, sink).await };
     fs::create_dir_all(dir)?;
     let coordinator = Coordinator::start(Config::local(dir.join("coordinator"))).await?;
     let spec = JobSpec { url: coordinator.base_url(), pending: dir.join("pending"), ..job.spec.clone() };
-    let job = Workload { spec, ..job.clone() };
-    let builder = job.builder(sink)?;
-    match attempt(&job, dir, builder.clone()).await {
-        Err(error) if error.downcast_ref().is_some_and(RuntimeError::is_temporary) => {
-            attempt(&job, dir, builder).await?
-        }
-        result => result?,
-    }
+    supervise(&Workload { spec, ..job.clone() }, dir, sink).await?;
     Ok(coordinator.shutdown().await?)
+}
+
+/// An operated engine restarts once after a temporary error. Others must not, because a zombie would supersede its
+/// successor.
+async fn supervise<S: RowSink>(job: &Workload, home: &Path, sink: S) -> Result<(), BoxError> {
+    let builder = job.builder(sink)?;
+    let is_operated = job.spec.arguments.is_some();
+    match attempt(job, home, builder.clone()).await {
+        Err(error) if is_operated && error.downcast_ref().is_some_and(RuntimeError::is_temporary) => {
+            attempt(job, home, builder).await
+        }
+        result => result,
+    }
 }
 
 /// Every fifth checkpoint is declined, and every fourth notification is lost.
