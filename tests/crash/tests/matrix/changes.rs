@@ -163,6 +163,19 @@ impl<D: Destination> Case<'_, D> {
         Ok(process)
     }
 
+    /// Like `hold`, but `None` if an engine finished without that pass. Its recovery makes more or fewer calls,
+    /// depending on the transactions in its last checkpoint.
+    fn hold_if_passed(&mut self, point: &str, nth: u32, change: &str) -> Checked<Option<JobProcess>> {
+        if self.job.api != Api::Engine || nth == 1 {
+            return self.hold(point, nth, change).map(Some);
+        }
+        self.history.push(format!("{change} at {point} #{nth}"));
+        let mut process = self.job.held_at(point, nth).start();
+        let Err(ended) = process.until_held() else { return Ok(Some(process)) };
+        self.require(ended == Ended::Finished, || format!("the job failed\n{}", process.stderr()))?;
+        Ok(None)
+    }
+
     /// Copies with a new and with an outdated state directory stop and name the job, which runs to its end.
     pub(crate) fn start_mistaken_copies(&mut self, steps: Steps) -> Checked<&mut Self> {
         let new = self.job.in_state_dir("new");
@@ -279,7 +292,7 @@ impl<D: Destination> Case<'_, D> {
         for (point, nth) in points {
             if is_complete {
                 self.extend(2);
-                let mut process = self.hold(&point, nth, "a backup")?;
+                let Some(mut process) = self.hold_if_passed(&point, nth, "a backup")? else { continue };
                 self.harness.destination.back_up(&self.job);
                 process.resume();
                 self.require(process.wait() == Ended::Finished, || format!("the job failed\n{}", process.stderr()))?;
@@ -288,7 +301,7 @@ impl<D: Destination> Case<'_, D> {
                 self.commit(1)?;
             }
             self.extend(2);
-            let mut process = self.hold(&point, nth, "a failover")?;
+            let Some(mut process) = self.hold_if_passed(&point, nth, "a failover")? else { continue };
             self.harness.destination.restore(&self.job);
             process.resume();
             if self.resolve(process)?.is_empty() {
