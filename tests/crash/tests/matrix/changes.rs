@@ -19,6 +19,7 @@ use crate::{
 const COMMANDS: [&str; 5] = ["seek", "skip", "redrive", "accept", "reset"];
 const FROM_DESTINATION: &str = "open_from_destination";
 const NEW_NAME: &str = "under a new";
+const RESTART: &str = "; restart the job";
 
 /// A point, and which pass of it.
 pub(crate) type Step = (String, u32);
@@ -356,7 +357,7 @@ impl<D: Destination> Case<'_, D> {
             return self.change_program(process);
         }
         let mut commands = Vec::new();
-        let mut is_command = false;
+        let (mut is_command, mut has_restarted) = (false, false);
         loop {
             if process.wait() == Ended::Finished {
                 if !is_command {
@@ -369,9 +370,9 @@ impl<D: Destination> Case<'_, D> {
             let log = process.stderr();
             let error = log.rsplit_once("error: ").map_or("", |(_, error)| error);
             self.history.push(format!("stopped: {error}"));
-            if self.harness.destination.repair(&self.job, error) {
+            if self.harness.destination.repair(&self.job, error) || (error.contains(RESTART) && !has_restarted) {
                 process = self.job.start();
-                is_command = false;
+                (is_command, has_restarted) = (false, true);
                 continue;
             }
             let Some((before, command)) = first_command(error).filter(|_| commands.len() < 2) else {
