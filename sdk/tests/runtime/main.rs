@@ -69,5 +69,6 @@ mod supervision;
 mod timers;
 mod topic;
 mod topic_gaps;
+mod unlisted_commits;
 mod urls;
 mod without_proc;

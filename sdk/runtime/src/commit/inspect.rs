@@ -346,8 +346,12 @@ impl Inspector {
         txns.sort_unstable();
         txns.dedup();
         for txn in txns.into_iter().rev() {
-            let has_output = is_done(txn) || visible.contains(&txn);
-            let published = claim.records.commit(txn).await?.and_then(|CommitValue { payload, .. }| {
+            let record = claim.records.commit(txn).await?;
+            let mut has_output = is_done(txn) || visible.contains(&txn);
+            if let Some(record) = record.as_ref().filter(|_| !has_output && !staged.contains(&txn)) {
+                has_output = self.has_unlisted_output(claim, txn, &record.payload).await?;
+            }
+            let published = record.and_then(|CommitValue { payload, .. }| {
                 let position = Envelope::from_payload(&payload).ok()?.position?;
                 let write = Lineage::after(txn, &payload).ok()?.previous?;
                 Some(Published { write, payload, position, is_done: false, is_visible: has_output, loss: None })
@@ -393,6 +397,32 @@ impl Inspector {
         // The writer of a stray `done` may have gone on to remove the records of the replica's last commit.
         let stray = lists.iter().flat_map(|records| records.txns().filter(|txn| records.has(Key::Done(*txn)))).max();
         Ok(stray.map_or(Ok(None), |txn| Err(format!("it failed over during commit {txn}, and has no earlier record"))))
+    }
+
+    /// Whether a commit that is neither staged nor marked as done was published by a sink that cannot list its commits.
+    /// Only a repeated `commit` tells that from a loss. With nothing staged, that call publishes nothing.
+    async fn has_unlisted_output(
+        &self,
+        claim: &WriterClaim,
+        txn: TxnId,
+        payload: &Payload,
+    ) -> Result<bool, RuntimeError> {
+        let main = self.of_main_sink().session;
+        // The listing of a composite leaves out such members.
+        let may_be_unlisted = claim.records.stores.len() > 1 || claim.records.visible(&main).await?.is_none();
+        // The record of a direct commit is no decision.
+        if !may_be_unlisted || deciding_sink(payload.as_bytes()).is_some() {
+            return Ok(false);
+        }
+        let write = Lineage::after(txn, payload).ok().and_then(|lineage| lineage.previous);
+        let Some(handle) = write.and_then(|write| main.decode_handle(write.handle.as_bytes()).ok()) else {
+            return Ok(false);
+        };
+        match main.committer.commit_output(&claim.context(txn), &handle).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_lost() => Ok(false),
+            Err(error) => Err(RuntimeError::Sink { call: "sink.commit", error }),
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 //! `seek --to destination` takes the position and the predecessor from the newest `commit` record instead. `JobSink`'s
 //! `open_from_destination` runs the same repair if a normal `open` finds a disagreement. If that commit is still
 //! staged, the repair publishes it. If its data turns out to be lost, the repair starts again from the commit before it.
+//! If it is neither staged nor done and the sink cannot list its commits, a repeated `commit` shows whether it was published.
 //!
 //! A client without state repairs itself if its destination is new; see [`super::start_over`].
 //!

@@ -74,6 +74,10 @@ pub(crate) trait DynCommitter: Send + Sync {
     fn without_letters(&self) -> Option<Arc<dyn DynCommitter>>;
     fn decode_handle(&self, json: &[u8]) -> serde_json::Result<Handle>;
     async fn commit(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError>;
+    /// Like `commit`, without the dead letters.
+    async fn commit_output(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
+        self.commit(txn, handle).await
+    }
     async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError>;
     async fn settle(&self, txn: &TxnContext, handle: &Handle) -> Result<Option<Outcome>, SinkError>;
     async fn list_staged(&self, client: &ClientName) -> Result<Vec<TxnId>, SinkError>;

@@ -40,6 +40,10 @@ impl DynCommitter for Committer {
         Ok(if letters == Committed::Now { letters } else { output })
     }
 
+    async fn commit_output(&self, txn: &TxnContext, handle: &Handle) -> Result<Committed, SinkError> {
+        self.output.commit(txn, &handle.typed::<JobHandle>().output).await
+    }
+
     async fn abort(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
         let handle = handle.map(Handle::typed::<JobHandle>);
         let output = self.output.abort(txn, handle.map(|handle| &handle.output)).await;
