@@ -89,6 +89,11 @@ pub(crate) trait Destination {
         [OUT, LETTERS].iter().for_each(|part| copy_dir(&backup(job).join(part), &job.dir.join(part)));
     }
 
+    /// Whether a running job keeps its old view of a restored destination. Only its next start can tell what was lost.
+    fn keeps_old_view(&self) -> bool {
+        false
+    }
+
     /// Applies a remedy that the error gives for the destination itself. Returns `false` if it gives none.
     fn repair(&self, _job: &JobSpec, _error: &str) -> bool {
         false

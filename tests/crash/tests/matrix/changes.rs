@@ -305,9 +305,14 @@ impl<D: Destination> Case<'_, D> {
             let Some(mut process) = self.hold_if_passed(&point, nth, "a failover")? else { continue };
             self.harness.destination.restore(&self.job);
             process.resume();
-            if self.resolve(process)?.is_empty() {
-                // Only a job that has finished its last commit may leave the loss to its next start.
-                self.require(point == "out.delete.claim", || "the job did not notice the failover".to_owned())?;
+            let needs_restart = self.harness.destination.keeps_old_view();
+            let is_noticed =
+                if needs_restart { process.wait() != Ended::Finished } else { !self.resolve(process)?.is_empty() };
+            // Only a job that has finished its last commit may leave the loss to its next start.
+            self.require(is_noticed || point == "out.delete.claim", || {
+                "the job did not notice the failover".to_owned()
+            })?;
+            if needs_restart || !is_noticed {
                 self.resolve_stop("seek --to destination")?;
             }
             self.check_rows_if_cheap()?;

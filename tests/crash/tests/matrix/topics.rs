@@ -56,6 +56,10 @@ impl Destination for Logs {
         true
     }
 
+    fn keeps_old_view(&self) -> bool {
+        true
+    }
+
     fn back_up(&mut self, job: &JobSpec) {
         self.with_files(job, copy_dir);
     }
