@@ -69,6 +69,12 @@ pub(crate) fn remove_dir(dir: &Path) {
     }
 }
 
+/// The log from its last line with this prefix. A later warning may have the prefix inside its line.
+fn last_error<'a>(log: &'a str, prefix: &str) -> &'a str {
+    let start = log.rmatch_indices(prefix).map(|(at, _)| at).find(|at| *at == 0 || log[..*at].ends_with('\n'));
+    start.map_or("", |at| &log[at + prefix.len()..])
+}
+
 /// The first command in an error, and the text before it.
 fn first_command(error: &str) -> Option<(&str, &str)> {
     let mut quoted = error.split('`').skip(1).step_by(2);
@@ -373,7 +379,7 @@ impl<D: Destination> Case<'_, D> {
                 continue;
             }
             let log = process.stderr();
-            let error = log.rsplit_once("error: ").map_or("", |(_, error)| error);
+            let error = last_error(&log, "error: ");
             self.history.push(format!("stopped: {error}"));
             if self.harness.destination.repair(&self.job, error) || (error.contains(RESTART) && !has_restarted) {
                 process = self.job.start();
@@ -397,7 +403,7 @@ impl<D: Destination> Case<'_, D> {
         let mut remedies: Vec<String> = Vec::new();
         while process.wait() != Ended::Finished {
             let log = process.stderr();
-            let error = log.rsplit_once("job: ").map_or("", |(_, error)| error);
+            let error = last_error(&log, "job: ");
             self.history.push(format!("stopped: {error}"));
             let offered = [FROM_DESTINATION, NEW_NAME].into_iter().skip(usize::from(self.job.api == Api::Engine));
             let mut untried = offered.filter(|remedy| remedies.iter().all(|tried| tried != remedy));
