@@ -109,6 +109,8 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
 async fn an_abort_in_the_marker_topic_repeats_only_a_commit_that_the_job_has_not_recorded() {
     let fixture = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
     let cluster = &fixture.cluster;
+    // If the transaction coordinator moved, the sink would end the marker's transaction itself.
+    cluster.topic_on("__transaction_state", &[0]).await;
     let names @ [waits, diskless, dies, seeks] = ["waits", "diskless", "dies", "seeks"];
     for name in names {
         cluster.markers_on(name, 2).await;
