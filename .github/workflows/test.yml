@@ -63,7 +63,8 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --init --shm-size 1g --cap-add SYS_PTRACE
-    timeout-minutes: 180
+    # The longest campaign, processes, can take more than three hours on two cores.
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
         with:
