@@ -121,8 +121,10 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
             return Ok(Remedy::Restart);
         }
-        // A copy can report the loss only after the operator has repaired it.
-        if saw_failover && !state.may_have_diverged && state.repaired_at >= Some(link.started_ms) {
+        // A copy can find the loss before the operator repairs it, and report it afterwards. If it started after the failover,
+        // only a fault delays its exit for that long.
+        let was_repaired_meanwhile = !state.may_have_diverged && state.repaired_at >= Some(link.started_ms);
+        if was_repaired_meanwhile && (saw_failover || life.met_fault) {
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {
