@@ -70,6 +70,28 @@ async fn an_old_owner_that_prepares_gets_an_error_naming_both_owners() {
     assert_eq!(world.states(&client(0)).await, [TxnState::Aborted, TxnState::Committed]);
 }
 
+/// The first request prepares the transaction, so the new owner aborts it with an ordinary request.
+#[tokio::test]
+async fn an_old_owner_that_retries_a_prepare_gets_an_error_naming_both_owners() {
+    let world = World::start().await;
+    let proxy = CoordinatorProxy::start(world.addr());
+    proxy.inject("/prepare ", NetworkFault::LoseResponse);
+    let mut retry = proxy.hold("/prepare ");
+    let builder = world.builder_at(api_at(proxy.address())).first_start(true).owner(text("old:1"));
+    let mut old = builder.open(name(), None, []).await.unwrap();
+    old.write("stale".into()).await.unwrap();
+    let (prepared, mut new) = tokio::join!(old.pre_commit(checkpoint(1)), async {
+        retry.arrived().await;
+        assert_eq!(world.states(&client(0)).await, [TxnState::Prepared]);
+        let new = world.builder().owner(text("new:2")).open(name(), Some(CheckpointId::new(0)), []).await.unwrap();
+        retry.release().await;
+        new
+    });
+    assert_names_both_owners(&prepared.unwrap_err());
+    write_and_commit(&mut new, "1", 1).await;
+    assert_eq!(world.sink.visible(), ["1"]);
+}
+
 #[tokio::test]
 async fn the_new_owner_is_named_among_more_clients_than_a_page_lists() {
     let world = World::start().await;

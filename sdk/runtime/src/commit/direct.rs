@@ -94,11 +94,7 @@ pub(super) async fn commit(
     if let Err(error) = prepare(&session, &claim, limit, &sealed.txn, payload).await {
         transactions.drop_writer();
         withdraw(&claim, sealed.txn.txn_id).await;
-        // A successor may have settled the transaction between two attempts of the request.
-        if matches!(error, RuntimeError::TxnAborted { .. }) {
-            return Err(session.successor(&sealed.txn.client, sealed.txn.epoch).await.unwrap_or(error));
-        }
-        return Err(error);
+        return Err(session.explain_failed_prepare(&sealed.txn, error).await);
     }
     // From here on only the destination decides, so closing must not abort the transaction.
     transactions.keep_sealed();

@@ -99,6 +99,15 @@ impl Session {
         self.authority.successor(self, client, epoch).await
     }
 
+    /// Replaces the error of a `prepare` request with the fencing error, if a successor caused it. Between two attempts
+    /// of the request, a successor can find the transaction prepared and abort it with an ordinary request.
+    pub(crate) async fn explain_failed_prepare(&self, txn: &TxnContext, error: RuntimeError) -> RuntimeError {
+        match error {
+            RuntimeError::TxnAborted { .. } => self.successor(&txn.client, txn.epoch).await.unwrap_or(error),
+            other => other,
+        }
+    }
+
     /// Adds both owners to a fencing error, so that an operator can find two jobs of one name.
     pub(crate) async fn name_owners(&self, error: RuntimeError) -> RuntimeError {
         let this = self.owner.to_string();

@@ -192,7 +192,9 @@ impl DynEngineSink {
         let session = &self.transactions.session;
         let claim = session.required_claim()?;
         boxed(Chain::new(session, &claim, self.transactions.settings.open_limit()).confirm()).await?;
-        session.authority.prepare(&txn, &payload).await?;
+        if let Err(error) = session.authority.prepare(&txn, &payload).await {
+            return Err(session.explain_failed_prepare(&txn, error).await);
+        }
         claim.ledger().note_decided(txn.txn_id, payload, false);
         self.lineage.wrote(txn.txn_id, &encoded);
         self.transactions.keep_sealed();
