@@ -56,7 +56,7 @@ impl World {
             return Err(format!("every request gets a response: {request:?} is still pending"));
         }
         let stuck = self.stuck_participant_name();
-        self.oracle.borrow().check_final_state(process.uptime(), &self.mix.periods, stuck.as_ref())
+        self.oracle.borrow().check_final_state(process.sweep_time(), &self.mix.periods, stuck.as_ref())
     }
 
     /// Returns the participant that never acknowledges, if this run has one.

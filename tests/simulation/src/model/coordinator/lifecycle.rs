@@ -94,6 +94,7 @@ impl World {
             clock_skew_ms: 0,
             claim: loaded.claim,
             inbox: VecDeque::new(),
+            sweep_lag_ms: 0,
             pending: BTreeMap::new(),
             sync_number: None,
             next_batch: BatchStats::default(),

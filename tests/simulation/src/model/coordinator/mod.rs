@@ -97,6 +97,8 @@ pub struct CoordinatorProcess {
     claim: Claim,
     /// The requests that have arrived but are not yet applied.
     inbox: VecDeque<QueuedRequest>,
+    /// How long the oldest request in the inbox had waited when the writer last looked for due sweeps.
+    sweep_lag_ms: u64,
     /// The requests that are applied but have no response yet. The pipeline identifies each by its ticket.
     pending: BTreeMap<Ticket, (CallId, PendingRequest)>,
     /// The number of the sync in flight, if there is one.
@@ -144,6 +146,12 @@ impl CoordinatorProcess {
     /// Returns the coordinator's uptime, which continues across restarts.
     pub fn uptime(&self) -> Uptime {
         self.clock.now().uptime
+    }
+
+    /// Returns the uptime as the sweeps see it. They run at the arrival time of the oldest queued request, so a backlog
+    /// delays them.
+    pub fn sweep_time(&self) -> Uptime {
+        Uptime::from_millis(self.uptime().as_millis().saturating_sub(self.sweep_lag_ms))
     }
 }
 
@@ -248,6 +256,7 @@ impl World {
         // Sweeps use the arrival time of the oldest queued request. Otherwise a sweep could abort a transaction whose
         // commit arrived before the deadline and is still in the inbox.
         let now = process.inbox.front().map_or_else(|| process.clock.now(), |oldest| oldest.arrived_at);
+        process.sweep_lag_ms = process.uptime().millis_since(now.uptime);
         let deadline = process.pipeline.machine().next_deadline();
         for sweep in process.sweeps.take_due(now.uptime, deadline) {
             if now.uptime < process.uptime() {
