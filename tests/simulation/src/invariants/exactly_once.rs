@@ -26,7 +26,8 @@ pub fn check_outcomes_applied(world: &World, job: &EngineJob) -> CheckResult {
     if state.status != Status::Done || state.had_zombies {
         return Ok(());
     }
-    match world.oracle.borrow().find_unapplied(&job.sink_name) {
+    let sink = world.sink.borrow();
+    match world.oracle.borrow().find_unapplied(&job.sink_name, |client, id| sink.staged(client).contains(&id)) {
         Some((client, id)) => Err(format!("a finished job leaves no unapplied transaction: {client}/{id}")),
         None => Ok(()),
     }

@@ -410,9 +410,14 @@ impl Oracle {
     }
 
     /// Returns a prepared or decided transaction that a job's sink has not acknowledged. `sink` is the sink's name,
-    /// which is the common prefix of the job's client names.
-    pub fn find_unapplied(&self, sink: &str) -> Option<TxnKey> {
+    /// which is the common prefix of the job's client names. `has_rows` tells whether a transaction has staged rows.
+    pub fn find_unapplied(&self, sink: &str, has_rows: impl Fn(&ClientName, TxnId) -> bool) -> Option<TxnKey> {
         for (client, id, txn) in self.unfinished_txns().filter(|(client, ..)| belongs_to_sink(client, sink)) {
+            // No worker takes over a forgotten client, so nothing fences a removed worker's delayed `open` and `begin`.
+            // They leave an empty transaction, which times out and has nothing to apply.
+            if txn.state == TxnState::Aborting && self.was_forgotten(client) && !has_rows(client, id) {
+                continue;
+            }
             // A sink takes part in its transactions under its client's name.
             let own_ack = Key::Ack(client.clone(), id, ParticipantName::from(client));
             if txn.state != TxnState::Open && !self.memory.contains_key(&own_ack) {
