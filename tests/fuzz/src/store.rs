@@ -13,17 +13,22 @@ use ratified_protocol::{
 };
 use uuid::Uuid;
 
-/// The first byte of a client record's key.
+// The first byte of the key of each record that has more than one format version.
 const CLIENT_KEY_PREFIX: u8 = 2;
-/// Only client records have more than one format version.
-const NEWEST_CLIENT_VERSION: u8 = 4;
+const OUTCOME_KEY_PREFIX: u8 = 4;
+const TRANSACTION_KEY_PREFIX: u8 = 5;
 
 /// Decodes one entry. The input is a length byte, a key of that length, and then the value.
 pub fn store_entry(data: &[u8]) {
     let Some((length, rest)) = data.split_first() else { return };
     let Some((key, value)) = rest.split_at_checked(usize::from(*length)) else { return };
     let Ok(entry) = decode(key, value) else { return };
-    let newest_version = if key.first() == Some(&CLIENT_KEY_PREFIX) { NEWEST_CLIENT_VERSION } else { 1 };
+    // The versions in docs/reference/stored-formats.md.
+    let newest_version = match key.first() {
+        Some(&CLIENT_KEY_PREFIX) => 5,
+        Some(&(TRANSACTION_KEY_PREFIX | OUTCOME_KEY_PREFIX)) => 2,
+        _ => 1,
+    };
     assert!(
         value.first().is_some_and(|version| (1..=newest_version).contains(version)),
         "an unknown version was accepted"
