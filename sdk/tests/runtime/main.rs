@@ -33,6 +33,7 @@ mod feeds;
 mod fencing;
 mod file_sink;
 mod files;
+mod forgotten;
 mod half;
 mod interleavings;
 mod job;

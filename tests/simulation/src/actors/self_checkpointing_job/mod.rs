@@ -174,7 +174,8 @@ async fn finish_earlier_txns(
     let owned = OwnedClient {
         client: job.client.clone(),
         unfinished: unfinished_states(&opened.unfinished),
-        newest: opened.newest_txn_id,
+        // For a direct commit or a sink with claims, the SDK accepts no output that is newer than the last commit.
+        newest: opened.last_committed.as_ref().map(|last| last.txn_id),
         visible: Some(world.sink.borrow().visible(&job.client)),
         staged: world.sink.borrow().staged(&job.client),
     };
@@ -182,7 +183,7 @@ async fn finish_earlier_txns(
     // These are the recovery rules for a job that resumes from its last commit, and has no engine's checkpoint.
     let rules = RecoveryRules::LastCommit;
     // `check_sink` fails if the sink has published a transaction that is unknown or must abort.
-    let commands = check_sink(&rules, &findings, is_first_start)
+    let commands = check_sink(&rules, &findings, is_first_start && opened.newest_txn_id.is_none())
         .and_then(|()| plan(&rules, &findings))
         .map_err(|error| stop_after_failed_recovery(world, job, opened.epoch, &error))?;
     // `Apply` and `Remove` finish a transaction that the coordinator has already committed or aborted, respectively.
@@ -226,8 +227,8 @@ async fn apply_abort(world: &Rc<World>, job: &SelfCheckpointingJob, key: &TxnKey
 }
 
 /// Handles a failed recovery check. The failure is expected if a newer instance has meanwhile fenced this one: the sink
-/// may then hold that instance's transactions, which this one does not know. Otherwise it is a violation. The `oracle`,
-/// the simulation's reference model, has the client's current epoch.
+/// may then hold that instance's transactions, which this one does not know. It is also expected if the client was
+/// forgotten, which deletes its last commit, and a delayed `open` has created it again. Otherwise it is a violation.
 fn stop_after_failed_recovery(
     world: &World,
     job: &SelfCheckpointingJob,
@@ -235,7 +236,12 @@ fn stop_after_failed_recovery(
     error: &RuntimeError,
 ) -> StopReason {
     let is_fenced = world.oracle.borrow().client(&job.client).is_some_and(|client| client.epoch > epoch);
-    if is_fenced { StopReason::Restart } else { halt_with_violation(world, job, error) }
+    let was_forgotten = world.oracle.borrow().was_forgotten(&job.client);
+    match error {
+        _ if is_fenced => StopReason::Restart,
+        RuntimeError::SinkAhead { .. } if was_forgotten => StopReason::Halt("its client was forgotten".to_owned()),
+        _ => halt_with_violation(world, job, error),
+    }
 }
 
 /// Halts the job, and records a violation because no injected fault justifies the error.
