@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use ratified_coordinator::store::codec::{Entry, Meta, decode, encode_meta, encode_write};
 use ratified_core::{
-    ClientRecord, DecisionRecord, LastCommittedRecord, Origin, OutcomeRecord, ParticipantEntry, ParticipantRecord,
-    Record, TransactionRecord, Uptime, Write,
+    CheckBackRecord, ClientRecord, DecisionRecord, LastCommittedRecord, Origin, OutcomeRecord, ParticipantEntry,
+    ParticipantRecord, Record, TransactionRecord, Uptime, Write,
 };
 use ratified_protocol::{
     CheckpointId, ClientName, EndReason, Epoch, Incarnation, LoadNonce, Outcome, ParticipantName, TimeoutMs, TxnId,
@@ -102,14 +102,35 @@ fn records() -> Vec<Record> {
     };
     let participant_record =
         ParticipantRecord { retired: true, reason: Some("gone".to_owned().try_into().expect("a short text")) };
-    vec![
+    let mut records = vec![
         Record::Client(client.clone(), client_record),
         Record::Transaction(client.clone(), id(), txn_record),
         Record::Outcome(client.clone(), id(), outcome),
         Record::Payload(client.clone(), id(), Bytes::from_static(b"handle")),
         Record::Ack(client, id(), participant.clone()),
         Record::Participant(participant, participant_record),
-    ]
+    ];
+    records.extend(records.clone().into_iter().filter_map(with_check_back));
+    records
+}
+
+/// Adds a check-back to a record that can have one. Such a record is stored in its newest version.
+fn with_check_back(mut record: Record) -> Option<Record> {
+    match &mut record {
+        Record::Client(_, client) => client.last_committed.as_mut()?.end_reason = EndReason::CheckBack,
+        Record::Outcome(_, _, outcome) => outcome.end_reason = EndReason::ChecksExhausted,
+        Record::Transaction(_, _, txn) => {
+            txn.check_back = Some(Box::new(CheckBackRecord {
+                group: "g".parse().expect("a name"),
+                after_ms: TimeoutMs::DEFAULT,
+                every_ms: TimeoutMs::DEFAULT,
+                max_checks: None,
+                unknown_answers: 2,
+            }));
+        }
+        _ => return None,
+    }
+    Some(record)
 }
 
 /// Returns one entry of each kind of record and metadata.

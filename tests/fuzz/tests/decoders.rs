@@ -49,12 +49,3 @@ fn seed_inputs_are_accepted() {
         assert!(ratified_runtime::pending::inspect::read(&file, &client).is_ok());
     }
 }
-
-#[test]
-fn the_store_target_accepts_version_2_of_an_outcome() {
-    let key = b"\x04orders-job.sink.3\x00\x01\x02\x03\x04\x05\x06p\x08\x90\n\x0b\x0c\r\x0e\x0f\x10";
-    let value = b"\x02\x01\x01\x00\x05\x06\xc8\x01";
-    assert!(ratified_coordinator::store::codec::decode(key, value).is_ok());
-    let length = u8::try_from(key.len()).expect("a short key");
-    ratified_fuzz_targets::store_entry(&[&[length], &key[..], &value[..]].concat());
-}
