@@ -303,3 +303,41 @@ async fn a_renamed_job_without_a_disk_stops_and_cannot_return_to_the_other_names
     job("new").execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await.unwrap_err();
     site.assert_rows(3);
 }
+
+/// Loads the customers below `end`.
+fn load_job(site: &Site, end: i64) -> JobBuilder<MemorySource<i64>, PostgresSink<Total>> {
+    let customers = Job::named("totals").source(MemorySource::new(0..end));
+    site.finish(customers.map(total).sink(site.table("totals")), true)
+}
+
+#[tokio::test]
+async fn a_recreated_dead_letter_table_does_not_stop_a_job() {
+    let mut site = Site::new();
+    for has_disk in [true, false] {
+        site.clear(has_disk);
+        load_job(&site, 10).run().await.unwrap();
+        assert_eq!(site.server.sql("SELECT content FROM rejects"), REFUNDED.to_string());
+
+        site.server.sql("DROP TABLE rejects; CREATE TABLE rejects (content text)");
+        load_job(&site, 20).run().await.unwrap();
+        site.assert_rows(20);
+        assert_eq!(site.letters(), []);
+    }
+}
+
+#[tokio::test]
+async fn require_position_stops_a_job_whose_state_directory_and_control_tables_were_deleted() {
+    let mut site = Site::new();
+    site.clear(true);
+    load_job(&site, 3).run().await.unwrap();
+    site.server.sql("DROP SCHEMA ratified CASCADE");
+    site.dir = Some(tempfile::tempdir().unwrap());
+
+    let error = load_job(&site, 3).require_position(true).run().await.unwrap_err().to_string();
+    assert!(error.contains("has no stored position"), "{error}");
+    site.assert_rows(3);
+
+    // Without that call, nothing distinguishes this run from a first start on a table that has other rows.
+    load_job(&site, 3).run().await.unwrap();
+    assert_eq!(site.server.sql("SELECT count(*) FROM totals"), "6");
+}
