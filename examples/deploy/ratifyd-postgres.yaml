@@ -34,7 +34,7 @@ spec:
         - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
       containers:
         - name: ratifyd
-          image: ratifyd:0.8.0
+          image: ratifyd:0.9.0
           args: [serve]
           securityContext: {readOnlyRootFilesystem: true}
           env:
