@@ -25,7 +25,7 @@ CONNECTOR_FEATURES=(ratified-features/connectors ratified-crash/connectors inges
 EVERYTHING=(--workspace "${CONNECTOR_FEATURES[@]/#/--features=}" --locked)
 BENCHMARKS=(ratified-bench ratified-compare ratified-loads)
 WORKSPACE=("${EVERYTHING[@]}" "${BENCHMARKS[@]/#/--exclude=}")
-# CI only lints the frozen programs, and the demos that repeat the kill matrix. Their areas and `scripts/test long` run them.
+# CI only lints tests/programs, and the demos that repeat the kill matrix. Their areas and `scripts/test long` run them.
 LINTED_ONLY=(ratified-programs orders timely-sink relay kafka-relay pulsar-relay)
 TESTED=("${WORKSPACE[@]}" "${LINTED_ONLY[@]/#/--exclude=}")
 REST=("${TESTED[@]}" "${CORE_PACKAGES[@]/#/--exclude=}")
@@ -91,7 +91,7 @@ select_area() {
     simulation) PACKAGES=(ratified-simulation ratified-network ratified-fuzz-targets) ;;
     compat)
       PACKAGES=(ratified-compat ratified-programs)
-      PROGRAMS=(ratified-coordinator ingest) FEATURES=(ingest/parquet ingest/s3) NEEDS=(native etcd servers kafka iceberg pulsar)
+      PROGRAMS=(ratified-coordinator ingest) FEATURES=(ingest/parquet ingest/s3) NEEDS=(native etcd mariadb servers kafka iceberg pulsar)
       ;;
     examples)
       PACKAGES=(quickstart mini-flink orders outbox sqlite-sink timely-sink kafka-to-lake)

@@ -1,7 +1,7 @@
 //! The cases that run `Job::named` with dead letters, in release 6a97d1f and later.
 //!
 //! A case that `main.rs` also has uses the same source and sink, so either API can resume it. With the prefix
-//! `diskless-`, a case keeps its state in the destination.
+//! `diskless-`, a case keeps its state in the destination. With `statedir-`, it has an embedded coordinator.
 
 mod extended;
 
@@ -34,7 +34,7 @@ static REJECTED: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
 });
 
 pub(crate) async fn run(case: &str) {
-    let case = case.trim_start_matches("diskless-");
+    let case = case.trim_start_matches("diskless-").trim_start_matches("statedir-");
     match case {
         "files" | "replayed" => finish(lines().sink(files())).await,
         "objects" => finish(lines().sink(local_objects("out"))).await,

@@ -28,6 +28,8 @@ const RECOVERED: [&str; 11] = [
 const DISKLESS_STEPS: &[&str] = &["first", "begun", "staged", "decided", "applied", "acked"];
 const DISKLESS_DIRECT_STEPS: &[&str] =
     &["first", "begun", "staged", "prepared", "committed", "decided", "applied", "acked"];
+/// The step `announced` needs a hook in the requests to the coordinator, which an embedded one does not offer.
+const STATEDIR_DIRECT_STEPS: &[&str] = &["begun", "staged", "prepared", "committed", "decided", "applied", "acked"];
 /// Just before and after the decision of a direct commit.
 const AROUND_COMMIT: &[&str] = &["prepared", "committed"];
 /// The jobs of f88eb99. They cover the formats that it added or changed, and do not repeat every earlier case.
@@ -107,13 +109,59 @@ const AD0744AE: &[(Backend, &str, &[&str])] = &[
     (Backend::Kafka, "named-direct-kafka", &["prepared"]),
     (Backend::Kafka, "named-diskless-direct-kafka", &["committed"]),
 ];
+/// The jobs of 97c6e4c1. Both SQL sinks are killed at every step, with each place for the job's state. Those on
+/// PostgreSQL are in the data directory, because a dump changes the ids that their records hold.
+const OF_97C6E4C1: &[(Backend, &str, &[&str])] = &[
+    (Backend::Local, "named-increasing", &["decided"]),
+    (Backend::Local, "named-repeated", &["finished"]),
+    (Backend::Local, "named-diskless-resumed", &["finished"]),
+    (Backend::Postgres, "named-prepared", &["decided"]),
+    (Backend::Postgres, "named-ledger", &["decided"]),
+    (Backend::Postgres, "named-diskless-ledger", &["decided"]),
+    (Backend::Postgres, "named-direct-sqlx", &["committed"]),
+    (Backend::Postgres, "named-diskless-direct-sqlx-cached", &["committed"]),
+    (Backend::Cdc, "named-mirror", AROUND_COMMIT),
+    (Backend::Cdc, "named-direct-tables", &DIRECT_STEPS),
+    (Backend::Cdc, "named-direct-tables", &["lost"]),
+    (Backend::Cdc, "named-statedir-direct-tables", STATEDIR_DIRECT_STEPS),
+    (Backend::Cdc, "named-diskless-direct-tables", DISKLESS_DIRECT_STEPS),
+    (Backend::Cdc, "named-diskless-direct-tables-state", AROUND_COMMIT),
+    (Backend::Cdc, "named-direct-sqlx", &DIRECT_STEPS),
+    (Backend::Cdc, "named-direct-sqlx", &["lost"]),
+    (Backend::Cdc, "named-statedir-direct-sqlx", STATEDIR_DIRECT_STEPS),
+    (Backend::Cdc, "named-diskless-direct-sqlx", DISKLESS_DIRECT_STEPS),
+    (Backend::Cdc, "named-diskless-direct-sqlx-clean", AROUND_COMMIT),
+    (Backend::Cdc, "named-diskless-direct-sqlx-state", AROUND_COMMIT),
+    (Backend::MariaDb, "named-direct-sqlx-mysql", &DIRECT_STEPS),
+    (Backend::MariaDb, "named-statedir-direct-sqlx-mysql", AROUND_COMMIT),
+    (Backend::MariaDb, "named-diskless-direct-sqlx-mysql", DISKLESS_DIRECT_STEPS),
+    (Backend::MariaDb, "named-diskless-direct-sqlx-mysql-state", &["committed"]),
+    (Backend::Sqlite, "named-direct-sqlite", &["prepared", "committed", "applied"]),
+    (Backend::Commands, "named-redrive", &["decided"]),
+];
 /// The jobs with a `SqlSink` that are replaced while they run. A `clean` one has no rejected rows.
-pub(crate) const SQL_TAKEOVERS: [(&str, &[&str]); 4] = [
+const SQL_TAKEOVERS: [(&str, &[&str]); 4] = [
     ("named-direct-sqlx", &DIRECT_STEPS),
     ("named-direct-sqlx-clean", &DIRECT_STEPS),
     ("named-diskless-direct-sqlx-clean", DISKLESS_DIRECT_STEPS),
     ("named-diskless-direct-sqlx-state", DISKLESS_DIRECT_STEPS),
 ];
+
+/// Those that 97c6e4c1 adds on PostgreSQL.
+const TABLE_TAKEOVERS: [(&str, &[&str]); 2] =
+    [("named-direct-tables", &DIRECT_STEPS), ("named-diskless-direct-tables", DISKLESS_DIRECT_STEPS)];
+const MYSQL_TAKEOVERS: [(&str, &[&str]); 2] =
+    [("named-direct-sqlx-mysql", &DIRECT_STEPS), ("named-diskless-direct-sqlx-mysql", DISKLESS_DIRECT_STEPS)];
+
+/// The case and step of each job that is replaced while it runs, and has a table of dead letters.
+pub(crate) fn sql_takeovers(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
+    let cases = match backend {
+        Backend::MariaDb => MYSQL_TAKEOVERS.to_vec(),
+        _ if release >= Release::Ninth => [&SQL_TAKEOVERS[..], &TABLE_TAKEOVERS].concat(),
+        _ => SQL_TAKEOVERS.to_vec(),
+    };
+    cases.into_iter().flat_map(|(case, steps)| steps.iter().map(move |step| (case, *step))).collect()
+}
 
 /// The case and step of each job that runs on a backend.
 pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'static str)> {
@@ -122,7 +170,8 @@ pub(crate) fn jobs(release: Release, backend: Backend) -> Vec<(&'static str, &'s
             Release::Fifth => F88EB99,
             Release::Sixth => FC7AFD28,
             Release::Seventh => OF_38E495B8,
-            _ => AD0744AE,
+            Release::Eighth => AD0744AE,
+            _ => OF_97C6E4C1,
         };
         listed.iter().filter(|(own, ..)| *own == backend).map(|(_, case, steps)| (*case, steps.to_vec())).collect()
     } else {
@@ -151,7 +200,7 @@ fn cases(release: Release, backend: Backend) -> Vec<&'static str> {
             &[],
         ],
         Backend::Postgres => [&["prepared", "ledger"], &["half"], &["named-prepared", "named-ledger"], &[]],
-        Backend::PostgresStore => [&[]; 4],
+        Backend::PostgresStore | Backend::MariaDb => [&[]; 4],
         Backend::S3 => [&["s3"], &[], &["named-s3"], &[]],
         Backend::Kafka => {
             [&[], &["kafka", "spool"], &["named-kafka", "named-group"], &["named-shared", "named-direct-kafka"]]

@@ -7,7 +7,7 @@ use ratified_tests::{poll, process::copy_dir};
 use crate::{
     Api, Backend, Programs, Release, Scenario, avro, cases, cdc, client, etcd, ingest, input,
     job::{self, Job},
-    postgres,
+    mariadb, postgres,
     process::{Coordinator, Process, ratifyd, run},
     pulsar, python,
     scenario::{TRANSACTIONS, expect_stop, has_stored_stop, unfinished},
@@ -33,10 +33,8 @@ impl Scenario {
                 if self.has_kind("direct-sqlx-tenant") {
                     postgres::create_namesakes(server);
                 }
-                for job in self.jobs().iter().filter(|job| job.uses_sqlx()) {
-                    postgres::create_letter_table(server, &job.identifier());
-                }
             }
+            Server::MariaDb(server) => mariadb::create_output_table(server),
             Server::Kafka(server) => {
                 for topic in ["input", "output"] {
                     server.create_topic(topic, 1, &[("retention.ms", "-1")]);
@@ -79,6 +77,9 @@ impl Scenario {
                 client::start_standbys(programs, &dir.join("client")).await
             }
             Server::None | Server::S3(_) | Server::Nats(_) | Server::Iceberg(_) => {}
+        }
+        for job in self.jobs().iter().filter(|job| job.has_letter_table()) {
+            self.server.create_letter_table(&job.identifier());
         }
     }
 
@@ -177,6 +178,7 @@ async fn complete(job: &Job, command: impl Fn() -> Command) {
     match job.kind() {
         "gap" => drop(run(command().env("COMMAND", "accept"))),
         "direct-sqlx-escaped" => expect_stop(command().env("FIRST_START", "1"), "DELETE FROM").await,
+        "repeated" => expect_stop(command().env("FIRST_START", "1"), "but other records").await,
         "paused" | "resumed" => {
             let parked = Process::start(command().env("FIRST_START", "1"));
             poll::until_some("a job to park", || has_stored_stop(command()).then_some(())).await;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ratified_servers::table_tool::TableTool;
+use ratified_servers::{Postgres, table_tool::TableTool};
 use serde_json::{Value, json};
 
 use crate::{Api, cdc, iceberg::WAREHOUSE, input::REJECTED, process::run, pulsar, python, server::Server};
@@ -47,13 +47,22 @@ impl Job {
         self.kind().starts_with("direct-sqlx")
     }
 
+    /// Whether the output and the dead letters are in tables of one SQL database.
+    pub(crate) fn has_letter_table(&self) -> bool {
+        self.uses_sqlx() || self.kind().starts_with("direct-tables")
+    }
+
+    pub(crate) fn has_embedded_coordinator(&self) -> bool {
+        self.kind() == "embedded" || self.case.starts_with("named-statedir-")
+    }
+
     pub(crate) fn is_diskless(&self) -> bool {
         self.case.starts_with("named-diskless-")
     }
 
     /// The case without its API and the place of its state.
     pub(crate) fn kind(&self) -> &'static str {
-        self.case.trim_start_matches("named-").trim_start_matches("diskless-")
+        self.case.trim_start_matches("named-").trim_start_matches("diskless-").trim_start_matches("statedir-")
     }
 
     /// Whether the sink keeps the order of the rows.
@@ -106,13 +115,11 @@ impl Job {
     /// The input rows that the published dead letters hold. Each source has its own format for them.
     pub(crate) fn dead_letters(&self, server: &Server, input: &[String]) -> Vec<String> {
         let content = |line| serde_json::from_str::<Value>(line).unwrap()["content"].as_str().unwrap().to_owned();
-        let contents = match (self.kind(), server) {
-            (_, Server::Postgres(server)) if self.uses_sqlx() => {
+        let contents = match self.kind() {
+            _ if self.has_letter_table() => {
                 lines(&server.sql(&format!("SELECT content FROM {} ORDER BY id", self.identifier())))
             }
-            ("direct-sqlite", _) => {
-                python::sqlite(&self.dir.join("out.db"), "SELECT content FROM rejects ORDER BY rowid")
-            }
+            "direct-sqlite" => python::sqlite(&self.dir.join("out.db"), "SELECT content FROM rejects ORDER BY rowid"),
             _ => self.published_text("rejects").lines().map(content).collect(),
         };
         let row_of = |content: &String| {
@@ -147,15 +154,13 @@ impl Job {
         let name = &self.name;
         let mut staged = match server {
             Server::S3(server) => server.keys(&format!("{name}/_ratified/{name}")).await,
-            Server::Postgres(server) if self.uses_sqlx() => {
+            _ if self.uses_sqlx() => {
                 lines(&server.sql("SELECT name FROM ratified_sqlx_state WHERE name LIKE 'spool.%'"))
             }
             // The jobs of a coordinator on PostgreSQL write files, so the database has no control tables.
             Server::Postgres(_) if ["engine", "files"].contains(&self.kind()) => Vec::new(),
-            Server::Postgres(server) => lines(&server.sql(&format!(
-                "SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}';
-                 SELECT txn_id FROM ratified.staged WHERE client = '{name}'"
-            ))),
+            Server::Postgres(server) => staged_in_postgres(server, name),
+            Server::Cdc(server) if self.has_letter_table() => staged_in_postgres(server, name),
             Server::Cdc(server) => {
                 lines(&server.sql(&format!("SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{name}'")))
             }
@@ -166,6 +171,13 @@ impl Job {
         staged.extend(files.iter().filter(|path| is_staged(path)).map(|path| path.display().to_string()));
         staged
     }
+}
+
+fn staged_in_postgres(server: &Postgres, job: &str) -> Vec<String> {
+    lines(&server.sql(&format!(
+        "SELECT gid FROM pg_prepared_xacts WHERE gid LIKE '%{job}';
+         SELECT txn_id FROM ratified.staged WHERE client = '{job}'"
+    )))
 }
 
 /// Returns the rows that each job has published, in order. Topics are read by `program`, since only the SDK can read them.
@@ -182,20 +194,11 @@ pub(crate) async fn outputs(jobs: impl Iterator<Item = &Job>, server: &Server, p
                     .current_dir(dir)
                     .env("SERVER", server.address())))
             }
-            (
-                "prepared"
-                | "ledger"
-                | "direct-postgres"
-                | "pruned"
-                | "table-state"
-                | "direct-sqlx"
-                | "direct-sqlx-clean"
-                | "direct-sqlx-escaped"
-                | "direct-sqlx-moved"
-                | "direct-sqlx-state"
-                | "direct-sqlx-tenant",
-                Server::Postgres(server) | Server::Cdc(server),
-            ) => lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id"))),
+            _ if job.has_letter_table()
+                || ["prepared", "ledger", "direct-postgres", "pruned", "table-state"].contains(&case) =>
+            {
+                lines(&server.sql(&format!("SELECT line FROM output WHERE job = '{name}' ORDER BY id")))
+            }
             ("direct-deletes", Server::Cdc(server)) => lines(&server.sql("SELECT line FROM versioned")),
             ("remembered-deletes" | "forgotten-deletes", Server::Postgres(server)) => lines(
                 &server.sql(&format!("SELECT split_part(line, '|', 2) FROM versioned WHERE line LIKE '{name}|%'")),

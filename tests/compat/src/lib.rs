@@ -17,6 +17,7 @@ mod ingest;
 mod input;
 mod interrupt;
 mod job;
+mod mariadb;
 mod postgres;
 mod process;
 mod pulsar;
@@ -51,12 +52,23 @@ pub enum Release {
     Seventh,
     /// Commit ad0744ae, version 0.7.0.
     Eighth,
+    /// Commit 97c6e4c1, version 0.8.0.
+    Ninth,
 }
 
 impl Release {
     /// Every earlier release, oldest first.
-    pub const ALL: [Self; 8] =
-        [Self::First, Self::Second, Self::Third, Self::Fourth, Self::Fifth, Self::Sixth, Self::Seventh, Self::Eighth];
+    pub const ALL: [Self; 9] = [
+        Self::First,
+        Self::Second,
+        Self::Third,
+        Self::Fourth,
+        Self::Fifth,
+        Self::Sixth,
+        Self::Seventh,
+        Self::Eighth,
+        Self::Ninth,
+    ];
 
     /// The release's commit.
     pub fn commit(self) -> &'static str {
@@ -69,14 +81,15 @@ impl Release {
             Self::Sixth => "fc7afd28",
             Self::Seventh => "38e495b8",
             Self::Eighth => "ad0744ae",
+            Self::Ninth => "97c6e4c1",
         }
     }
 
     /// The backends for which the release has a fixture.
     pub fn backends(self) -> &'static [Backend] {
         use Backend::{
-            Cdc, Commands, Delta, Etcd, Iceberg, Kafka, Local, Nats, Parquet, Postgres, PostgresStore, Pulsar, S3,
-            Sqlite,
+            Cdc, Commands, Delta, Etcd, Iceberg, Kafka, Local, MariaDb, Nats, Parquet, Postgres, PostgresStore, Pulsar,
+            S3, Sqlite,
         };
         match self {
             Self::First => &[Local, Postgres, S3],
@@ -89,6 +102,7 @@ impl Release {
             Self::Sixth => &[Local, Postgres, S3, Kafka, Iceberg, Parquet],
             Self::Seventh => &[Local, Postgres, S3, Pulsar],
             Self::Eighth => &[Local, Postgres, Kafka],
+            Self::Ninth => &[Local, Postgres, Cdc, MariaDb, Sqlite, Commands],
         }
     }
 
@@ -119,6 +133,8 @@ pub enum Backend {
     Postgres,
     /// PostgreSQL as the coordinator's store.
     PostgresStore,
+    /// MariaDB as sink.
+    MariaDb,
     /// An S3 server as sink.
     S3,
     /// Kafka as source and sink.

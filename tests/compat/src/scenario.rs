@@ -180,6 +180,8 @@ impl Scenario {
                 expect_stop(&mut command(), "other control tables").await;
                 run(command().env("COMMAND", "accept"));
             }
+            // Only the position's `has_other_records` shows `accept` what it must pass.
+            ("repeated", _) => drop(run(command().env("COMMAND", "accept"))),
             ("paused", _) => {
                 expect_stop(&mut command(), "paused: fixture").await;
                 run(command().env("COMMAND", "resume"));
@@ -279,7 +281,7 @@ pub(crate) fn has_stored_stop(mut command: Command) -> bool {
 /// Lists a job's unfinished transactions. An embedded coordinator's store is read from a copy.
 pub(crate) async fn unfinished(job: &Job, filter: &str, programs: &Programs, shared: &Coordinator) -> Value {
     let path = format!("/v1/txns?clientPrefix={}{filter}", job.name);
-    if job.kind() != "embedded" {
+    if !job.has_embedded_coordinator() {
         return shared.get(&path).await["items"].take();
     }
     let copy = TempDir::new().unwrap();

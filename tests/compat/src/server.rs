@@ -2,19 +2,20 @@
 
 use std::{fs, path::Path};
 
-use ratified_servers::{Etcd, Kafka, Nats, Postgres, Pulsar};
+use ratified_servers::{Etcd, Kafka, MariaDb, Nats, Postgres, Pulsar};
 use ratified_tests::process::copy_dir;
 
 use crate::{
     Backend, cdc, etcd,
     iceberg::{Iceberg, WAREHOUSE},
-    postgres, pulsar,
+    mariadb, postgres, pulsar,
     s3::S3,
 };
 
 pub(crate) enum Server {
     None,
     Postgres(Postgres),
+    MariaDb(MariaDb),
     S3(S3),
     Kafka(Kafka),
     Nats(Nats),
@@ -29,6 +30,7 @@ impl Server {
         match backend {
             Backend::Local | Backend::Delta | Backend::Sqlite | Backend::Parquet | Backend::Commands => Self::None,
             Backend::Postgres | Backend::PostgresStore => Self::Postgres(Postgres::start_with(&[("fsync", "off")])),
+            Backend::MariaDb => Self::MariaDb(mariadb::start()),
             Backend::S3 => Self::S3(S3::start().await),
             // Retention must not run: the fixture's records only get older.
             Backend::Kafka => Self::Kafka(Kafka::start_with(1, &["log.initial.task.delay.ms=86400000"])),
@@ -45,11 +47,29 @@ impl Server {
         match self {
             Self::None | Self::Etcd(_) => String::new(),
             Self::Postgres(server) | Self::Cdc(server) => server.url(),
+            Self::MariaDb(server) => server.url(mariadb::DATABASE),
             Self::Iceberg(server) => server.catalog.url(),
             Self::S3(server) => server.url.clone(),
             Self::Kafka(server) => server.brokers(),
             Self::Nats(server) => server.urls(),
             Self::Pulsar(server) => format!("{} {}", server.url(), server.admin_url()),
+        }
+    }
+
+    /// Runs statements on a SQL server, and returns the rows.
+    pub(crate) fn sql(&self, statements: &str) -> String {
+        match self {
+            Self::Postgres(server) | Self::Cdc(server) => server.sql(statements),
+            Self::MariaDb(server) => mariadb::sql(server, statements),
+            _ => panic!("the server does not run SQL"),
+        }
+    }
+
+    pub(crate) fn create_letter_table(&self, name: &str) {
+        match self {
+            Self::Postgres(server) | Self::Cdc(server) => postgres::create_letter_table(server, name),
+            Self::MariaDb(server) => mariadb::create_letter_table(server, name),
+            _ => panic!("the server has no tables"),
         }
     }
 
@@ -66,6 +86,7 @@ impl Server {
         match self {
             Self::None => {}
             Self::Postgres(server) => fs::write(path, postgres::dump(server)).unwrap(),
+            Self::MariaDb(server) => fs::write(path, mariadb::dump(server)).unwrap(),
             Self::S3(server) => fs::write(path, server.save()).unwrap(),
             Self::Kafka(server) => {
                 server.stop(0);
@@ -100,6 +121,7 @@ impl Server {
         match self {
             Self::None | Self::Pulsar(_) => {}
             Self::Postgres(server) => drop(server.sql(&fs::read_to_string(path).unwrap())),
+            Self::MariaDb(server) => mariadb::load(server, &fs::read_to_string(path).unwrap()),
             Self::S3(server) => server.load(&fs::read_to_string(path).unwrap()).await,
             Self::Kafka(server) => {
                 server.kill(0);

@@ -2,14 +2,13 @@
 
 use std::{path::Path, process::Command};
 
-use ratified_servers::{Postgres, launcher::Signal};
+use ratified_servers::launcher::Signal;
 use ratified_tests::poll;
 use tempfile::TempDir;
 
 use crate::{
     Api, Backend, Programs, Release, Scenario, cases, input,
     job::{self, Job},
-    postgres,
     process::{Coordinator, Process},
     scenario::expect_stop,
     server::Server,
@@ -24,6 +23,7 @@ impl Scenario {
     /// If a row or dead letter is lost or duplicated, or a process that was replaced keeps writing.
     pub async fn take_over(release: Release, backend: Backend, old: &Programs, new: &Programs) -> usize {
         let reads_new_markers = release >= Release::Sixth;
+        let sql_cases = cases::sql_takeovers(release, backend);
         // Later releases have fixtures of only a few direct commits.
         let release = release.min(Release::Fifth);
         let scenario = Self { release, backend, server: Server::start(backend).await, dir: TempDir::new().unwrap() };
@@ -33,7 +33,7 @@ impl Scenario {
         let coordinator = Coordinator::start(&new.ratifyd, &dir.join("data"), &[]).await;
         let empty = Coordinator::start(&old.ratifyd, &dir.join("empty"), &[]).await;
         let mut jobs = match &scenario.server {
-            Server::Postgres(server) => sql_jobs(server, dir),
+            Server::Postgres(_) | Server::MariaDb(_) => sql_jobs(&scenario.server, dir, sql_cases),
             _ => scenario.jobs(),
         };
         jobs.retain(|job| cases::is_direct(release, job.case) && !["first", "lost"].contains(&&*job.step));
@@ -66,15 +66,13 @@ impl Scenario {
     }
 }
 
-/// Creates the jobs with a `SqlSink`, and their dead-letter tables.
-fn sql_jobs(server: &Postgres, dir: &Path) -> Vec<Job> {
+/// Creates the jobs and their dead-letter tables.
+fn sql_jobs(server: &Server, dir: &Path, cases: Vec<(&'static str, &str)>) -> Vec<Job> {
     let mut jobs = Vec::new();
-    for (case, steps) in cases::SQL_TAKEOVERS {
-        for step in steps {
-            let job = Job::new(dir, case, step);
-            postgres::create_letter_table(server, &job.identifier());
-            jobs.push(job);
-        }
+    for (case, step) in cases {
+        let job = Job::new(dir, case, step);
+        server.create_letter_table(&job.identifier());
+        jobs.push(job);
     }
     jobs
 }

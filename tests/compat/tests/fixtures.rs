@@ -134,6 +134,27 @@ mod local {
         }
         assert_eq!(scenario.resume(&current(), Api::Original).await, 4);
     }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn stream_positions_and_stops_of_97c6e4c1_resume() {
+        let scenario = Scenario::load(Release::Ninth, Backend::Local).await;
+        assert!(scenario.holds("data", "\x05group"));
+        assert!(scenario.holds("data", "has_other_records"));
+        assert!(scenario.holds("named-diskless-resumed-finished/out/.claims", r#""summary":"#));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 3);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_sqlite_commits_and_spooled_letters_of_97c6e4c1_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Ninth, Backend::Sqlite).await;
+        assert!(scenario.holds("named-direct-sqlite-committed/spool", "the row is listed in REJECT"));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 3);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_killed_redrive_of_97c6e4c1_finishes_exactly_once() {
+        assert_eq!(resume(Release::Ninth, Backend::Commands).await, 1);
+    }
 }
 
 mod postgres {
@@ -222,6 +243,32 @@ mod postgres {
             assert!(scenario.holds("server", &format!("public.ratified_sqlx_markers VALUES ('{row}")), "{row}");
         }
         assert_eq!(scenario.resume(&current(), Api::Original).await, 6);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn staged_commits_and_sql_jobs_of_97c6e4c1_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Ninth, Backend::Postgres).await;
+        for row in ["markers VALUES ('writer/", "state VALUES ('spool."] {
+            assert!(scenario.holds("server", &format!("ratified_sqlx_{row}")), "{row}");
+        }
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 5);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn direct_commits_of_97c6e4c1_on_postgres15_finish_exactly_once() {
+        assert_eq!(resume(Release::Ninth, Backend::Cdc).await, 56);
+    }
+}
+
+mod mariadb {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn sql_jobs_of_97c6e4c1_finish_exactly_once() {
+        let scenario = Scenario::load(Release::Ninth, Backend::MariaDb).await;
+        let spool: String = "spool.".bytes().map(|byte| format!("{byte:02X}")).collect();
+        assert!(scenario.holds("server", &format!("ratified_sqlx_state VALUES (UNHEX('{spool}")));
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 19);
     }
 }
 

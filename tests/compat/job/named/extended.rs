@@ -13,10 +13,17 @@ use ratified::{
 
 pub(super) use self::{cases::run, kill::observer};
 use super::is_diskless;
+use crate::name;
 
 /// Runs the job, or the command that `COMMAND` names.
 pub(super) async fn launch<J: JobSource, S: TwoPhaseSink>(job: JobBuilder<J, S>) {
-    let job = if is_diskless() { since_f88eb99::without_disk(job) } else { job.coordinator_api(kill::coordinator()) };
+    let job = if is_diskless() {
+        since_f88eb99::without_disk(job)
+    } else if name().starts_with("named-statedir-") {
+        job
+    } else {
+        job.coordinator_api(kill::coordinator())
+    };
     let Ok(command) = env::var("COMMAND") else { return drop(job.with_commands().run().await.unwrap()) };
     let command = match command.split(' ').collect::<Vec<_>>()[..] {
         ["recover"] => Command::Seek(SeekTarget::Destination),

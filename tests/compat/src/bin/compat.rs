@@ -54,6 +54,9 @@ async fn take_over(dir: &Path, names: &[String], new: &Programs) {
         if release >= Release::Eighth {
             direct.push(Backend::Postgres);
         }
+        if release >= Release::Ninth {
+            direct.push(Backend::MariaDb);
+        }
         for backend in backends(&direct, names) {
             let jobs = Scenario::take_over(release, backend, &old, new).await;
             println!("{commit}, {backend:?}: {jobs} running jobs were replaced, and finished exactly once");

@@ -1,5 +1,7 @@
 //! The programs that store the formats which release ad0744ae added.
 
+mod since_97c6e4c1;
+
 use std::{env, future::pending, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
@@ -28,7 +30,7 @@ pub(super) async fn run(case: &str) {
         "direct-sqlx-tenant" => insert("tenant,public").await,
         "direct-sqlx-clean" | "direct-sqlx-moved" => insert(env::var("SCHEMA").as_deref().unwrap_or("public")).await,
         "standby-client" => standby_client().await.unwrap_or_else(|error| panic!("{error}")),
-        other => panic!("unknown case named-{other}"),
+        other => since_97c6e4c1::run(other).await,
     }
 }
 
