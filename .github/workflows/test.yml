@@ -69,7 +69,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The upgrade campaign builds earlier releases.
+          # scripts/check-programs and the upgrade campaign take earlier releases from the history.
           fetch-depth: 0
       - name: Install Rust
         run: |
