@@ -2,6 +2,7 @@
 """Fails if anything that a release made public has disappeared or changed its signature.
 
 Each release's surface is recorded in tests/programs/RELEASE/surface.txt. Never delete a line there: restore the item.
+Since 0.8.0, a record has no Rust items. scripts/check-programs guards those that the user docs name.
 """
 
 import argparse
@@ -10,7 +11,6 @@ import os
 import re
 import subprocess
 import sys
-from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -43,20 +43,6 @@ def rust_api(source: Path) -> tuple[Api, list[str]]:
     return Api({name: json.loads((docs / f"{name}.json").read_text()) for name in libraries}), features
 
 
-def write(file: Path, facts: set[str]) -> None:
-    """Puts all traits of a type on one line."""
-    traits: defaultdict[str, list[str]] = defaultdict(list)
-    lines = []
-    for fact in sorted(facts):
-        path, _, rest = fact.partition(" ")
-        if rest.startswith("impl "):
-            traits[path].append(rest)
-        else:
-            lines.append(fact)
-    lines += [f"{path} {' | '.join(impls)}" for path, impls in traits.items()]
-    file.write_text("".join(f"{line}\n" for line in sorted(lines)))
-
-
 def read(file: Path) -> Iterator[str]:
     for line in file.read_text().splitlines():
         path, _, rest = line.partition(" ")
@@ -86,14 +72,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", type=Path, help="directory that holds ratifyd and ratify")
     parser.add_argument("--source", type=Path, default=ROOT, help="checkout they were built from")
-    parser.add_argument("--record", type=Path, metavar="FILE", help="record the surface of a release")
+    parser.add_argument("--record", type=Path, metavar="FILE", help="record flags, keys, metrics and routes")
     args = parser.parse_args()
-    api, features = rust_api(args.source)
-    current = {f"feature {feature}" for feature in features}
-    current.update(api.facts(each_item_once=bool(args.record)), programs.facts(args.source, args.binaries.resolve()))
+    current = set(programs.facts(args.source, args.binaries.resolve()))
     if args.record:
-        write(args.record, current)
+        args.record.write_text("".join(f"{fact}\n" for fact in sorted(current)))
         return 0
+    api, features = rust_api(args.source)
+    current.update(api.facts(), (f"feature {feature}" for feature in features))
     promised = {fact: file.parent.name for file in ROOT.glob("tests/programs/*/surface.txt") for fact in read(file)}
     renames = sorted(set(api.renames()))
     checked = (fact for fact in promised if not CHECKED_BY_COMPILER.match(fact))

@@ -30,16 +30,14 @@ class Api:
             if entry["crate_id"] == 0 and key in crate["index"]
         }
 
-    def facts(self, *, each_item_once: bool) -> Iterator[str]:
+    def facts(self) -> Iterator[str]:
         """A line for each path, and for each thing that a program may rely on about the item at that path."""
-        seen: set[tuple[str, int]] = set()
         queue = [(name, self.find(name, crate["root"])) for name, crate in sorted(self.crates.items())]
         for path, found in queue:
             yield path
-            if found is None or (each_item_once and (found[0], found[1]["id"]) in seen):
+            if found is None:
                 continue
             crate, item = found
-            seen.add((crate, item["id"]))
             if "module" in item["inner"]:
                 queue.extend((f"{path}::{name}", child) for name, child in self.exports(crate, item))
             else:
