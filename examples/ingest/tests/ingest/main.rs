@@ -7,6 +7,7 @@ mod batches;
 #[cfg(feature = "s3")]
 mod buckets;
 mod columnar;
+mod delimiters;
 mod deliveries;
 mod inputs;
 mod json_numbers;

@@ -21,7 +21,7 @@ pub struct LineSample {
     sketches: Vec<(u64, LineSketch)>,
     /// The checksum of the CSV columns that were read last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    header: Option<u32>,
+    pub(crate) header: Option<u32>,
     /// Whether earlier files under this name had other columns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_other_headers: bool,

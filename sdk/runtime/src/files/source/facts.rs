@@ -50,6 +50,10 @@ impl CsvHeader {
     }
 }
 
+pub(super) fn columns_checksum(columns: &[String], delimiter: u8) -> u32 {
+    crc32fast::hash(columns.join(&char::from(delimiter).to_string()).as_bytes())
+}
+
 impl FileFacts {
     pub(super) fn new(path: &Path) -> Self {
         Self { path: path.into(), letter_path: None, header: None, start: None }
@@ -61,7 +65,7 @@ impl FileFacts {
 
     pub(super) fn header_checksum(&self) -> Option<u32> {
         let header = self.header.as_ref()?;
-        Some(crc32fast::hash(header.columns.join(&char::from(header.delimiter).to_string()).as_bytes()))
+        Some(columns_checksum(&header.columns, header.delimiter))
     }
 
     /// Distinguishes this line from the same line of another file with this name.

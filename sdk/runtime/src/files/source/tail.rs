@@ -24,6 +24,8 @@ pub(super) struct Tail {
     pub(super) objects: Option<usize>,
     /// This line is a bad row by itself, even if it opens a quote.
     pub(super) passed_line: Option<u64>,
+    /// The checksum of the CSV columns with which the job has read this file so far, if it has stored that.
+    pub(super) known_columns: Option<u32>,
     /// Set for a binary file.
     pub(super) rows: Option<&'static RowLayout>,
 }

@@ -301,6 +301,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     type Position = FilePosition;
 
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
+        self.cursor.tail.known_columns = position.and(self.sample.header);
         let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
         let at = to.unwrap_or_default();

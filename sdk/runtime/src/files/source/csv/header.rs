@@ -5,19 +5,23 @@ use std::path::Path;
 use super::{
     Settings,
     columns::{self, Column, Expected, Mismatch},
+    delimiter::{self, Choice, DELIMITERS, Reading},
     hidden::HiddenFields,
     infer,
     quotes::QuoteEvidence,
-    record::{Limits, Records},
+    record::{Framed, Limits, Records},
     shape::Shape,
 };
-use crate::files::source::{FilePosition, FileSourceError, facts::CsvHeader, input::Input};
+use crate::files::source::{
+    FilePosition, FileSourceError,
+    facts::{CsvHeader, columns_checksum},
+    input::Input,
+};
 
 const SAMPLE_ROWS: usize = 20;
 /// A preamble is recognized within this many rows.
 const PREAMBLE_ROWS: usize = 100;
 const MAX_SAMPLE_BYTES: u64 = 1024 * 1024;
-const OTHER_DELIMITERS: [u8; 3] = [b'\t', b';', b'|'];
 
 #[derive(Debug)]
 pub(super) struct Header {
@@ -30,6 +34,26 @@ pub(super) struct Header {
     pub(super) added: Vec<String>,
     /// Set up for the rows below.
     pub(super) records: Records,
+    /// Set if another delimiter fits the file too.
+    doubt: Option<String>,
+}
+
+impl Header {
+    pub(super) fn is_settled(&self) -> bool {
+        self.doubt.is_none()
+    }
+
+    /// Stops before the first row of an ambiguous file. A job that resumes below that row continues.
+    pub(super) fn settle(&mut self, input: &Input) -> Result<(), FileSourceError> {
+        let Some(why) = &self.doubt else { return Ok(()) };
+        if input.position().lines <= self.end.lines {
+            return Err(unusable(input.path(), self.line, why));
+        }
+        let path = input.path().display();
+        tracing::warn!(%path, header_line = self.line, "continuing a file that is partly read, although {why}");
+        self.doubt = None;
+        Ok(())
+    }
 }
 
 /// A non-blank row that may be the header.
@@ -37,13 +61,16 @@ pub(super) struct Candidate {
     pub(super) line: u64,
     pub(super) end: FilePosition,
     pub(super) cells: Vec<String>,
+    /// Text follows a closing quote.
+    pub(super) is_misquoted: bool,
 }
 
 impl Candidate {
-    fn of(records: &Records, line: u64, end: FilePosition) -> Self {
+    fn of(records: &Records, framed: &Framed, end: FilePosition) -> Self {
         Self {
-            line,
+            line: framed.line,
             end,
+            is_misquoted: framed.misquoted.is_some(),
             cells: records.fields.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect(),
         }
     }
@@ -77,7 +104,7 @@ pub(super) fn read(input: &mut Input, settings: &Settings, shape: &Shape) -> Res
     // The content of a dead letter comes with its header.
     if let Some(header) = input.facts().header.clone() {
         let start = input.position();
-        let row = Candidate { line: 0, end: start, cells: header.columns.clone() };
+        let row = Candidate { line: 0, end: start, cells: header.columns.clone(), is_misquoted: false };
         let mut search = Search { input, start, settings, expected: Expected::new(settings, shape), shape };
         return search.accept(&row, header.delimiter, header.trim);
     }
@@ -153,16 +180,19 @@ impl Search<'_> {
         if names.is_empty() {
             names.extend(self.shape.fields().iter().filter(is_in_file).cloned());
         }
-        let mut best = (b',', 0, 0);
-        for delimiter in configured.map_or([b',', b'\t', b';', b'|'].to_vec(), |configured| vec![configured]) {
-            let (width, rows) = infer::usual_width(&self.rows(delimiter, SAMPLE_ROWS)?);
-            let rank = |width, rows| (width == names.len(), width > 1, rows);
-            if best.1 == 0 || rank(width, rows) > rank(best.1, best.2) {
-                best = (delimiter, width, rows);
-            }
+        let mut samples = Vec::new();
+        for delimiter in candidates(configured) {
+            samples.push((delimiter, self.rows(delimiter, SAMPLE_ROWS)?));
         }
+        let mut readings: Vec<_> =
+            samples.iter().map(|(delimiter, rows)| Reading::without_header(*delimiter, rows)).collect();
+        for reading in &mut readings {
+            reading.is_known = names.is_empty() && self.is_known(&numbered_names(reading.width), reading.delimiter);
+        }
+        let choice = delimiter::choose_without_header(&readings, names.len());
+        let Some(Choice { delimiter, width, doubt, .. }) = choice else { return Ok(None) };
         self.input.seek(&self.start)?;
-        let ((delimiter, width, _), line) = (best, self.start.lines + 1);
+        let line = self.start.lines + 1;
         if width == 0 && (self.input.tail.follow || self.input.ahead().trim_ascii().is_empty()) {
             return Ok(None);
         }
@@ -171,7 +201,7 @@ impl Search<'_> {
             return Err(unusable(self.input.path(), line, why));
         }
         if names.is_empty() {
-            names = (1..=width).map(|number| format!("column_{number}")).collect();
+            names = numbered_names(width);
         } else if width != names.len() && width > 0 {
             let (count, listed) = (names.len(), columns::list(names.iter()));
             let why = format!(
@@ -182,7 +212,32 @@ impl Search<'_> {
         if self.rows(delimiter, 1)?.first().is_some_and(|row| row.cells == names) {
             return Err(unusable(self.input.path(), line, "it is a header, but none is expected; set skip_lines(1)"));
         }
-        self.accept(&Candidate { line, end: self.start, cells: names }, delimiter, false)
+        let row = Candidate { line, end: self.start, cells: names, is_misquoted: false };
+        Ok(self.accept(&row, delimiter, false)?.map(|header| Header { doubt, ..header }))
+    }
+
+    /// Whether the job has read records of this file with these columns.
+    fn is_known(&self, columns: &[String], delimiter: u8) -> bool {
+        self.input.tail.known_columns == Some(columns_checksum(columns, delimiter))
+    }
+
+    /// Chooses among trimmed samples, one for each delimiter.
+    fn choose(&mut self, samples: &[(u8, Sample)]) -> Result<Choice, FileSourceError> {
+        let mut readings: Vec<_> =
+            samples.iter().map(|(delimiter, sample)| Reading::with_header(*delimiter, &sample.rows)).collect();
+        if self.input.tail.known_columns.is_some() {
+            for reading in &mut readings {
+                let Some(header) = reading.header() else { continue };
+                let untrimmed = self.sample(reading.delimiter, false)?;
+                let mut spellings = untrimmed.rows.iter().filter(|row| row.line == header.line).chain([header]);
+                reading.is_known =
+                    spellings.any(|row| self.is_known(&infer::distinct_names(&row.cells), reading.delimiter));
+            }
+        }
+        delimiter::choose(&readings).ok_or_else(|| {
+            let line = samples.iter().find_map(|(_, sample)| sample.rows.first()).map_or(1, |row| row.line);
+            unusable(self.input.path(), line, "two delimiters fit the file equally well; set delimiter")
+        })
     }
 
     /// Rejects a header that is evidently data, or the start of a preamble above the real table.
@@ -213,7 +268,7 @@ impl Search<'_> {
         while rows.len() < limit && self.input.position().offset - self.start.offset < MAX_SAMPLE_BYTES {
             match records.next(self.input) {
                 Ok(Some(framed)) if framed.fault.is_some() || framed.misquoted.is_some() => {}
-                Ok(Some(framed)) => rows.push(Candidate::of(&records, framed.line, self.input.position())),
+                Ok(Some(framed)) => rows.push(Candidate::of(&records, &framed, self.input.position())),
                 Err(error @ (FileSourceError::Io { .. } | FileSourceError::Changed { .. })) => return Err(error),
                 Ok(None) | Err(_) => break,
             }
@@ -237,21 +292,12 @@ impl Search<'_> {
         if self.input.ahead().trim_ascii_start().starts_with(b"{\"") && configured.is_none() {
             return Err(unusable(self.input.path(), 1, "it is JSON; select the CSV files with a glob such as '*.csv'"));
         }
-        let mut delimiter = configured.unwrap_or(b',');
-        let (mut best, mut others) = (self.sample(delimiter, true)?, Vec::new());
-        for other in OTHER_DELIMITERS.into_iter().filter(|_| configured.is_none()) {
-            let mut sample = self.sample(other, true)?;
-            if infer::rank(&sample.rows) > infer::rank(&best.rows) {
-                delimiter = other;
-                std::mem::swap(&mut best, &mut sample);
-            }
-            others.push(sample);
+        let mut samples = Vec::new();
+        for delimiter in candidates(configured) {
+            samples.push((delimiter, self.sample(delimiter, true)?));
         }
-        if infer::rank(&best.rows).is_some_and(|rank| others.iter().any(|other| infer::rank(&other.rows) == Some(rank)))
-        {
-            let line = best.rows.first().map_or(1, |row| row.line);
-            return Err(unusable(self.input.path(), line, "two delimiters fit the file equally well; set delimiter"));
-        }
+        let Choice { delimiter, is_known, doubt, .. } = self.choose(&samples)?;
+        let best = self.sample(delimiter, true)?;
         let (index, untrimmed) = (infer::header_index(&best.rows), self.sample(delimiter, false)?);
         let later_names = untrimmed.rows.get(index).and_then(|row| row.cells.get(1..)).unwrap_or_default();
         let trim = !later_names.is_empty() && later_names.iter().all(|name| name.starts_with(' '));
@@ -259,8 +305,9 @@ impl Search<'_> {
         error.filter(|_| index == 0).map_or(Ok(()), Err)?;
         let Some((titles, table @ [row, ..])) = rows.split_at_checked(index) else { return Ok(None) };
         self.check_title(table)?;
-        if row.cells.len() == 1 {
-            others.iter().try_for_each(|other| self.check_title(&other.rows))?;
+        if row.cells.len() == 1 && !is_known {
+            let mut others = samples.iter().filter(|(other, _)| *other != delimiter);
+            others.try_for_each(|(_, other)| self.check_title(&other.rows))?;
         }
         let (path, line) = (self.input.path(), row.line);
         if row.cells.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
@@ -268,14 +315,14 @@ impl Search<'_> {
         }
         self.check_table(line, delimiter)?;
         let path = self.input.path();
-        if titles.iter().any(|title| title.filled() > 0) {
+        if doubt.is_none() && titles.iter().any(|title| title.filled() > 0) {
             tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
         }
         let cells = infer::distinct_names(&row.cells);
         if let Some((column, name)) = row.cells.iter().zip(&cells).find(|(cell, name)| cell != name) {
             tracing::warn!(path = %path.display(), ?column, ?name, "numbering columns whose name is empty or repeated");
         }
-        self.accept(&Candidate { cells, ..*row }, delimiter, trim)
+        Ok(self.accept(&Candidate { cells, ..*row }, delimiter, trim)?.map(|header| Header { doubt, ..header }))
     }
 
     fn empty_file(&self) -> Result<Option<Header>, FileSourceError> {
@@ -288,7 +335,8 @@ impl Search<'_> {
 
     fn with_other_delimiter(&mut self, comma_columns: usize) -> Result<Option<Header>, FileSourceError> {
         self.input.seek(&self.start)?;
-        let present: Vec<_> = OTHER_DELIMITERS.into_iter().filter(|byte| self.input.ahead().contains(byte)).collect();
+        let is_present = |byte: &u8| *byte != b',' && self.input.ahead().contains(byte);
+        let present: Vec<_> = DELIMITERS.into_iter().filter(is_present).collect();
         for delimiter in present {
             let sample = self.sample(delimiter, false)?;
             let wider = || sample.rows.first().filter(|row| sample.error.is_none() && row.cells.len() > comma_columns);
@@ -321,13 +369,13 @@ impl Search<'_> {
             if records.is_blank() && self.expected.count() > 0 {
                 continue;
             }
+            let row = Candidate::of(&records, &framed, self.input.position());
             if sample.rows.is_empty() {
                 let misquoted =
                     framed.misquoted.map(|_| "text follows a closing quote; check the delimiter".to_owned());
                 let why = framed.fault.map(|fault| fault.to_string()).or(misquoted);
                 sample.error = why.map(|why| unusable(self.input.path(), framed.line, &why));
             }
-            let row = Candidate::of(&records, framed.line, self.input.position());
             sample.is_match = self.expected.matches(&row.cells) >= self.expected.count().clamp(1, 2)
                 && sample.rows.iter().all(|above| above.filled() < row.filled());
             sample.rows.push(row);
@@ -391,8 +439,16 @@ impl Search<'_> {
             Shape::Hidden(probe) => Some(HiddenFields::new(*probe, is_padded)),
             _ => None,
         };
-        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records }))
+        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records, doubt: None }))
     }
+}
+
+fn candidates(configured: Option<u8>) -> Vec<u8> {
+    configured.map_or(DELIMITERS.to_vec(), |configured| vec![configured])
+}
+
+fn numbered_names(width: usize) -> Vec<String> {
+    (1..=width).map(|number| format!("column_{number}")).collect()
 }
 
 /// The first line of the table, if the first row has text in at most its first cell and most rows are wider.

@@ -1,6 +1,6 @@
 //! Finds the header of a file whose column names are not known in advance.
 
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::collections::BTreeSet;
 
 use super::header::Candidate;
 
@@ -50,21 +50,10 @@ pub(super) fn line_below_preamble(rows: &[Candidate], is_wary: bool) -> Option<u
     (1..rows.len()).find(is_header).and_then(|index| Some(rows.get(index)?.line))
 }
 
-/// The most common number of fields, and the number of rows that have it.
-pub(super) fn usual_width(rows: &[Candidate]) -> (usize, usize) {
-    let count = |width| rows.iter().filter(|row| row.cells.len() == width).count();
-    rows.iter()
-        .rev()
-        .map(|row| (row.cells.len(), count(row.cells.len())))
-        .max_by_key(|(_, rows)| *rows)
-        .unwrap_or((0, 0))
-}
-
-/// Ranks the rows as one delimiter splits them; greater is better.
-pub(super) fn rank(rows: &[Candidate]) -> Option<(usize, Reverse<usize>, usize)> {
-    let (titles, table) = rows.split_at(header_index(rows));
-    let width = table.first().map_or(0, |header| header.cells.len());
-    (width > 1).then(|| (titles.len() + matching(table), Reverse(titles.len()), width))
+/// The most common number of fields.
+pub(super) fn usual_width(rows: &[Candidate]) -> usize {
+    let count = |width: &usize| rows.iter().filter(|row| row.cells.len() == *width).count();
+    rows.iter().rev().map(|row| row.cells.len()).max_by_key(count).unwrap_or(0)
 }
 
 /// The number of rows that are as wide as the first.
@@ -78,7 +67,7 @@ fn is_number(cell: &str) -> bool {
 
 /// The kinds of value that a column name rarely is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Year,
     Number,
     DateOrTime,
@@ -87,7 +76,7 @@ enum Kind {
     Boolean,
 }
 
-fn kind(cell: &str) -> Option<Kind> {
+pub(super) fn kind(cell: &str) -> Option<Kind> {
     let (cell, is_digit) = (cell.trim(), |c: char| c.is_ascii_digit());
     let is_time_part = |c: char| is_digit(c) || "-/.:+ TZ".contains(c);
     Some(match cell {

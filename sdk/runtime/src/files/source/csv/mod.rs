@@ -2,6 +2,7 @@
 
 mod batches;
 mod columns;
+mod delimiter;
 mod guesses;
 mod header;
 mod hidden;
@@ -198,6 +199,10 @@ impl<T> CsvSource<T> {
 
     /// For maps of strings, whose column names are not known in advance: infers the delimiter (`,`, tab, `;` or `|`) and
     /// title rows from the first 20 rows. Unnamed and repeated columns get their number, as in `column_3` and `id_4`.
+    ///
+    /// If two delimiters give different headers, the source stops until [`delimiter`](Self::delimiter) is set. For example,
+    /// `genres` above `Action|Crime|Drama` may be one column of lists, or a title above three columns. A job that has
+    /// already read rows of such a file continues, with a warning.
     #[must_use]
     pub fn infer_header(mut self, infer: bool) -> Self {
         self.settings.infer_header = infer;

@@ -46,9 +46,10 @@ pub(super) struct PlainRows<'a> {
 }
 
 impl<'a> PlainRows<'a> {
-    /// `None` until the input is past the header.
+    /// `None` until the input is past a header that is settled.
     fn new(header: Option<&'a Header>, settings: &'a Settings, input: &Input) -> Option<Self> {
-        Some(Self { header: header.filter(|header| input.position().offset >= header.end.offset)?, settings })
+        let header = header.filter(|header| input.position().offset >= header.end.offset && header.is_settled())?;
+        Some(Self { header, settings })
     }
 
     pub(super) fn columns(self) -> &'a [Column] {
@@ -193,6 +194,7 @@ impl RowReader {
             self.header = header::read(&mut self.input, &self.settings, &self.shape)?;
         }
         let Some(header) = &mut self.header else { return Ok(None) };
+        header.settle(&self.input)?;
         if self.input.position().offset < header.end.offset {
             self.input.seek(&header.end)?;
         }
