@@ -243,3 +243,23 @@ fn damaged_tables_are_rejected() {
         assert!(matches!(error, StoreError::Damaged { .. }) && error.to_string().contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_write_waits_while_transactions_are_read_only() {
+    let postgres = start_postgres();
+    let mut store = open(&url(postgres.address()));
+    let (claim, _) = load(&mut store, 1);
+    postgres.sql(&format!(
+        "ALTER ROLE {JOB_ROLE} SET default_transaction_read_only = on; \
+         SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{JOB_ROLE}'"
+    ));
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| store.write(claim, batch(1, &[("a", Some("1"))])).unwrap());
+        while !postgres.log().contains("in a read-only transaction") {
+            assert!(!writer.is_finished());
+            thread::sleep(Duration::from_millis(10));
+        }
+        postgres.sql(&format!("ALTER ROLE {JOB_ROLE} RESET default_transaction_read_only"));
+    });
+    assert_eq!(load(&mut open(&url(postgres.address())), 2).1, records(&[("a", "1")]));
+}

@@ -12,6 +12,9 @@ use tokio_postgres::{
 use ratified_runtime::Cause;
 use ratified_runtime::{Certainty, SinkError};
 
+const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or when \
+     the disk is full. A job continues once the server allows writes";
+
 /// A call that failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -54,10 +57,9 @@ impl Failure {
         }
     }
 
-    /// A prelude divides by zero on another server than the first, and cannot allow writes on a standby.
+    /// A prelude divides by zero on another server than the first.
     pub(super) fn of_prelude(self) -> Self {
-        let has_moved = self.is(&SqlState::DIVISION_BY_ZERO) || self.is(&SqlState::FEATURE_NOT_SUPPORTED);
-        if has_moved { Self { why: Why::Moved, ..self } } else { self }
+        if self.is(&SqlState::DIVISION_BY_ZERO) { Self { why: Why::Moved, ..self } } else { self }
     }
 
     /// A failed call on an open connection. The driver reports a keepalive timeout only as a closed connection.
@@ -74,6 +76,11 @@ impl Failure {
 
     pub(crate) fn permanent(doing: &str, why: impl Into<String>) -> Self {
         Self { doing: doing.to_owned(), why: Why::Permanent(why.into()) }
+    }
+
+    /// A write that was withheld, because the server's transactions are read-only.
+    pub(crate) fn read_only(doing: &str) -> Self {
+        Self::temporary(doing, READ_ONLY.to_owned())
     }
 
     pub(super) fn temporary(doing: &str, why: String) -> Self {
@@ -153,6 +160,9 @@ impl std::fmt::Display for Failure {
             }
             Why::Moved => write!(f, "{}: the server behind the pooler has restarted or changed", self.doing),
             Why::Permanent(why) | Why::Temporary(why) => write!(f, "{}: {why}", self.doing),
+            Why::Server(error) if self.is(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
+                write!(f, "{}: {}; {READ_ONLY}", self.doing, describe(error))
+            }
             Why::Server(error) => write!(f, "{}: {}", self.doing, describe(error)),
         }
     }
@@ -188,7 +198,7 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
         "40" | "53" | "55" => Some(Certainty::Determinate),
         // The server has ended the session. It may have done so before the statement arrived, or after a lost response.
         "25" if *state == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => Some(Certainty::Indeterminate),
-        // A standby, or a primary that has become one.
+        // A standby, a primary that has become one, or one whose provider has stopped writes.
         "25" if *state == SqlState::READ_ONLY_SQL_TRANSACTION => Some(Certainty::Determinate),
         _ => None,
     }

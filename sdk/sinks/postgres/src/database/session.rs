@@ -19,6 +19,7 @@ use tokio::{
 };
 use tokio_postgres::{
     Client, Error, Row,
+    error::SqlState,
     types::{ToSql, Type},
 };
 
@@ -198,7 +199,19 @@ impl Session {
         let all = Box::pin(join3(self.client.batch_execute(&self.prelude), call, self.client.batch_execute("END")));
         let (begun, result, ended) = self.within(doing, async { Ok(all.await) }).await?;
         begun.map_err(|error| Failure::of_call(doing, &self.address, error).of_prelude())?;
-        result.and_then(|value| ended.map(|()| value)).map_err(|error| Failure::of_call(doing, &self.address, error))
+        let result = result.and_then(|value| ended.map(|()| value));
+        if result.as_ref().is_err_and(|error| error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)) {
+            Box::pin(self.discard()).await;
+        }
+        result.map_err(|error| Failure::of_call(doing, &self.address, error))
+    }
+
+    /// Ends the server's session, which keeps a read-only default of its database or role after that is lifted. A pooler
+    /// closes its own connection only if the client leaves a transaction open.
+    async fn discard(&self) {
+        self.is_in_transaction.store(true, Ordering::Relaxed);
+        let _best_effort = self.within("begin", self.client.batch_execute("BEGIN")).await;
+        self.connection.abort();
     }
 
     /// All rows of a query.

@@ -13,6 +13,10 @@ use super::{
 };
 use crate::database::{Failure, literal};
 
+/// PostgreSQL allows `COMMIT PREPARED` while transactions are read-only. This check then divides by zero and leaves a failed
+/// transaction open, so that a commit in the same round trip fails too.
+const REQUIRE_WRITES: &str = "BEGIN; SELECT 1 / (current_setting('transaction_read_only') = 'off')::int; COMMIT";
+
 /// Adds the marker to the open transaction and prepares it, which also checks deferred constraints.
 pub(super) async fn prepare<E: From<Failure>>(
     connected: &Connected,
@@ -46,7 +50,10 @@ pub(super) async fn commit(
     let gid = Gid::new(&settings.sink, *database, &txn.client, txn.txn_id);
     connected.dedicate(settings).await?;
     settings.step(PostgresStep::Commit);
-    match session.end("commit the prepared transaction", &format!("COMMIT PREPARED {}", literal(gid.as_str()))).await {
+    let doing = "commit the prepared transaction";
+    let statement = format!("COMMIT PREPARED {}", literal(gid.as_str()));
+    let (checked, committed) = join(session.end(doing, REQUIRE_WRITES), session.end(doing, &statement)).await;
+    match committed {
         Ok(()) => {
             settings.step(PostgresStep::Committed);
             Ok(Committed::Now)
@@ -63,7 +70,11 @@ pub(super) async fn commit(
                  failover or a restore removed it after the commit decision"
             )))
         }
-        Err(failure) => Err(failure.into()),
+        Err(failure) => match checked {
+            Ok(()) => Err(failure.into()),
+            Err(check) if check.is(&SqlState::DIVISION_BY_ZERO) => Err(Failure::read_only(doing).into()),
+            Err(check) => Err(check.into()),
+        },
     }
 }
 

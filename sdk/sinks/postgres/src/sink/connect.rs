@@ -113,8 +113,7 @@ async fn reach(database: &Database, settings: &Settings, application: &str) -> R
     }
     // A pooler can hide a failover. The division then fails, and the new connection repeats its checks.
     let server_prelude = format!(
-        "{}SET LOCAL transaction_read_only = off; \
-         SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
+        "{}SELECT set_config('synchronous_commit', {DURABLE}, true), 1 / ({STARTED} = {})::int",
         if state.has_transaction_timeout { "SET LOCAL transaction_timeout = 0; " } else { "" },
         state.started_us
     );
@@ -168,8 +167,7 @@ impl Connected {
         let set = || async {
             self.session.require_dedicated(&settings.database).await?;
             let statements = format!(
-                "SET statement_timeout = {}; SET default_transaction_read_only = off; \
-                 SELECT set_config('synchronous_commit', {DURABLE}, false)",
+                "SET statement_timeout = {}; SELECT set_config('synchronous_commit', {DURABLE}, false)",
                 self.session.timeout_ms()
             );
             self.session.end(DOING, &statements).await

@@ -79,8 +79,11 @@ const CHECKPOINT_ROWS: u64 = 200_000;
 /// otherwise use a [`Staging`] method. A direct checkpoint of up to 256 KiB takes two round trips, and holds its row locks
 /// only for that time.
 ///
-/// In its own transactions, the sink overrides `synchronous_commit = off`, the default isolation level, read-only defaults and
+/// In its own transactions, the sink overrides `synchronous_commit = off`, the default isolation level and
 /// timeouts. Use [`Database::timeout`](crate::Database::timeout) to limit each call.
+///
+/// While `default_transaction_read_only` is on, writes fail with a temporary error, so a job waits. Each retry uses a new
+/// connection, because an old one keeps the setting of its database or role.
 ///
 /// If a host vanishes without closing its connections, the server ends its transaction after about 40 seconds. See
 /// [`Database`](crate::Database). A new owner raises the epoch in `ratified.owner`, and terminates the sessions of older

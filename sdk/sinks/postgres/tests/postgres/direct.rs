@@ -128,7 +128,7 @@ async fn unsafe_defaults_are_overridden_behind_a_pooler_and_a_restart_is_noticed
     place.server.sql(&format!(
         "ALTER TABLE {}.low ADD settings text DEFAULT concat_ws(' ', current_setting('synchronous_commit'), \
          current_setting('idle_in_transaction_session_timeout'), current_setting('transaction_isolation')); \
-         ALTER ROLE {JOB_ROLE} SET synchronous_commit = off; ALTER ROLE {JOB_ROLE} SET default_transaction_read_only = on; \
+         ALTER ROLE {JOB_ROLE} SET synchronous_commit = off; \
          ALTER ROLE {JOB_ROLE} SET idle_in_transaction_session_timeout = 1; \
          ALTER ROLE {JOB_ROLE} SET default_transaction_isolation = serializable",
         place.name

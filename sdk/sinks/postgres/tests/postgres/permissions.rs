@@ -202,13 +202,13 @@ async fn columns_of_every_kind_in_any_order_take_rows_in_both_staging_modes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_prepared_by_another_role_is_reported_at_open_and_a_read_only_default_is_overridden() {
+async fn a_transaction_prepared_by_another_role_is_reported_at_open() {
     let place = place_of_job();
     let name = place.name.clone();
     place.server.sql(&format!(
         "CREATE ROLE other LOGIN; GRANT ALL ON SCHEMA own, {name} TO other; GRANT ALL ON ALL TABLES IN SCHEMA own, \
          {name} TO other;
-         GRANT ALL ON ALL SEQUENCES IN SCHEMA own TO other; ALTER ROLE job SET default_transaction_read_only = on"
+         GRANT ALL ON ALL SEQUENCES IN SCHEMA own TO other"
     ));
     let (committer, mut writer) = open(&sink(&place, Staging::Prepared, "job", "low")).await;
     committer.fence(&txn(1).client, txn(1).epoch).await.unwrap();

@@ -444,3 +444,20 @@ async fn a_parking_copy_becomes_ready_beside_the_owner_while_the_source_is_down(
     origin.sql("INSERT INTO t VALUES (2, 'b')");
     until(async || target.sql("SELECT count(*) FROM t") == "2").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_waits_while_its_target_is_read_only() {
+    let mirror = Mirror::new(&format!("CREATE TABLE t (id int PRIMARY KEY); {ALL}")).await;
+    mirror.assert_equal_after("INSERT INTO t VALUES (1)").await;
+    mirror.server.sql("INSERT INTO t VALUES (2); ALTER DATABASE target SET default_transaction_read_only = on");
+    let provider = async {
+        until(async || {
+            assert_eq!(mirror.target("TABLE t"), "1");
+            mirror.server.log().matches("in a read-only transaction").count() > 1
+        })
+        .await;
+        mirror.server.sql("ALTER DATABASE target RESET default_transaction_read_only");
+    };
+    tokio::join!(mirror.run(), provider).0.unwrap();
+    assert_eq!(mirror.target("TABLE t ORDER BY id"), "1\n2");
+}
