@@ -8,7 +8,7 @@ from typing import Any
 import pyarrow as pa
 from deltalake import CommitProperties, DeltaTable, Field, PostCommitHookProperties, write_deltalake
 from deltalake.schema import PrimitiveType
-from pyarrow import dataset
+from pyarrow import dataset, parquet
 
 COMPARISONS: dict[str, Any] = {
     "=": operator.eq,
@@ -50,6 +50,15 @@ class Table:
             commit_properties=CommitProperties(max_commit_retries=1000),
             post_commithook_properties=PostCommitHookProperties(cleanup_expired_logs=False),
         )
+
+    def append_file(self, path: str) -> None:
+        self.append(parquet.read_table(path).to_pylist())
+
+    def compact(self) -> None:
+        self.load().optimize.compact()
+
+    def checkpoint(self) -> None:
+        self.load().create_checkpoint()
 
     def maintain(self) -> None:
         """Compacts the table, and deletes all unreferenced files and old log entries. No commit may be in flight."""

@@ -22,6 +22,7 @@ mod evolution;
 mod layout;
 mod paths;
 mod protocol;
+mod recent;
 mod snapshot;
 mod sql;
 mod statistics;

@@ -3,18 +3,21 @@
 use std::{
     collections::HashMap,
     num::NonZero,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use async_trait::async_trait;
 use delta_kernel::{
-    Engine, KernelResult, SnapshotRef,
+    Engine, KernelResult, Snapshot, SnapshotRef,
     committer::FileSystemCommitter,
     transaction::{CommitResult, Transaction, UpdateTableOperation},
 };
 use ratified_lake::{
     Storage,
-    format::{Append, Attempt, Layout, NewColumn, Table},
+    format::{Append, Attempt, Layout, NewColumn, RecentAppends, Table},
 };
 use ratified_runtime::{SinkError, TxnId};
 use serde::Deserialize as _;
@@ -27,6 +30,7 @@ use crate::{
     evolution::StoredLayout,
     layout::DeltaLayout,
     protocol::{for_writing, unsupported_feature},
+    recent,
 };
 
 const DEFAULT_CHECKPOINT_INTERVAL: u64 = 10;
@@ -35,8 +39,15 @@ pub(crate) struct DeltaSnapshot {
     kernel: Arc<Kernel>,
     pub(crate) snapshot: SnapshotRef,
     heads: Mutex<Heads>,
-    /// The key and the head of the append that has created the next version.
-    appended: OnceLock<(String, TxnId)>,
+    appended: OnceLock<Appended>,
+    lineage: u64,
+}
+
+/// The append that has created the next version.
+struct Appended {
+    key: String,
+    head: TxnId,
+    log_bytes: u64,
 }
 
 type Heads = HashMap<String, Option<TxnId>>;
@@ -44,20 +55,46 @@ type Heads = HashMap<String, Option<TxnId>>;
 impl DeltaSnapshot {
     /// `earlier` is a state that the log continues. Its heads need not be read again, unless others have committed since.
     pub(crate) fn new(kernel: Arc<Kernel>, snapshot: SnapshotRef, earlier: Option<&Self>) -> Self {
+        static LINEAGES: AtomicU64 = AtomicU64::new(0);
+
+        let lineage = earlier.map_or_else(|| LINEAGES.fetch_add(1, Ordering::Relaxed), |earlier| earlier.lineage);
         // A committer that slept through log cleanup can create a version that a checkpoint has already passed.
         let is_checkpointed = snapshot.log_segment().checkpoint_version == Some(snapshot.version());
         let earlier = earlier.filter(|earlier| earlier.version() == snapshot.version() || !is_checkpointed);
-        let heads = earlier.and_then(|earlier| earlier.heads_at(snapshot.version())).unwrap_or_default();
-        Self { kernel, snapshot, heads: Mutex::new(heads), appended: OnceLock::new() }
+        let heads = earlier.and_then(|earlier| earlier.heads_of(&snapshot)).unwrap_or_default();
+        Self { kernel, snapshot, heads: Mutex::new(heads), appended: OnceLock::new(), lineage }
     }
 
-    fn heads_at(&self, version: u64) -> Option<Heads> {
+    /// The heads of a later state, if they are known without reading its log.
+    fn heads_of(&self, later: &Snapshot) -> Option<Heads> {
         let mut heads = self.heads.try_lock().ok()?.clone();
-        if version != self.version() {
-            let (key, head) = self.appended.get().filter(|_| version == self.version() + 1)?;
-            heads.insert(key.clone(), Some(*head));
+        if later.version() != self.version() {
+            let appended = self.appended.get().filter(|_| later.version() == self.version() + 1)?;
+            // A writer without conditional writes may have overwritten the append.
+            if newest_log_bytes(later) != Some(appended.log_bytes) {
+                return None;
+            }
+            heads.insert(appended.key.clone(), Some(appended.head));
         }
         Some(heads)
+    }
+
+    async fn read_head(&self, snapshot: SnapshotRef, key: &str) -> Result<Option<TxnId>, SinkError> {
+        let [high, low] = actions::application_ids(key);
+        let kernel = self.kernel.clone();
+        let read = move |_: &dyn Engine| {
+            let engine = &kernel.without_read_ahead;
+            Ok((snapshot.get_app_id_version(&high, engine)?, snapshot.get_app_id_version(&low, engine)?))
+        };
+        let (high, low) = match self.kernel.run("read", read).await? {
+            (None, None) => return Ok(None),
+            halves => halves,
+        };
+        let head = high.zip(low).and_then(|halves| actions::join(halves.into()));
+        head.map(Some).ok_or_else(|| {
+            let url = self.storage().url();
+            SinkError::unusable(format!("another writer changed the application ids {key}.* of {url}; restore them"))
+        })
     }
 
     fn writable_layout(&self) -> Result<DeltaLayout, SinkError> {
@@ -89,23 +126,36 @@ impl Table for DeltaSnapshot {
         if let Some(head) = heads.get(key) {
             return Ok(*head);
         }
-        let (snapshot, [high, low]) = (self.snapshot.clone(), actions::application_ids(key));
-        let kernel = self.kernel.clone();
-        let read = move |_: &dyn Engine| {
-            let engine = &kernel.without_read_ahead;
-            Ok((snapshot.get_app_id_version(&high, engine)?, snapshot.get_app_id_version(&low, engine)?))
-        };
-        let head = match self.kernel.run("read", read).await? {
-            (None, None) => None,
-            (high, low) => Some(high.zip(low).and_then(|halves| actions::join(halves.into())).ok_or_else(|| {
-                let url = self.storage().url();
-                SinkError::unusable(format!(
-                    "another writer changed the application ids {key}.* of {url}; restore them"
-                ))
-            })?),
-        };
+        let head = self.read_head(self.snapshot.clone(), key).await?;
         heads.insert(key.to_owned(), head);
         Ok(head)
+    }
+
+    fn lineage(&self) -> u64 {
+        self.lineage
+    }
+
+    async fn recent_appends(&self, key: &str) -> Result<Option<RecentAppends>, SinkError> {
+        // Version 0 creates the table.
+        let files = || recent::files(&self.snapshot).filter(|(version, _)| *version > 0);
+        // An overwritten commit that is not the head needs a later version.
+        let Some((first_version, _)) = files().next().filter(|_| files().count() > 1) else { return Ok(None) };
+        let slices = files().map(|(_, file)| (file.location.clone(), None)).collect();
+        let key = key.to_owned();
+        let read = move |engine: &dyn Engine| -> KernelResult<Vec<_>> {
+            engine.storage_handler().read_files(slices)?.map(|file| Ok(recent::head_in(&file?, &key))).collect()
+        };
+        let heads = self.kernel.run("read", read).await?;
+        if heads.iter().all(Option::is_some) {
+            return Ok(None);
+        }
+        Ok(Some(RecentAppends { after_version: first_version - 1, txns: heads.into_iter().flatten().collect() }))
+    }
+
+    async fn head_at(&self, key: &str, version: u64) -> Result<Option<TxnId>, SinkError> {
+        let url = self.storage().url().clone();
+        let load = move |engine: &dyn Engine| Snapshot::builder_for(&url).at_version(version).build(engine);
+        self.read_head(self.kernel.run("read", load).await?, key).await
     }
 
     fn layout(&self) -> Result<Arc<dyn Layout>, SinkError> {
@@ -124,8 +174,10 @@ impl Table for DeltaSnapshot {
     }
 
     async fn append(&self, append: &Append) -> Result<Attempt, SinkError> {
-        let head = (append.key.clone(), append.txn_id);
-        let (snapshot, append) = (self.snapshot.clone(), append.clone());
+        let key = append.key.clone();
+        let head = append.txn_id;
+        let snapshot = self.snapshot.clone();
+        let append = append.clone();
         let commit = move |engine: &dyn Engine| {
             let mut builder = for_writing(&snapshot)?
                 .update_table(UpdateTableOperation::StreamingUpdate, ENGINE_INFO, true)
@@ -139,9 +191,9 @@ impl Table for DeltaSnapshot {
             }
             attempt(transaction, engine)
         };
-        let attempt = self.kernel.run("commit to", commit).await?;
-        if attempt == Attempt::Applied {
-            self.appended.get_or_init(|| head);
+        let (attempt, log_bytes) = self.kernel.run("commit to", commit).await?;
+        if let Some(log_bytes) = log_bytes {
+            self.appended.get_or_init(|| Appended { key, head, log_bytes });
         }
         Ok(attempt)
     }
@@ -157,7 +209,7 @@ impl Table for DeltaSnapshot {
         };
         let (snapshot, additions) = (self.snapshot.clone(), alter::additions(columns).map_err(reject)?);
         let alter = move |engine: &dyn Engine| match alter::transaction(&snapshot, additions, engine) {
-            Ok(transaction) => attempt(transaction, engine).map(Ok),
+            Ok(transaction) => attempt(transaction, engine).map(|(attempt, _)| Ok(attempt)),
             Err(error) => Ok(Err(without_backtrace(error).to_string())),
         };
         self.kernel.run("add columns to", alter).await?.map_err(reject)
@@ -174,10 +226,17 @@ impl Table for DeltaSnapshot {
     }
 }
 
-fn attempt(transaction: Transaction, engine: &dyn Engine) -> KernelResult<Attempt> {
+fn newest_log_bytes(snapshot: &Snapshot) -> Option<u64> {
+    Some(snapshot.log_segment().listed.latest_commit_file.as_ref()?.location.size)
+}
+
+/// Also returns the size of the log file that it has written.
+fn attempt(transaction: Transaction, engine: &dyn Engine) -> KernelResult<(Attempt, Option<u64>)> {
     match transaction.commit(engine)? {
-        CommitResult::Committed(_) => Ok(Attempt::Applied),
-        CommitResult::Conflicted(_) => Ok(Attempt::Conflict),
+        CommitResult::Committed(committed) => {
+            Ok((Attempt::Applied, committed.post_commit_snapshot().and_then(|after| newest_log_bytes(after))))
+        }
+        CommitResult::Conflicted(_) => Ok((Attempt::Conflict, None)),
         CommitResult::Retryable(failed) => Err(failed.error),
     }
 }

@@ -23,6 +23,7 @@ use uuid::Uuid;
 use crate::{
     create::first_commit,
     engine::{Kernel, without_backtrace},
+    recent,
     snapshot::DeltaSnapshot,
 };
 
@@ -34,6 +35,11 @@ const LISTING_ATTEMPTS: u32 = 5;
 /// Files use Snappy and `delta.targetFileSize`. The sink writes a log checkpoint every `delta.checkpointInterval` versions
 /// (default 10), and does no other maintenance. In a new table, everything inside an optional struct, an array or a map is
 /// nullable, as Spark requires.
+///
+/// # Other writers
+///
+/// In S3, every other writer must create log files conditionally. Spark does so only from Delta Lake 4.5, and Databricks
+/// protects only the writers of one workspace. If such a writer overwrites a recent commit, the job writes it again or stops.
 ///
 /// # Partitions
 ///
@@ -193,14 +199,12 @@ async fn create_file(storage: &Storage, name: &str, content: String) -> Result<b
 /// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.
 fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
     let (log, version) = (previous.log_segment(), previous.version());
-    let anchor = log.listed.latest_commit_file.as_ref()?.location.clone();
-    // One listing shows the last known commit, and whatever follows it.
-    let from = anchor.location.join(&format!("{version:020}")).ok()?;
+    let newest = (version, &log.listed.latest_commit_file.as_ref()?.location);
+    let (first_version, first) = recent::files(&previous).next().unwrap_or(newest);
+    // One listing shows whether another writer has overwritten a known commit, and whatever follows them.
+    let from = first.location.join(&format!("{first_version:020}")).ok()?;
     let listed: Vec<_> = engine.storage_handler().list_from(&from).ok()?.collect::<KernelResult<_>>().ok()?;
-    let found = listed.iter().find(|file| file.location == anchor.location)?;
-    // HTTP headers have whole seconds, while listings may have fractions.
-    let resolution_ms = if anchor.location.scheme() == "file" { 1 } else { 1000 };
-    if found.size != anchor.size || found.last_modified.abs_diff(anchor.last_modified) >= resolution_ms {
+    if !recent::files(&previous).chain([newest]).all(|(_, known)| recent::is_unchanged(known, &listed)) {
         return None;
     }
     let is_new = |file: &FileMeta| {
@@ -208,7 +212,7 @@ fn update(engine: &dyn Engine, previous: SnapshotRef) -> Option<SnapshotRef> {
         let Some((Ok(number), kind)) = name.split_once('.').map(|(number, kind)| (number.parse::<u64>(), kind)) else {
             return false;
         };
-        number > version || (kind.starts_with("checkpoint") && log.checkpoint_version != Some(number))
+        number > version || (kind.starts_with("checkpoint") && log.checkpoint_version < Some(number))
     };
     if listed.iter().any(is_new) { Snapshot::builder_from(previous).build(engine).ok() } else { Some(previous) }
 }

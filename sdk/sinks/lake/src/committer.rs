@@ -9,10 +9,12 @@
 //!
 //! 1. Load the table. Check its id, and that it is not older than the latest receipt.
 //! 2. Settle the head, whichever transaction it names: write its receipt, then delete its note and staged files. If it is
-//!    this transaction, return.
+//!    this transaction, return. At the first commit, and after another writer has changed a version, first search for an
+//!    [overwritten](crate::overwritten) commit.
 //! 3. Read this transaction's note, then its receipt. A receipt proves the commit. If both are missing, reject the commit.
-//! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. If any copy
-//!    existed, search the snapshots for this transaction. Stop if they have it although the head does not.
+//! 4. Check the schema, and copy the files to their final names unless a copy is younger than five minutes. The store must
+//!    [confirm](crate::copies) each copy. If any copy existed, search the snapshots for this transaction. Stop if they have it
+//!    although the head does not.
 //! 5. Try once to add the files and set the head, conditional on the state from step 1.
 //! 6. Return to step 1, whatever the response.
 //!
@@ -23,7 +25,7 @@
 //! a committer that loads a later state cannot append it again. Deleting receipts can cause a rejection, but no duplicate.
 //!
 //! Success is always confirmed by a new load. A Delta committer that sleeps through log cleanup can create a version that no
-//! reader sees. The next round finds that the head has not moved, and appends again.
+//! reader sees, and another writer can overwrite a version. The next round finds that the head has not moved, and appends again.
 //!
 //! An error is returned only if another load shows an unchanged table. After 16 rounds, the committer returns a temporary
 //! error. An empty transaction writes only a receipt.
@@ -43,7 +45,7 @@ use crate::{
     claims::LakeClaims,
     format::{Append, Attempt},
     hooks::Step,
-    pins,
+    overwritten, pins,
     settings::{Target, loss},
     staging::{Proof, Staging},
     stored::{ClaimCopies, Content, LakeHandle, Note, Receipt},
@@ -68,6 +70,8 @@ struct ClientState {
     verified: Option<Receipt>,
     /// The transaction that this committer has just appended at its first attempt, and the number of its files.
     appended: Option<(TxnId, usize)>,
+    /// The lineage of the table that was last searched for overwritten commits.
+    searched: Option<u64>,
     commits: u64,
 }
 
@@ -102,6 +106,7 @@ impl LakeCommitter {
             return if is_waived(view, txn).await? { Ok(Round::Proven) } else { Err(error) };
         }
         self.settle(view, name, client).await?;
+        self.check_not_overwritten(view, client).await?;
         let own_note = self.target.memories.with(name, |memory| memory.take_unappended(txn, state.head));
         if state.head == Some(txn) {
             return Ok(Round::Proven);
@@ -220,6 +225,26 @@ impl LakeCommitter {
         view.contradiction(known).await?.map_or(Ok(()), |why| Err(self.lost_history(&why)))
     }
 
+    /// This is not reported as a loss, because the remedy for a loss resumes after the head, which is intact.
+    async fn check_not_overwritten(&self, view: &View, client: &mut ClientState) -> Result<(), SinkError> {
+        let View { table, staging, .. } = view;
+        if client.searched == Some(table.lineage()) {
+            return Ok(());
+        }
+        if let Some(txn) = overwritten::find(view).await? {
+            return Err(SinkError::unusable(format!(
+                "another writer has overwritten commit {txn} in the log of {}, and later commits follow it. Make that \
+                 writer use conditional writes. The missing rows are in the table's files named {}*; append them with \
+                 another tool before vacuum deletes them. Then empty the file {} and restart the job",
+                self.target.format.place(),
+                staging.file_stem(txn),
+                staging.storage.display(&staging.receipt_path(txn))
+            )));
+        }
+        client.searched = Some(table.lineage());
+        Ok(())
+    }
+
     fn lost_history(&self, why: &str) -> SinkError {
         loss(format!("{} has lost history: {why}", self.target.format.place()))
     }
@@ -332,6 +357,7 @@ impl SinkCommitter for LakeCommitter {
             view.table.check_not_appended(&view.staging.key, txn_id).await?;
             return Err(loss(format!("commit {txn_id} is missing from {}", self.target.format.place())));
         }
+        self.check_not_overwritten(&view, client).await?;
         client.verified = Some(view.state);
         Ok(())
     }

@@ -52,6 +52,15 @@ pub trait TableFormat: Send + Sync + 'static {
     }
 }
 
+/// The transactions that were appended under one key after a version of the table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecentAppends {
+    /// The last version that was not searched.
+    pub after_version: u64,
+    /// The transactions, oldest first.
+    pub txns: Vec<TxnId>,
+}
+
 /// An immutable state of a table.
 #[async_trait]
 pub trait Table: Send + Sync {
@@ -90,6 +99,31 @@ pub trait Table: Send + Sync {
     /// # Errors
     /// The head is unreadable or malformed.
     async fn head(&self, key: &str) -> Result<Option<TxnId>, SinkError>;
+
+    /// Differs between two states if a version of the earlier one may have been overwritten since. The default suits a
+    /// format whose catalog rules that out.
+    fn lineage(&self) -> u64 {
+        0
+    }
+
+    /// The appends under `key` in the latest versions. `None` if no other writer can have overwritten one. It is called once
+    /// for each [`lineage`](Self::lineage).
+    ///
+    /// # Errors
+    /// The versions are unreadable.
+    async fn recent_appends(&self, key: &str) -> Result<Option<RecentAppends>, SinkError> {
+        let _ = key;
+        Ok(None)
+    }
+
+    /// The [`head`](Self::head) as of [`RecentAppends::after_version`].
+    ///
+    /// # Errors
+    /// As for `head`.
+    async fn head_at(&self, key: &str, version: u64) -> Result<Option<TxnId>, SinkError> {
+        let _ = (key, version);
+        Ok(None)
+    }
 
     /// Describes how to write new files.
     ///

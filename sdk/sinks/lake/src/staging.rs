@@ -90,7 +90,7 @@ impl Staging {
         self.root.clone().join("receipts")
     }
 
-    fn receipt_path(&self, txn: TxnId) -> Path {
+    pub(crate) fn receipt_path(&self, txn: TxnId) -> Path {
         self.receipts_path().join(format!("{txn}.json"))
     }
 

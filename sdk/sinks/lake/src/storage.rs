@@ -24,7 +24,7 @@ use ratified_runtime::{
 };
 use url::Url;
 
-use crate::store_error;
+use crate::{copies::ConfirmingConnector, store_error};
 
 /// An older copy is refreshed before it is committed, so that cleanup does not take it for an orphan.
 const RECENT: Duration = Duration::from_secs(5 * 60);
@@ -175,7 +175,7 @@ impl Storage {
         deleted.is_ok()
     }
 
-    /// Copies an object without the checks of [`publish`](Self::publish). Returns whether S3 has done so.
+    /// Copies an object without the checks of [`publish`](Self::publish). Returns whether S3 has confirmed it.
     pub(crate) async fn copy_in_bucket(&self, from: &Path, target: &Self, to: &Path) -> bool {
         self.local.is_none() && self.is_same_store(target) && self.store.copy(from, to).await.is_ok()
     }
@@ -195,7 +195,7 @@ impl Storage {
             Err(StoreError::PermissionDenied { .. }) => (None, true),
             found => found.map(|copy| (copy.clone(), copy.is_some())).map_err(store_error("read", to))?,
         };
-        if !copy.is_some_and(|copy| copy.size == bytes && age(&copy) < RECENT) {
+        if !copy.is_some_and(|copy| is_recent_copy(&copy, bytes)) {
             self.copy(from, target, to, bytes).await?;
         }
         Ok(may_exist)
@@ -222,8 +222,13 @@ impl Storage {
                 Err(_) => {}
             }
         }
+        let Err(error) = self.store.copy(from, to).await else { return Ok(()) };
+        // A response can fail to confirm a copy that has succeeded.
+        if self.store.head(to).await.is_ok_and(|copy| is_recent_copy(&copy, bytes)) {
+            return Ok(());
+        }
         // If the staged file has just disappeared, the next attempt reports it.
-        self.store.copy(from, to).await.map_err(store_error("copy", from))
+        Err(store_error("copy", from)(error))
     }
 
     /// Rejects a directory from which files cannot be hard-linked into the table.
@@ -274,6 +279,10 @@ pub(crate) fn age(object: &ObjectMeta) -> Duration {
     SystemTime::from(object.last_modified).elapsed().unwrap_or_default()
 }
 
+fn is_recent_copy(object: &ObjectMeta, bytes: u64) -> bool {
+    object.size == bytes && age(object) < RECENT
+}
+
 fn optional<T>(result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match result {
         Err(StoreError::NotFound { .. }) => Ok(None),
@@ -317,6 +326,7 @@ fn s3(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3, SinkError>
     let is_http = all.iter().any(|(key, value)| matches!(key, Endpoint | S3Endpoint) && value.starts_with("http://"));
     let builder = AmazonS3Builder::new()
         .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http))
+        .with_http_connector(ConfirmingConnector)
         // Some compatible stores lack DeleteObjects, and all have DeleteObject.
         .with_disable_bulk_delete(true)
         .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() });

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod features;
+mod overwrites;
 mod rules;
 mod s3;
 #[path = "../../../lake/tests/suite/mod.rs"]

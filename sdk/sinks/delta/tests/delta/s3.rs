@@ -11,7 +11,7 @@ use ratified_servers::{Cutter, SeaweedFs, proxy::HttpProxy};
 
 use crate::{
     Delta,
-    suite::{Lake, Row, assert_stops, commit, row},
+    suite::{Lake, Row, assert_stops, commit, copies, row},
 };
 
 pub(crate) fn server() -> SeaweedFs {
@@ -79,4 +79,12 @@ async fn an_unsupported_scheme_gets_the_supported_ones_and_is_no_local_directory
     let job = job.sink(DeltaSink::<Row>::records("gs://lake/t")).state_in_destination();
     let error = Box::pin(job.run()).await.unwrap_err().to_string();
     assert!(error.contains("s3://bucket") && !error.contains("durable_dir"), "{error}");
+}
+
+#[tokio::test]
+async fn a_copy_that_fails_after_status_200_is_not_committed() {
+    let lake = Lake::<Delta>::start(true);
+    let Delta::S3(server) = &lake.fixture else { unreachable!() };
+    let table_at = |address| table("s3://lake/t0", address);
+    copies::only_confirmed_copies_are_committed(&lake, server.address(), table_at).await;
 }

@@ -31,3 +31,16 @@ impl suite::Fixture for IcebergCatalog {
 }
 
 suite::tests!(IcebergCatalog);
+
+#[tokio::test]
+async fn a_copy_that_fails_after_status_200_is_not_committed() {
+    let lake = suite::Lake::<IcebergCatalog>::start(true);
+    let (endpoint, others): (Vec<_>, Vec<_>) =
+        lake.fixture.properties().into_iter().partition(|(key, _)| key == "s3.endpoint");
+    let s3 = endpoint[0].1.replace("http://", "").parse().unwrap();
+    let table_at = |address| {
+        let endpoint = ("s3.endpoint".to_owned(), format!("http://{address}"));
+        IcebergTable::rest(lake.fixture.url(), "shop.t0").properties(others.iter().cloned().chain([endpoint]))
+    };
+    suite::copies::only_confirmed_copies_are_committed(&lake, s3, table_at).await;
+}

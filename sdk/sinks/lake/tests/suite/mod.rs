@@ -2,6 +2,7 @@
 
 pub(crate) mod continuity;
 pub(crate) mod contract;
+pub(crate) mod copies;
 pub(crate) mod data;
 pub(crate) mod drivers;
 pub(crate) mod failures;
@@ -107,7 +108,7 @@ impl<X: Fixture> Lake<X> {
         self.tool.call("open", json!([self.fixture.tool_config(&self.name())]));
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("t{}", self.tables.load(Ordering::Relaxed))
     }
 
