@@ -66,6 +66,7 @@ fn simulate(seed: u64, defect: SeededDefect, print_trace: bool) -> RunResult {
     // has *converged*). Some runs take a backup of the coordinator on the way.
     while world.violation().is_none() && world.now() < deadline && world.run_next_event() {
         events += 1;
+        world.check(world.disk.check_contract());
         if backup_at.is_some_and(|at| world.now() >= at) {
             backup_at = None;
             world.oracle.borrow_mut().take_backup();

@@ -97,3 +97,9 @@ fn a_disk_that_skips_syncs_violates_durability() {
     // The failure must be about durability: those messages contain "survives a crash".
     assert!(violation.contains("survives"), "{violation}");
 }
+
+#[test]
+fn a_skipped_batch_number_violates_the_contract_of_the_store() {
+    let violation = run(0, SeededDefect::Model(ModelDefect::BatchNumberSkipped), false).violation;
+    assert!(violation.as_ref().is_some_and(|text| text.contains("batches in order")), "{violation:?}");
+}

@@ -27,6 +27,8 @@ model_defects! {
     ReleasedBeforeSync,
     /// The writer continues after a failed sync as if it had succeeded.
     FailedSyncIgnored,
+    /// The writer skips a batch number, which the store's contract forbids.
+    BatchNumberSkipped,
     /// A job acknowledges a commit before its sink has committed. The coordinator ends the transaction, so after a
     /// crash it no longer reports that the rows must be published.
     AckBeforeSinkCommit,

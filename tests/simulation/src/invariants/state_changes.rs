@@ -542,9 +542,9 @@ pub fn check_after_step(oracle: &Oracle, now: Now, input: &Input, machine: &Stat
             format!("the timeout sweep leaves no deadline in the past: {next_wake_up:?} at {now:?}")
         })?;
     }
-    // If the coordinator plans to wake up, it must do so by the earliest deadline that the model has computed.
-    let earliest = oracle.deadlines.values().min().copied();
-    ensure(earliest.is_none() || next_wake_up <= earliest, || {
+    // The coordinator must plan to wake up by the earliest deadline that the model has computed.
+    let Some(earliest) = oracle.deadlines.values().min().copied() else { return Ok(()) };
+    ensure(next_wake_up.is_some_and(|next| next <= earliest), || {
         format!("the coordinator wakes by the earliest deadline: it is {earliest:?}, not {next_wake_up:?}")
     })
 }

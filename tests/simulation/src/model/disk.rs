@@ -18,7 +18,10 @@ use std::{
 use ratified_coordinator::store::{Batch, Change, Claim, Store, StoreError, StoreStatus, Visit};
 
 use super::rng::Rng;
-use crate::defects::model_defect::{ModelDefect, SeededDefect};
+use crate::{
+    defects::model_defect::{ModelDefect, SeededDefect},
+    invariants::CheckResult,
+};
 
 /// A point at which the coordinator can crash while it starts. A load reads the store, rewrites it, and then writes and
 /// syncs a load record, which counts the starts.
@@ -70,7 +73,7 @@ pub struct DiskState {
     /// How many operations then fail with an I/O error. Loads, writes and syncs all count.
     pub failures_left: u64,
     /// Describes the last batch whose number did not follow the previous one, which the `Store` contract forbids.
-    pub contract_violation: Option<String>,
+    contract_violation: Option<String>,
 }
 
 /// A handle to the disk. All clones share one [`DiskState`].
@@ -133,6 +136,14 @@ impl Disk {
     /// Locks and returns the disk's state.
     pub fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks that the coordinator has numbered its batches consecutively.
+    ///
+    /// # Errors
+    /// Names a batch that does not follow the previous one.
+    pub fn check_contract(&self) -> CheckResult {
+        self.state().contract_violation.clone().map_or(Ok(()), Err)
     }
 
     /// Calls `read` with the entries that survive any crash.
@@ -227,7 +238,8 @@ impl Store for Disk {
         self.fail_if_planned()?;
         let mut state = self.state();
         if state.last_batch_number > 0 && batch.number != state.last_batch_number + 1 {
-            state.contract_violation = Some(format!("batch {} after {}", batch.number, state.last_batch_number));
+            let order = format!("batch {} follows batch {}", batch.number, state.last_batch_number);
+            state.contract_violation = Some(format!("the store gets its batches in order: {order}"));
         }
         state.last_batch_number = batch.number;
         state.tail.push(TailBatch { batch, is_synced: false });

@@ -32,6 +32,7 @@ use ratified_runtime::{RuntimeError, Worker as WorkerAssignment};
 use self::messages::{Checkpoint, Command, Element, Failure, Report, SourcePositions};
 use crate::{
     coverage::probes::Probe,
+    invariants::{CheckResult, ensure},
     model::{
         scheduler::{ProcessId, TaskId},
         world::World,
@@ -108,6 +109,10 @@ pub struct EngineState {
     pub had_zombies: bool,
     /// Whether any attempt was a rewind.
     pub was_rewound: bool,
+    /// Whether the current attempt is a rewind that some of its workers have not accepted.
+    is_rewinding: bool,
+    /// The last checkpoint that the current attempt has completed.
+    completed_in_attempt: Option<u64>,
     /// The reports that the engine has not yet handled.
     reports: VecDeque<QueuedReport>,
     next_checkpoint_id: u64,
@@ -120,6 +125,23 @@ pub struct EngineState {
 impl EngineState {
     fn newest_checkpoint_id(&self) -> Option<u64> {
         self.checkpoints.last().map(|checkpoint| checkpoint.id)
+    }
+
+    /// Notes that a new attempt restores this checkpoint.
+    fn note_restore(&mut self, restored_id: Option<u64>) {
+        self.is_rewinding = restored_id != self.newest_checkpoint_id();
+        self.was_rewound |= self.is_rewinding;
+        self.completed_in_attempt = None;
+    }
+
+    /// Checks the engine itself. If it lost a completed checkpoint, the job would halt, and a halted job's output is
+    /// not checked.
+    fn check_newest_checkpoint(&self) -> CheckResult {
+        let Some(completed) = self.completed_in_attempt else { return Ok(()) };
+        let newest = self.newest_checkpoint_id();
+        ensure(newest == Some(completed), || {
+            format!("the engine keeps its last completed checkpoint: it is {completed}, not {newest:?}")
+        })
     }
 }
 
@@ -142,6 +164,8 @@ impl EngineJob {
             zombies: Vec::new(),
             had_zombies: false,
             was_rewound: false,
+            is_rewinding: false,
+            completed_in_attempt: None,
             reports: VecDeque::new(),
             next_checkpoint_id: 1,
             parallelism: 0,
@@ -197,10 +221,7 @@ async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
     loop {
         let restored = choose_checkpoint(&world, &job, retry_rewind);
         let restored_id = restored.as_ref().map(|checkpoint| checkpoint.id);
-        let is_rewind = restored_id != job.state.borrow().newest_checkpoint_id();
-        if is_rewind {
-            job.state.borrow_mut().was_rewound = true;
-        }
+        job.state.borrow_mut().note_restore(restored_id);
         start_workers(&world, &job, restored.as_ref());
         if world.mix.process_faults && world.draw_fault(60) {
             // The engine starts the job twice, and the workers of the first start keep running.
@@ -208,11 +229,15 @@ async fn run_engine(world: Rc<World>, job: Rc<EngineJob>) {
             continue;
         }
 
-        let AttemptResult::Failed(failure) = run_attempt(&world, &job, restored_id, is_rewind).await else {
+        let result = run_attempt(&world, &job, restored_id).await;
+        world.check(job.state.borrow().check_newest_checkpoint());
+        let AttemptResult::Failed(failure) = result else {
             job.state.borrow_mut().status = Status::Done;
             stop_workers(&world, &job);
             return;
         };
+        // Once all workers have accepted the restored checkpoint, the attempt is an ordinary one.
+        let is_rewind = job.state.borrow().is_rewinding;
         // Decide whether the next attempt tries a rewind again, from a newly drawn checkpoint. It does if this rewind
         // failed for an unrelated reason, such as a killed worker. If the SDK rejected the rewind, the engine gives it
         // up.
@@ -403,12 +428,7 @@ struct PendingCheckpoint {
 }
 
 /// Handles the workers' reports and takes periodic checkpoints, until the attempt ends.
-async fn run_attempt(
-    world: &Rc<World>,
-    job: &Rc<EngineJob>,
-    restored_id: Option<u64>,
-    is_rewind: bool,
-) -> AttemptResult {
+async fn run_attempt(world: &Rc<World>, job: &Rc<EngineJob>, restored_id: Option<u64>) -> AttemptResult {
     let current_attempt = job.state.borrow().attempt;
     let worker_count = job.state.borrow().workers.len();
     let checkpoint_interval = world.draw(|rng| rng.between(15, 70));
@@ -437,11 +457,8 @@ async fn run_attempt(
             }
             // A worker reports `Opened` only if the SDK has accepted the restored checkpoint. Once all workers have,
             // the rewind has taken effect, and the checkpoints after the restored one are obsolete.
-            //
-            // This condition stays true for the rest of the attempt, so the call repeats at every later report. It then
-            // also discards the checkpoints that this attempt has completed.
-            if is_rewind && opened_count == worker_count {
-                discard_checkpoints_after(world, job, restored_id);
+            if job.state.borrow().is_rewinding && opened_count == worker_count {
+                finish_rewind(world, job, restored_id);
             }
         }
         // All reports are handled. End the attempt if it has finished or failed.
@@ -474,13 +491,11 @@ async fn run_attempt(
 }
 
 /// Discards the checkpoints that are newer than `restored_id`, or all of them if that is `None`.
-fn discard_checkpoints_after(world: &World, job: &EngineJob, restored_id: Option<u64>) {
+fn finish_rewind(world: &World, job: &EngineJob, restored_id: Option<u64>) {
     let mut state = job.state.borrow_mut();
-    let count_before = state.checkpoints.len();
     state.checkpoints.retain(|checkpoint| Some(checkpoint.id) <= restored_id);
-    if state.checkpoints.len() < count_before {
-        world.hit_probe(Probe::RewindAccepted);
-    }
+    state.is_rewinding = false;
+    world.hit_probe(Probe::RewindAccepted);
 }
 
 /// Starts the next checkpoint by sending a barrier to every worker.
@@ -508,6 +523,7 @@ fn complete_checkpoint(world: &Rc<World>, job: &Rc<EngineJob>, pending: PendingC
     let surplus = state.checkpoints.len().saturating_sub(RETAINED_CHECKPOINTS);
     state.checkpoints.drain(..surplus);
     state.has_completed_checkpoint = true;
+    state.completed_in_attempt = Some(id);
     drop(state);
     notify_workers(world, job, Command::Completed(id));
     if is_job_finished {

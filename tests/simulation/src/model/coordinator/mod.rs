@@ -345,7 +345,7 @@ impl World {
             self.record_violation(|| "a batch could not be written down".to_owned());
             return Ok(());
         };
-        let Some(batch) = batch else { return Ok(()) };
+        let Some(mut batch) = batch else { return Ok(()) };
         self.trace(|| format!("batch {} with {} changes", batch.number, batch.changes.len()));
         // Check the batch against the oracle, and count the rare kinds of batch.
         let result = self.oracle.borrow_mut().check_batch(&batch, process.pipeline.machine());
@@ -362,6 +362,10 @@ impl World {
             self.hit_probe(Probe::CompactionFinished);
         }
         self.crash_point()?;
+        // Defect: the store gets other numbers than those of the pipeline, so its log seems to lack a batch.
+        if self.has_defect(ModelDefect::BatchNumberSkipped) {
+            batch.number += 1;
+        }
         // Write the batch. The process can crash just before and just after the write.
         self.plan_storage_error();
         if self.disk.clone().write(process.claim, batch).is_err() {
