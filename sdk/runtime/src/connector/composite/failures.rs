@@ -23,7 +23,7 @@ impl Failures {
         let is_determinate = self.0.iter().all(|(_, error)| certainty_of(error) == Some(Certainty::Determinate));
         match (self.0.is_empty(), most_severe) {
             (true, _) => Ok(()),
-            (false, Some(error)) => Err(reworded(error, self.cause())),
+            (false, Some(error)) => Err(reworded(error, self.permanent_cause())),
             (false, None) if self.0.iter().all(|(_, error)| error.blockage().is_some()) => {
                 Err(SinkError::blocked_record(self.cause()))
             }
@@ -39,7 +39,7 @@ impl Failures {
             return Ok(());
         }
         if self.0.iter().all(|(_, error)| matches!(error, SinkError::Rejected(_))) {
-            return Err(SinkError::Rejected(self.cause()));
+            return Err(SinkError::Rejected(self.permanent_cause()));
         }
         for (member, error) in &self.0 {
             if let SinkError::Rejected(cause) = error {
@@ -54,10 +54,19 @@ impl Failures {
         SinkError::Retry { after, certainty, cause: self.cause() }
     }
 
-    fn cause(&self) -> Cause {
+    fn message(&self) -> String {
         let messages: Vec<_> = self.0.iter().map(|(member, error)| describe(member, error)).collect();
-        let is_lost = self.0.iter().all(|(_, error)| error.is_lost());
-        if is_lost { Cause::lost(messages.join("; ")) } else { Cause::new(messages.join("; ")) }
+        messages.join("; ")
+    }
+
+    fn cause(&self) -> Cause {
+        Cause::new(self.message())
+    }
+
+    /// A loss in one member stays a loss while another member is down, because only a loss gets its remedies.
+    fn permanent_cause(&self) -> Cause {
+        let is_lost = self.0.iter().all(|(_, error)| error.is_lost() || matches!(error, SinkError::Retry { .. }));
+        if is_lost { Cause::lost(self.message()) } else { self.cause() }
     }
 }
 
@@ -133,6 +142,14 @@ mod tests {
         assert_eq!(certainty, Some(Certainty::Indeterminate));
         let (is_rejected, ..) = summary(of([busy(1), SinkError::rejected("no")]).before_decision());
         assert!(is_rejected);
+    }
+
+    #[test]
+    fn a_loss_is_reported_as_one_unless_another_member_has_failed_permanently() {
+        let is_lost = |other| of([other, SinkError::lost("gone")]).before_decision().unwrap_err().is_lost();
+        assert!(is_lost(busy(1)));
+        assert!(is_lost(SinkError::lost("gone too")));
+        assert!(!is_lost(SinkError::unusable("denied")));
     }
 
     #[test]
