@@ -22,6 +22,10 @@ const ACCEPT_RESTORE: Line = Line::Shared(
     "If the coordinator was restored, first run 'ratify accept CLIENT --reason TEXT' and restart the job. It then continues, \
      unless it has written since the backup",
 );
+const RESUME: Line = Line::Plain(
+    "Otherwise restart the job. It resumes from the last commit that remains, and writes the later input again if the source \
+     still has it",
+);
 const OTHER_JOB: Line = Line::Plain("If that is another job, give this one another name");
 
 /// What is wrong with the destination, with the ids of its transactions and without a remedy.
@@ -67,6 +71,10 @@ fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
         JobError::Source(cause) => (other_file(cause, facts).unwrap_or_else(|| error.to_string()), None),
         _ => (error.to_string(), None),
     };
+    // Input that is gone needs a command, which the remedies below name.
+    if stop == Stop::LostOutput && facts.has_gone_back && !matches!(facts.since_commit, Replay::Gone(_)) {
+        return Message::new(cause, first.map(Line::Plain).into_iter().chain([RESUME]));
+    }
     // The output of a replaced file cannot be written again.
     let is_replaced = stop == Stop::ChangedInput(Replacement::New) && facts.rows != Rows::None;
     let can_reload =

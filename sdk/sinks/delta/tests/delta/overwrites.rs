@@ -195,6 +195,8 @@ async fn an_overwritten_head_is_written_again(has_disk: bool) {
     assert_eq!(site.lake.ids(), [1, 2, 3]);
     if has_disk {
         site.seek(&error).await;
+    } else {
+        assert!(error.contains("restart the job") && !error.contains('`'), "{error}");
     }
     site.run().await.unwrap();
     assert_eq!(site.lake.ids(), [1, 2, 3, 4, 5]);
