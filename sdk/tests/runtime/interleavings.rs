@@ -5,9 +5,9 @@ use std::{path::Path, time::Duration};
 
 use async_trait::async_trait;
 use ratified::{
-    SinkCommitter as _, SinkError, TxnContext,
+    RuntimeError, SinkCommitter as _, SinkError, TxnContext,
     author::{Wrapped, Wrapper},
-    job::Summary,
+    job::{Command, CommandOptions, DeadLetter, JobError, JobSource, Runner, SplitPositions, StoredPosition, Summary},
     prelude::*,
     testkit::{MemoryHandle, MemoryHooks, MemorySink, SinkCall, SinkMethod},
 };
@@ -77,6 +77,15 @@ struct Run {
 }
 
 impl Run {
+    /// Starts a job on a sink that reports its steps.
+    fn start<F>(sink: &MemorySink<u64>, run: impl FnOnce(MemorySink<u64>) -> F) -> Self
+    where
+        F: Future<Output = Result<Summary, RunError>> + Send + 'static,
+    {
+        let (sender, steps) = mpsc::unbounded_channel();
+        Self { steps, held: None, job: tokio::spawn(run(sink.clone().hooks(Stepper(sender)))) }
+    }
+
     /// Holds the job at the next such step. Returns `false` if it ends first.
     async fn reaches(&mut self, wanted: Step) -> bool {
         self.held = None;
@@ -253,6 +262,25 @@ async fn a_failover_during_a_commit_is_not_hidden_by_its_done_record() {
 }
 
 #[tokio::test]
+async fn a_commit_that_a_failover_undoes_between_two_checks_is_published_again() {
+    let destination = Destination::new(false).await;
+    let mut run = destination.start("first", 2);
+    run.through(&[Before(SinkMethod::Commit)]).await;
+    let replica = destination.sink.with_contents(|contents| contents.clone());
+    run.finish().await.unwrap();
+
+    // The listing shows that commit as done, and the replica then lacks its rows.
+    let mut run = destination.start("first", 3);
+    run.through(&[After(SinkMethod::PreCommit), Verify]).await;
+    destination.sink.with_contents(|contents| {
+        let mut primary = std::mem::replace(contents, replica);
+        contents.staged.append(&mut primary.staged);
+    });
+    run.finish().await.unwrap();
+    assert_eq!(destination.sink.visible(), [0, 1, 2]);
+}
+
+#[tokio::test]
 async fn a_copy_that_fails_at_either_outcome_of_an_undecided_commit_takes_nothing_over() {
     for crashes in [false, true] {
         let (world, dir) = (World::start().await, tempfile::tempdir().unwrap());
@@ -262,9 +290,7 @@ async fn a_copy_that_fails_at_either_outcome_of_an_undecided_commit_takes_nothin
             let job = Job::named("load").source(JsonLinesSource::<u64>::new(dir.path().join(input))).sink(sink);
             job.checkpoint_records(1).stop_on_signals(false).coordinator_api(world.api())
         };
-        let (sender, steps) = mpsc::unbounded_channel();
-        let mut healthy =
-            Run { steps, held: None, job: tokio::spawn(job("in", sink.clone().hooks(Stepper(sender))).run()) };
+        let mut healthy = Run::start(&sink, |sink| job("in", sink).run());
         healthy.through(&[After(SinkMethod::Decide), After(SinkMethod::Decide)]).await;
 
         let error = job("missing", sink.clone()).run().await.unwrap_err().to_string();
@@ -277,4 +303,136 @@ async fn a_copy_that_fails_at_either_outcome_of_an_undecided_commit_takes_nothin
         }
         assert_eq!(sink.visible(), [0, 1, 2]);
     }
+}
+
+#[tokio::test]
+async fn a_direct_commit_record_is_settled_only_if_it_follows_the_newest_head() {
+    let sink = MemorySink::<u64>::default().direct_commit(true);
+    let job = |end, sink| {
+        let job = Job::named("load").source(CustomSource::new(Numbers::below(end, Kind::Rewinds))).sink(sink);
+        job.checkpoint_interval(Duration::from_secs(3600)).stop_on_signals(false).state_in_destination()
+    };
+    let pending = async || {
+        let status = job(2, sink.clone()).execute(Command::Status, CommandOptions::default()).await.unwrap();
+        status.clients[0].pending
+    };
+    job(1, sink.clone()).run().await.unwrap();
+    let mut frozen = Run::start(&sink, |sink| job(2, sink).run());
+    frozen.through(&[Before(SinkMethod::Decide)]).await;
+    let claims = sink.claims(&"load".parse().unwrap()).remove(0);
+    let keys = claims.store().list().await.unwrap();
+    let key = keys.iter().filter(|key| key.starts_with("commit_")).max().unwrap();
+    let record = claims.store().get(key).await.unwrap().unwrap();
+    assert_eq!(pending().await, 1);
+
+    let mut successor = Run::start(&sink, |sink| job(1, sink).run());
+    successor.through(&[After(SinkMethod::Settle)]).await;
+    successor.finish().await.unwrap();
+    frozen.job.abort();
+    // The record arrives only now. It has a later checkpoint than the successor's head, but an earlier epoch.
+    claims.store().put(key, &record).await.unwrap();
+    assert_eq!(pending().await, 0);
+    job(2, sink.clone()).run().await.unwrap();
+    assert_eq!(sink.visible(), [0, 1]);
+}
+
+/// A partitioned source that only hands out its access to the positions.
+struct PositionsOnly(oneshot::Sender<SplitPositions>);
+
+#[async_trait]
+impl JobSource for PositionsOnly {
+    type Source = Numbers;
+    type Value = u64;
+
+    fn value(record: u64) -> Result<u64, DeadLetter> {
+        Ok(record)
+    }
+
+    fn value_ref(record: &u64) -> Option<&u64> {
+        Some(record)
+    }
+
+    fn dead_letter(record: &u64, reason: String) -> DeadLetter {
+        CustomSource::<Numbers>::dead_letter(record, reason)
+    }
+
+    async fn run(self, job: Runner<Numbers>) -> Result<(), JobError> {
+        self.0.send(job.positions("mover".to_owned().try_into().unwrap())).unwrap();
+        std::future::pending().await
+    }
+}
+
+/// The job `load` on a shared coordinator, and another process that moves its position.
+struct Partition {
+    world: World,
+    sink: MemorySink<u64>,
+    positions: SplitPositions,
+}
+
+impl Partition {
+    /// The job has written the row 0.
+    async fn new(is_direct: bool) -> Self {
+        let world = World::start().await;
+        let sink = MemorySink::default().direct_commit(is_direct);
+        let (sender, positions) = oneshot::channel();
+        let mover = Job::named("mover").source(PositionsOnly(sender)).sink(sink.clone());
+        tokio::spawn(mover.stop_on_signals(false).coordinator_api(world.api()).run());
+        let partition = Self { world, sink, positions: positions.await.unwrap() };
+        partition.start(1).finish().await.unwrap();
+        partition
+    }
+
+    fn start(&self, end: u64) -> Run {
+        Run::start(&self.sink, |sink| {
+            let job = Job::named("load").source(CustomSource::new(Numbers::below(end, Kind::Rewinds))).sink(sink);
+            let job = job.checkpoint_interval(Duration::from_secs(3600)).stop_on_signals(false);
+            job.coordinator_api(self.world.api()).run()
+        })
+    }
+
+    async fn read(&self) -> StoredPosition<u64> {
+        self.positions.read(&"load".parse().unwrap()).await.unwrap()
+    }
+
+    async fn is_replacement_rejected(&self, seen: &StoredPosition<u64>, position: u64) -> bool {
+        let replaced = self.positions.replace(seen, position, "moved").await;
+        matches!(replaced, Err(JobError::Runtime(RuntimeError::Contended { .. })))
+    }
+}
+
+#[tokio::test]
+async fn a_position_is_replaced_only_once_the_unfinished_transaction_is_recovered() {
+    // The transaction is open, decided and unpublished, undecided, or committed without the coordinator's knowledge.
+    let cases = [
+        (false, After(SinkMethod::PreCommit), 1),
+        (false, Before(SinkMethod::Commit), 2),
+        (true, Before(SinkMethod::Decide), 1),
+        (true, After(SinkMethod::Decide), 2),
+    ];
+    for (is_direct, step, recovered_position) in cases {
+        let partition = Partition::new(is_direct).await;
+        let mut owner = partition.start(2);
+        owner.through(&[step]).await;
+        let seen = partition.read().await;
+        assert!(!seen.is_settled, "{step:?}");
+        assert!(partition.is_replacement_rejected(&seen, 5).await, "{step:?}");
+
+        let recovered = partition.positions.recover(&partition.read().await).await.unwrap();
+        assert_eq!(recovered.position, Some(recovered_position), "{step:?}");
+        partition.positions.replace(&recovered, 5, "moved").await.unwrap();
+        partition.start(6).finish().await.unwrap();
+        assert_eq!(partition.sink.visible(), Vec::from_iter((0..recovered_position).chain([5])), "{step:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_position_is_not_replaced_if_its_owner_has_committed_since_it_was_read() {
+    let partition = Partition::new(false).await;
+    let mut owner = partition.start(2);
+    owner.through(&[Before(SinkMethod::Begin)]).await;
+    let seen = partition.read().await;
+    owner.finish().await.unwrap();
+    assert!(partition.is_replacement_rejected(&seen, 1).await);
+    partition.start(3).finish().await.unwrap();
+    assert_eq!(partition.sink.visible(), [0, 1, 2]);
 }

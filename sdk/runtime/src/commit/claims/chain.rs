@@ -175,8 +175,17 @@ impl<'a> Chain<'a> {
     /// Checks the last published commit and the claim, and returns the records.
     pub(crate) async fn check(&self) -> Result<Vec<Records>, RuntimeError> {
         catch_up(self.session, self.claim, self.limit).await?;
-        let lists = self.records.list().await?;
-        let evidence = self.check_predecessor(&lists).await?;
+        let mut lists = self.records.list().await?;
+        let mut checked = self.check_predecessor(&lists).await;
+        if checked.as_ref().is_err_and(RuntimeError::is_loss) {
+            // A failover after the listing may have undone only the end of that commit, which can be repeated.
+            let later = self.records.list().await?;
+            if later != lists {
+                checked = self.check_predecessor(&later).await;
+                lists = later;
+            }
+        }
+        let evidence = checked?;
         self.claim.hold(self.session, self.limit, &lists).await?;
         if evidence == Evidence::Started {
             self.complete_predecessor().await?;
