@@ -3,6 +3,7 @@
 //! The job simulation (`src/job/`) runs a whole job through random faults, and compares its output with a model. Each
 //! seed draws a set of *choices*: properties of the job, and kinds of event such as a failover. A *campaign* runs many
 //! seeds. It uses pairwise coverage: it fails unless every two compatible choices have occurred together in some seed.
+//! It must also reach the rare situations of `src/job/situations.rs`.
 
 use std::{
     collections::BTreeMap,
@@ -19,11 +20,16 @@ use clap::Parser;
 use ratified_network::job::{
     self, Outcome,
     choices::{self, Choice, Choices},
+    situations::{SITUATIONS, Situation},
 };
 use tracing_subscriber::filter::LevelFilter;
 
 /// One seed in this many runs twice, to check that `--trace` replays it exactly.
 const REPLAY_PERIOD: u64 = 25;
+/// A campaign must reach each rare situation in this many seeds.
+const MIN_SITUATION_SEEDS: u64 = 3;
+/// The most seeds that it adds for one situation.
+const MAX_SITUATION_SEEDS: u64 = 60;
 const SHOWN_PAIRS: usize = 10;
 const PROGRESS_PERIOD: usize = 5000;
 /// A seed that never waits also stops the simulated clock, so this limit is in seconds of CPU time.
@@ -172,6 +178,9 @@ fn campaign(cases: &[Case], args: &Args) -> bool {
         }
         tally.run(&extra, args.max_failures);
     }
+    if covers_pairs && tally.rarest().0 > 0 {
+        add_situations(&mut tally, args.base + 2 * args.seeds, args.max_failures);
+    }
     let Tally { finished, failures, digest, .. } = tally;
     println!("{finished} seeds in {:.0?}, {failures} failed, digest {digest:016x}", started.elapsed());
     if failures > 0 || !covers_pairs {
@@ -180,7 +189,22 @@ fn campaign(cases: &[Case], args: &Args) -> bool {
     let (fewest, rarest) = tally.rarest();
     let examples = &rarest[..rarest.len().min(SHOWN_PAIRS)];
     println!("of {} valid pairs, the rarest occurred in {fewest} seeds, such as {examples:?}", tally.pairs.len());
-    fewest > 0
+    let counts = Vec::from_iter(SITUATIONS.iter().map(|(situation, _)| (situation, tally.seeds_with(*situation))));
+    println!("seeds per situation, of which each needs {MIN_SITUATION_SEEDS}: {counts:?}");
+    fewest > 0 && counts.iter().all(|(_, count)| *count >= MIN_SITUATION_SEEDS)
+}
+
+/// Runs further seeds for each situation that has been too rare, with choices that make it likely.
+fn add_situations(tally: &mut Tally, first_seed: u64, max_failures: usize) {
+    for (situation, with) in SITUATIONS {
+        for seed in first_seed..first_seed + MAX_SITUATION_SEEDS {
+            if tally.failures > 0 || tally.seeds_with(*situation) >= MIN_SITUATION_SEEDS {
+                break;
+            }
+            let choices = choices::draw(seed, with, &[]).expect("compatible choices");
+            tally.run(&[Case { seed, choices }], max_failures);
+        }
+    }
 }
 
 /// Combines pairs that can occur in one seed.
@@ -199,6 +223,8 @@ fn group(pairs: &[(Choice, Choice)]) -> Vec<Vec<Choice>> {
 struct Tally {
     /// The number of seeds in which each valid pair has occurred.
     pairs: BTreeMap<(Choice, Choice), u64>,
+    /// The number of seeds in which each situation has arisen.
+    situations: BTreeMap<Situation, u64>,
     finished: usize,
     failures: usize,
     /// Combines the hashes of all seeds, so that two builds can be compared.
@@ -231,6 +257,9 @@ impl Tally {
         for pair in choices::pairs(&outcome.covered) {
             *self.pairs.get_mut(&pair).expect("a valid pair") += 1;
         }
+        for situation in outcome.situations {
+            *self.situations.entry(situation).or_default() += 1;
+        }
         if let Some(violation) = outcome.violation {
             self.failures += 1;
             println!("seed {} failed: {violation}\n{}", case.seed, outcome.events.join("\n"));
@@ -242,6 +271,10 @@ impl Tally {
         if self.finished.is_multiple_of(PROGRESS_PERIOD) {
             println!("{} seeds so far, {} failed", self.finished, self.failures);
         }
+    }
+
+    fn seeds_with(&self, situation: Situation) -> u64 {
+        self.situations.get(&situation).copied().unwrap_or(0)
     }
 
     /// Returns the lowest number of seeds in which any pair has occurred, and the pairs with that number.

@@ -83,6 +83,8 @@ pub enum Choice {
     LongFault,
     /// The database loses its last writes.
     Failover,
+    /// A crash cuts a record short, or another process reads it before it is complete.
+    TornRecord,
     Status,
     Seek,
     Skip,
@@ -111,6 +113,12 @@ pub enum Choice {
     UntilEnd,
     /// The sink asks for its own size of writes, and for short checkpoints while commits are cheap.
     SinkSizes,
+    /// The sink is a `Composite`, whose second member stages a copy of each row.
+    TwoTables,
+    /// The staged sink's `commit` checks the predecessor, as that of a lake table does.
+    CheckedCommits,
+    /// Publishing takes longer than staging, so the next commit is staged meanwhile.
+    SlowPublishing,
 }
 
 /// A seed has one value of each row.
@@ -141,6 +149,7 @@ pub const EVENTS: &[Choice] = &[
     Outage,
     LongFault,
     Failover,
+    TornRecord,
     Status,
     Seek,
     Skip,
@@ -152,8 +161,20 @@ pub const EVENTS: &[Choice] = &[
 ];
 
 /// A seed has about half of these.
-const OPTIONS: &[Choice] =
-    &[Parks, HandsOver, Stream, BlockedRecords, TracksPosition, BeginIfUnchanged, SkipSeen, ShortDeadlines, SinkSizes];
+const OPTIONS: &[Choice] = &[
+    Parks,
+    HandsOver,
+    Stream,
+    BlockedRecords,
+    TracksPosition,
+    BeginIfUnchanged,
+    SkipSeen,
+    ShortDeadlines,
+    SinkSizes,
+    TwoTables,
+    CheckedCommits,
+    SlowPublishing,
+];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
 pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd];
 
@@ -172,6 +193,12 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (BadDeploy, &[OneCopy, NoSteps, FlatMap, Flaky]),
     (TracksPosition, &[Staged, Consuming, WriteAhead]),
     (BeginIfUnchanged, &[Staged, Consuming, WriteAhead]),
+    (CheckedCommits, &[Direct, Savepoints, WriteAhead, TwoTables]),
+    (SlowPublishing, &[Direct, Savepoints, WriteAhead]),
+    // `open` could not publish a full queue of commits in time.
+    (SlowPublishing, &[ShortDeadlines]),
+    // A one-trait sink keeps its records in its marker, which it writes atomically.
+    (TornRecord, &[Direct, Savepoints, WriteAhead]),
     (Redrive, &[NoDeadLetters]),
     (Channel, &[Pause, Parks, HandsOver]),
     (Pause, &[OneCopy, RollingDeploy]),
@@ -181,7 +208,7 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (OwnLoop, &[Paged, Boundaries, Channel, RecordCopies, Parks, HandsOver]),
     (OwnLoop, &[FlatMap, Stateful, LargeState, Timer, Flaky, StatefulThenFlaky]),
     (OwnLoop, &[DeadLetters, RareRejections, LateSlowRejections, CapacityLimit]),
-    (OwnLoop, &[Failover, Status, Seek, Skip, Reset, Pause, DryRun, SlowPrompt]),
+    (OwnLoop, &[Status, Seek, Skip, Reset, Pause, DryRun, SlowPrompt]),
 ];
 
 /// Choices, in the order of their declaration.
@@ -218,6 +245,15 @@ impl Choice {
         }
     }
 
+    /// One seed in this many draws an event or an option.
+    const fn rarity(self) -> u64 {
+        match self {
+            // These replace the ordinary way to publish a commit.
+            TwoTables | CheckedCommits => 4,
+            _ => 2,
+        }
+    }
+
     /// Each row, event and option has its own generator, so that adding one changes no other choice of a seed.
     fn rng(self, seed: u64) -> Rng {
         format!("{self:?}").bytes().fold(Rng::new(seed), |mut rng, byte| Rng::new(rng.next_u64() ^ u64::from(byte)))
@@ -250,7 +286,7 @@ pub fn draw(seed: u64, with: &[Choice], without: &[Choice]) -> Option<Choices> {
     }
     for choice in EVENTS.iter().chain(OPTIONS).chain(STREAM_OPTIONS) {
         let applies = chosen.contains(&Stream) || !STREAM_OPTIONS.contains(choice);
-        if applies && choice.rng(seed).one_in(2) && fits(&chosen, choice) {
+        if applies && choice.rng(seed).one_in(choice.rarity()) && fits(&chosen, choice) {
             chosen.insert(*choice);
         }
     }

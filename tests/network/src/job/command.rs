@@ -105,6 +105,7 @@ pub(super) async fn run(
 ) -> Checked<Option<Response>> {
     let sim = &link.sim;
     link.life().is_skipping = *command == Command::Skip;
+    link.life().is_resetting = *command == Command::Reset;
     if *command == Command::Seek(SeekTarget::Start) && !link.life().is_preview {
         sim.state().has_dropped_commits = true;
     }
@@ -112,6 +113,7 @@ pub(super) async fn run(
     let result = tokio::select! {
         biased;
         () = kill => None,
+        () = link.crashed() => None,
         result = execution => Some(result),
         () = overdue(link) => return Err(format!("{command:?} hangs")),
     };

@@ -11,6 +11,8 @@ pub(super) struct Database {
     /// Every row that was written, in order. Equal logs give equal tables, whether a row appends, overwrites or adds.
     pub(super) rows: Vec<Record>,
     pub(super) letters: Vec<DeadLetter>,
+    /// The second table of a `Composite`.
+    pub(super) audit: Vec<Record>,
     objects: BTreeMap<String, Vec<u8>>,
     /// The writes that the replica may lack, the oldest first.
     unreplicated: Vec<Undo>,
@@ -29,13 +31,25 @@ pub(super) struct Database {
 pub(super) struct Write {
     pub(super) rows: Vec<Record>,
     pub(super) letters: Vec<DeadLetter>,
+    pub(super) audit: Vec<Record>,
     /// `None` deletes an object.
     pub(super) objects: Vec<(String, Option<Vec<u8>>)>,
+}
+
+/// The writes that a failover has lost.
+#[derive(Default)]
+pub(super) struct Lost {
+    pub(super) writes: usize,
+    /// Whether they had rows or dead letters.
+    pub(super) has_output: bool,
+    /// The objects that they had created, and that the replica never had.
+    pub(super) objects: Vec<String>,
 }
 
 struct Undo {
     rows: usize,
     letters: usize,
+    audit: usize,
     objects: Vec<(String, Option<Vec<u8>>)>,
 }
 
@@ -56,7 +70,8 @@ impl Database {
 
     pub(super) fn apply(&mut self, write: Write) {
         self.writes += 1;
-        let mut undo = Undo { rows: self.rows.len(), letters: self.letters.len(), objects: Vec::new() };
+        let mut undo =
+            Undo { rows: self.rows.len(), letters: self.letters.len(), audit: self.audit.len(), objects: Vec::new() };
         for (name, value) in write.objects {
             undo.objects.push((name.clone(), self.replace(name, value)));
         }
@@ -67,6 +82,7 @@ impl Database {
         }
         self.rows.extend(write.rows);
         self.letters.extend(write.letters);
+        self.audit.extend(write.audit);
     }
 
     fn replace(&mut self, name: String, value: Option<Vec<u8>>) -> Option<Vec<u8>> {
@@ -85,21 +101,37 @@ impl Database {
     pub(super) fn truncate(&mut self) {
         self.rows.clear();
         self.letters.clear();
+        self.audit.clear();
         self.replicate_through_next_row();
     }
 
-    /// Promotes a replica that lacks up to this many writes. Returns how many are lost.
-    pub(super) fn fail_over(&mut self, max_writes: usize) -> usize {
+    /// The number of writes after the last one with rows, unless the replica has that one.
+    pub(super) fn writes_since_rows(&self) -> Option<usize> {
+        self.unreplicated.iter().rev().position(|undo| undo.rows < self.rows.len())
+    }
+
+    /// Promotes a replica that lacks up to this many writes.
+    pub(super) fn fail_over(&mut self, max_writes: usize) -> Lost {
         self.failovers += 1;
-        let lost = max_writes.min(self.unreplicated.len());
-        for undo in std::mem::take(&mut self.unreplicated).into_iter().rev().take(lost) {
+        let output_before = self.output_count();
+        let mut lost = Lost { writes: max_writes.min(self.unreplicated.len()), ..Lost::default() };
+        for undo in std::mem::take(&mut self.unreplicated).into_iter().rev().take(lost.writes) {
             self.rows.truncate(undo.rows);
             self.letters.truncate(undo.letters);
+            self.audit.truncate(undo.audit);
             for (name, value) in undo.objects {
-                self.replace(name, value);
+                let was_created = value.is_none();
+                if self.replace(name.clone(), value).is_some() && was_created {
+                    lost.objects.push(name);
+                }
             }
         }
+        lost.has_output = self.output_count() < output_before;
         self.rows_at_failover = self.rows.len();
         lost
+    }
+
+    pub(super) fn output_count(&self) -> usize {
+        self.rows.len() + self.letters.len() + self.audit.len()
     }
 }

@@ -10,7 +10,8 @@ use super::{
     choices::Choice,
     database::{Database, Write},
     input::{Origin, Record},
-    link::{Link, Objects},
+    link::Link,
+    records::Objects,
     simulation::Checked,
     table::{Row, Table},
 };
@@ -71,7 +72,8 @@ fn check_listed_commits(link: &Link, is_of_output: bool, marker: Marker<'_>) -> 
     if next.id != previous.id || next.commits == previous.commits {
         return Ok(());
     }
-    let holds_position = is_of_output && link.sim.has(Choice::StateInDestination) && !link.sim.has(Choice::WriteAhead);
+    let is_only_store = !link.sim.has(Choice::WriteAhead) && !link.sim.has(Choice::TwoTables);
+    let holds_position = is_of_output && is_only_store && link.sim.has(Choice::StateInDestination);
     let count = next.commits.len();
     let is_right = if holds_position { count <= 2 } else { count > previous.commits.len() || count >= 128 };
     if is_right { Ok(()) } else { Err(format!("a marker lists {count} commits after {}", previous.commits.len())) }

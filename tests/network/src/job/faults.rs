@@ -1,4 +1,4 @@
-//! The faults that last for a time, and the database's failover.
+//! The faults that last for a time.
 
 use super::{
     choices::Choice,
@@ -55,18 +55,4 @@ pub(super) async fn outlast_deadlines(fleet: &mut Fleet) -> Checked {
         supervise(fleet).await?;
     }
     Ok(())
-}
-
-pub(super) fn fail_over(sim: &Sim) {
-    let max_writes = 1 + sim.world.random_below(sim.pick(&[3, 10, 30]));
-    let lost = sim.state().database.fail_over(max_writes as usize);
-    sim.log(format!("the database loses {lost} writes"));
-    sim.disturb(0);
-    if lost > 0 {
-        let state = &mut *sim.state();
-        // A second failover can undo the repair of the first.
-        state.may_have_diverged |= sim.has(Choice::Coordinator) || state.lost_writes_at.is_some();
-        state.lost_writes_at = Some(sim.world.now_ms());
-        state.pauses.note_failover(state.database.writes - lost as u64);
-    }
 }

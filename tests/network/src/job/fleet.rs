@@ -105,6 +105,7 @@ impl Fleet {
 
     /// Removes the copies that have exited. Returns the command that one of their errors advises.
     pub(super) async fn reap(&mut self) -> Checked<Option<Advice>> {
+        self.copies.retain(|copy| !copy.link.life().has_crashed);
         let mut advised = self.read_parkings()?;
         while let Some(index) = self.copies.iter().position(|copy| copy.task.is_finished()) {
             let mut copy = self.copies.remove(index);

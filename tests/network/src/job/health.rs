@@ -14,7 +14,10 @@ use super::{
 const REPORT_LIMIT_MS: u64 = 50_000;
 
 fn running(fleet: &Fleet) -> impl Iterator<Item = &Process> {
-    fleet.copies.iter().filter(|copy| copy.link.frozen_for_ms() == 0 && !copy.task.is_finished())
+    fleet
+        .copies
+        .iter()
+        .filter(|copy| copy.link.frozen_for_ms() == 0 && !copy.task.is_finished() && !copy.link.life().has_crashed)
 }
 
 fn states(fleet: &Fleet) -> String {

@@ -10,16 +10,19 @@ use std::{
 use async_trait::async_trait;
 use axum::body::{Body, to_bytes};
 use futures_util::future::BoxFuture;
-use ratified_runtime::{Cause, SinkError, job::StateStore, transport::HttpTransport};
+use ratified_runtime::{Cause, Point, SinkError, transport::HttpTransport};
 use tokio::{sync::Notify, time::timeout};
 use tower_service::Service as _;
 
 use super::{
     choices::Choice,
     database::Database,
-    input::{Record, letter_subject},
+    failover,
+    input::{Origin, Record, letter_subject},
+    losses::Losses,
     race,
     simulation::{Sim, State, sleep_ms},
+    situations::Situation,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +47,11 @@ pub(super) struct Link {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Life {
     pub(super) is_dead: bool,
+    /// It has died by itself, in the middle of a write.
+    pub(super) has_crashed: bool,
     pub(super) is_skipping: bool,
+    /// `reset` publishes the pending commits whatever the destination has lost.
+    pub(super) is_resetting: bool,
     /// The process is a command that must only show its preview.
     pub(super) is_preview: bool,
     frozen_until_ms: u64,
@@ -56,6 +63,24 @@ pub(super) struct Life {
     pub(super) staged: Option<String>,
     pub(super) met_bad_record: bool,
     pub(super) met_broken_sink: bool,
+    /// The database's count of failovers when the process began to check its present commit.
+    checked_failovers: u64,
+    /// That count when it last published rows.
+    rows_published_at: u64,
+    /// It is between the decision of a commit and its acknowledgement.
+    pub(super) is_publishing: bool,
+    has_finished_commit: bool,
+    /// The commit that it is publishing has arrived without its predecessor.
+    has_published_after_gap: bool,
+    /// It has listed the records since its last decision.
+    pub(super) has_listed: bool,
+    /// It has written a commit record with a separate call since its last commit was published.
+    pub(super) has_put_commit_record: bool,
+}
+
+/// Whether an object is a heartbeat or a flag, rather than a record of the job's commits.
+pub(super) fn is_about_copies(name: &str) -> bool {
+    name.contains(".standby")
 }
 
 impl Link {
@@ -63,7 +88,8 @@ impl Link {
         let mut state = sim.state();
         state.processes += 1;
         let name = format!("{role}-{}", state.processes);
-        Self { sim: sim.clone(), name, started_ms: sim.world.now_ms(), life: Arc::default(), woken: Arc::default() }
+        let life = Arc::new(Mutex::new(Life { checked_failovers: state.database.failovers, ..Life::default() }));
+        Self { sim: sim.clone(), name, started_ms: sim.world.now_ms(), life, woken: Arc::default() }
     }
 
     pub(super) fn life(&self) -> MutexGuard<'_, Life> {
@@ -76,6 +102,52 @@ impl Link {
         let life = self.life().clone();
         if life.is_skipping && !life.is_preview {
             self.sim.state().model.skipped.insert((record.id, record.origin));
+        }
+    }
+
+    /// Follows the steps of the process's commits.
+    pub(super) fn note_point(&self, point: Point) {
+        let failovers = self.sim.state().database.failovers;
+        let mut life = self.life();
+        match point {
+            Point::Prepared if life.has_put_commit_record => {
+                drop(life);
+                self.sim.reach(Situation::AnnouncedCommit);
+            }
+            // Publishing begins with its checks.
+            Point::Decided => {
+                life.checked_failovers = failovers;
+                life.is_publishing = true;
+                life.has_published_after_gap = false;
+                life.has_listed = false;
+            }
+            Point::Applied if life.has_published_after_gap => {
+                self.sim
+                    .world
+                    .record_violation(format!("{} has completed a commit that lacks its predecessor", self.name));
+            }
+            Point::Acked => {
+                life.is_publishing = false;
+                life.has_finished_commit = true;
+                life.has_put_commit_record = false;
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the process at once. This never returns.
+    pub(super) async fn crash(&self) {
+        self.sim.log(format!("{} crashes", self.name));
+        self.sim.disturb(0);
+        self.life().is_dead = true;
+        self.life().has_crashed = true;
+        self.woken.notify_waiters();
+        pending().await
+    }
+
+    pub(super) async fn crashed(&self) {
+        while !self.life().has_crashed {
+            self.woken.notified().await;
         }
     }
 
@@ -129,6 +201,7 @@ impl Link {
     async fn before_write(&self, label: &str) {
         race::before_write(self, label);
         self.until_running().await;
+        failover::before_request(self, Some(label));
     }
 
     async fn travel(&self) {
@@ -168,7 +241,10 @@ impl Link {
     }
 
     pub(super) async fn read<T>(&self, query: impl FnOnce(&Database) -> T) -> Result<T, SinkError> {
-        let handle = async { query(&self.sim.state().database) };
+        let handle = async {
+            failover::before_request(self, None);
+            query(&self.sim.state().database)
+        };
         self.request(Server::Database, handle).await.map_err(SinkError::indeterminate)
     }
 
@@ -185,7 +261,13 @@ impl Link {
         let mut state = self.sim.state();
         let rows_before = state.database.rows.len();
         let letters_before = state.database.letters.len();
+        let output_before = state.database.output_count();
+        let writes_before = state.database.writes;
         let result = change(&mut state.database);
+        if state.database.writes == writes_before {
+            self.sim.world.trace(format!("  {}: {label}, without effect", self.name));
+            return result;
+        }
         let rows: Vec<_> = state.database.rows[rows_before..].iter().map(|row| row.id).collect();
         let letters = state.database.letters.len() - letters_before;
         if state.lost_writes_at >= Some(self.started_ms) {
@@ -197,6 +279,19 @@ impl Link {
                     .orphans
                     .extend(database.letters[letters_before..].iter().map(|letter| letter_subject(&letter.content)));
             }
+        }
+        let is_unchecked = self.life().checked_failovers < state.database.failovers;
+        let is_of_commit = state.database.output_count() > output_before
+            || label.contains("/commit_")
+            || label.contains("/done_")
+            || (self.life().is_publishing && label.contains("output/marker/") && !is_about_copies(label));
+        if state.lost_writes_at >= Some(self.started_ms) {
+            if is_unchecked && is_of_commit {
+                state.losses.note_unchecked_write();
+            }
+        } else if self.is_copy() && self.life().has_finished_commit && !rows.is_empty() {
+            // A new process has found the destination intact, and has continued.
+            state.losses = Losses::default();
         }
         if !rows.is_empty() {
             state.writer.clone_from(&self.name);
@@ -211,7 +306,33 @@ impl Link {
                 self.sim.world.record_violation(format!("{} has written output during a pause", self.name));
             }
         }
+        if !rows.is_empty() {
+            failover::note_rows(&self.sim);
+            self.check_predecessor(rows_before, is_unchecked);
+        }
         result
+    }
+
+    /// Guarantee 10, for the rows after the first `rows_before`. Only a failover between a commit's checks and its
+    /// publication may leave it without its predecessor. The process must then notice that before it completes the commit.
+    fn check_predecessor(&self, rows_before: usize, is_unchecked: bool) {
+        let state = self.sim.state();
+        let first = state.database.rows[rows_before];
+        if state.lost_writes_at.is_none() || first.origin == Origin::Redrive || self.life().is_resetting {
+            return;
+        }
+        let missing = state.model.first_missing(&state.database, first.id);
+        let may_lack_it = is_unchecked && self.life().rows_published_at < state.database.failovers;
+        self.life().rows_published_at = state.database.failovers;
+        drop(state);
+        let Some(missing) = missing else { return };
+        if may_lack_it {
+            self.life().has_published_after_gap = true;
+            self.sim.reach(Situation::PublishedAfterGap);
+        } else {
+            let fact = format!("{} has published input {} although {missing} is missing", self.name, first.id);
+            self.sim.world.record_violation(fact);
+        }
     }
 
     fn note_write(&self, label: &str) {
@@ -242,36 +363,5 @@ impl HttpTransport for Link {
             http::Response::from_parts(parts, to_bytes(body, usize::MAX).await.expect("a body")).into()
         };
         self.request(Server::Coordinator, handle).await
-    }
-}
-
-/// The database's objects below a prefix.
-pub(super) struct Objects {
-    pub(super) link: Link,
-    pub(super) prefix: String,
-}
-
-impl Objects {
-    pub(super) fn name(&self, key: &str) -> String {
-        format!("{}{key}", self.prefix)
-    }
-}
-
-#[async_trait]
-impl StateStore for Objects {
-    async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Cause> {
-        self.link.set(self.name(name), Some(bytes)).await.map_err(Cause::temporary)
-    }
-
-    async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Cause> {
-        self.link.read(|database| database.get(&self.name(name))).await.map_err(Cause::temporary)
-    }
-
-    async fn list(&self) -> Result<Vec<String>, Cause> {
-        self.link.read(|database| database.list(&self.prefix)).await.map_err(Cause::temporary)
-    }
-
-    async fn delete(&self, name: &str) -> Result<(), Cause> {
-        self.link.set(self.name(name), None).await.map_err(Cause::temporary)
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! 1. A seed chooses one value from each row of [`choices::ROWS`], and some kinds of event.
 //! 2. `schedule.rs` produces input and random events, while `fleet.rs` restarts the copies that exit.
-//! 3. `stops.rs` must predict each exit. `operator.rs` then runs the command that the error advises.
+//! 3. `stops.rs` must predict each exit. `operator.rs` then runs the command that the error advises. A reload
+//!    also needs a reason in `losses.rs`.
 //! 4. After the last event, the job must catch up in bounded time, and its output must equal that of `model.rs`.
 //! 5. `health.rs` checks that the copies and `status` report a working job.
 //!
@@ -13,11 +14,13 @@ mod command;
 mod database;
 mod direct_sink;
 mod executor;
+mod failover;
 mod faults;
 mod fleet;
 mod health;
 mod input;
 mod link;
+mod losses;
 mod model;
 mod operator;
 mod own_loop;
@@ -25,16 +28,21 @@ mod pauses;
 mod previews;
 mod program;
 mod race;
+mod records;
 mod schedule;
 mod simulation;
+pub mod situations;
 mod sources;
 mod staged_sink;
 mod stops;
 mod table;
+mod unpaused;
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use self::{choices::Choices, executor::Executor, simulation::Simulation};
+use self::{choices::Choices, executor::Executor, simulation::Simulation, situations::Situation};
 use crate::model::{clock::set_thread_time, entropy::seed_thread};
 
 /// The result of one seed.
@@ -42,6 +50,8 @@ use crate::model::{clock::set_thread_time, entropy::seed_thread};
 pub struct Outcome {
     /// The seed's choices, and the kinds of event that occurred.
     pub covered: Choices,
+    /// The rare situations that arose.
+    pub situations: BTreeSet<Situation>,
     /// The events, exits and commands, each with its time.
     pub events: Vec<String>,
     /// The hash of all events and requests.
@@ -69,6 +79,7 @@ pub fn run(seed: u64, choices: Choices, is_verbose: bool) -> Outcome {
         let state = sim.state();
         Outcome {
             covered: state.covered.clone(),
+            situations: state.situations.clone(),
             events: state.events.clone(),
             hash: sim.world.trace_hash_and_lines().0,
             violation: sim.world.violation(),

@@ -179,11 +179,38 @@ impl Model {
         if reached >= position { Ok(()) } else { Err(difference) }
     }
 
+    /// The first input before this position whose rows are missing.
+    pub(super) fn first_missing(&self, database: &Database, position: u64) -> Option<u64> {
+        let rows = self.own_rows(database);
+        let written = BTreeSet::from_iter(rows.iter().filter(|row| row.origin == Origin::Input).map(|row| row.id));
+        let has_rows = |id| self.outputs(Record::input(id), &mut Point::default()).is_some_and(|rows| !rows.is_empty());
+        let start = self.starts.first().map_or(0, |start| start.position);
+        (start..position).find(|id| has_rows(*id) && !written.contains(id))
+    }
+
+    /// Whether the present pass has written a row of this input or a later one.
+    pub(super) fn has_rows_from(&self, database: &Database, position: u64) -> bool {
+        self.own_rows(database).iter().any(|row| row.id >= position)
+    }
+
+    /// Checks that both tables of a `Composite` have the same rows.
+    fn check_second_table(&self, database: &Database) -> Checked {
+        let sorted = |rows: &[Record]| {
+            let mut rows = rows.to_vec();
+            rows.sort_by_key(|row| (row.id, row.origin, row.value));
+            rows
+        };
+        if !self.has(Choice::TwoTables) || sorted(&database.rows) == sorted(&database.audit) {
+            return Ok(());
+        }
+        Err(format!("the two tables differ: they have {} and {} rows", database.rows.len(), database.audit.len()))
+    }
+
     /// Checks that the output is exactly that of the inputs before this position, and of a timer's call after them.
     pub(super) fn check_complete(&self, database: &Database, position: u64) -> Checked {
         let found = self.compare(database);
         if found.exact.iter().any(|point| point.position == position && point.since_tick == 0) {
-            return Ok(());
+            return self.check_second_table(database);
         }
         Err(format!("the output differs from that of {position} inputs: {}", found.reached.1))
     }

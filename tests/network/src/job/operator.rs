@@ -6,14 +6,14 @@ use ratified_runtime::job::{Command, CommandOptions, DeadLetter, SeekTarget};
 
 use super::{
     choices::Choice,
-    command::{self, OUTDATED_PREVIEW, Prompt, apply, execute, read_status},
+    command::{apply, execute, read_status},
     fleet::{Fleet, POLL_MS},
     input::{Origin, Record, TRANSACTION_INPUTS, first_number, letter_subject},
-    link::Link,
-    pauses, race,
+    own_loop, pauses, race,
     simulation::{Checked, Sim, sleep_ms},
-    sources::REPEATS,
+    situations::Situation,
     stops::{Advice, LOST_SNAPSHOT, advice_in},
+    unpaused,
 };
 
 /// `status` shows this problem until the next commit.
@@ -41,7 +41,7 @@ pub(super) async fn stop_job(fleet: &mut Fleet) -> Checked {
 }
 
 /// Whether the next command goes without a stop or a pause.
-fn runs_beside_copies(sim: &Sim) -> bool {
+pub(super) fn runs_beside_copies(sim: &Sim) -> bool {
     let is_intact = sim.state().lost_writes_at.is_none() && !sim.state().is_sink_broken;
     is_intact && sim.yields_to_commands() && sim.one_in(2)
 }
@@ -59,13 +59,52 @@ async fn prepare(fleet: &mut Fleet) -> Checked {
     // A copy that met the loss just before a pause may have exited only during the command.
     fleet.reap().await?;
     if let Some(problem) = problem {
-        let Some(Advice::Reload(command)) = advice_in(&problem) else {
+        let Some(Advice::Reload { command, .. }) = advice_in(&problem) else {
             return Err(format!("{RETURN:?} does not resolve the stop: {problem}"));
         };
+        check_reload(&fleet.sim, &problem)?;
         return reload(fleet, &command).await;
     }
     fleet.sim.note_repair();
     Ok(())
+}
+
+/// The same for a `JobSink`, which has no commands.
+async fn open_from_destination(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    stop_job(fleet).await?;
+    match own_loop::open_from_destination(sim).await {
+        Ok(()) => sim.reach(Situation::OpenedFromDestination),
+        Err(problem) if problem.contains("start over under a new client") => {
+            check_reload(sim, &problem)?;
+            empty_destination(sim).await;
+        }
+        Err(problem) => return Err(format!("open_from_destination does not resolve the stop: {problem}")),
+    }
+    sim.state().database.moves += 1;
+    sim.note_repair();
+    fleet.has_finished = false;
+    Ok(())
+}
+
+/// Fails unless the lost writes justify the reload that this message advises.
+fn check_reload(sim: &Sim, message: &str) -> Checked {
+    let state = sim.state();
+    let Some(reason) = state.losses.justification(&sim.choices, &state.database, message) else {
+        return Err(format!("the lost writes do not justify a reload: {message}\n{:?}", state.losses));
+    };
+    drop(state);
+    sim.log(format!("a reload is needed, because {reason}"));
+    sim.reach(Situation::JustifiedReload);
+    Ok(())
+}
+
+async fn empty_destination(sim: &Sim) {
+    // Emptying a table waits for the transactions that are still open.
+    sleep_ms(sim.max_commit_delay_ms()).await;
+    sim.log("the destination is emptied");
+    sim.state().empty_destination(sim.world.now_ms());
+    sim.state().acknowledged = 0;
 }
 
 /// Empties the destination, and makes the job start over.
@@ -75,10 +114,7 @@ async fn reload(fleet: &mut Fleet, command: &Command) -> Checked {
     if *command == Command::Reset {
         apply(sim, command).await?;
     }
-    // Emptying a table waits for the transactions that are still open.
-    sleep_ms(sim.max_commit_delay_ms()).await;
-    sim.log("the destination is emptied");
-    sim.state().empty_destination(sim.world.now_ms());
+    empty_destination(sim).await;
     if *command != Command::Reset {
         apply(sim, command).await?;
     }
@@ -96,8 +132,10 @@ async fn follow(fleet: &mut Fleet, advice: Advice) -> Checked {
             stop_job(fleet).await?;
             apply(&fleet.sim, &Command::Accept).await
         }
+        Advice::Return if fleet.sim.has(Choice::OwnLoop) => open_from_destination(fleet).await,
         Advice::Return => prepare(fleet).await,
-        Advice::Reload(command) => {
+        Advice::Reload { command, message } => {
+            check_reload(&fleet.sim, &message)?;
             stop_job(fleet).await?;
             reload(fleet, &command).await
         }
@@ -127,12 +165,24 @@ async fn start_over(fleet: &mut Fleet, command: &Command) -> Checked {
     start_pass(&fleet.sim, None)
 }
 
+async fn reset(fleet: &mut Fleet) -> Checked {
+    let sim = &fleet.sim.clone();
+    if race::is_running(sim) || !sim.has(Choice::Standbys) || !runs_beside_copies(sim) {
+        return start_over(fleet, &Command::Reset).await;
+    }
+    let was_calm = unpaused::calm_down(sim).await;
+    unpaused::reset(fleet).await?;
+    sim.state().is_calm = was_calm;
+    Ok(())
+}
+
 async fn seek(fleet: &mut Fleet) -> Checked {
     let sim = &fleet.sim.clone();
     if sim.has(Choice::Channel) || sim.one_in(4) {
         let command = Command::Seek(SeekTarget::Start);
         if sim.one_in(2) {
-            return follow(fleet, Advice::Reload(command)).await;
+            stop_job(fleet).await?;
+            return reload(fleet, &command).await;
         }
         // The seek drops unpublished commits, so an operator who keeps the output publishes them first.
         prepare(fleet).await?;
@@ -140,7 +190,10 @@ async fn seek(fleet: &mut Fleet) -> Checked {
         return start_over(fleet, &command).await;
     }
     if !race::is_running(sim) && runs_beside_copies(sim) {
-        return seek_beside_copies(sim).await;
+        let was_calm = unpaused::calm_down(sim).await;
+        unpaused::seek(sim).await?;
+        sim.state().is_calm = was_calm;
+        return Ok(());
     }
     prepare(fleet).await?;
     if sim.is_stream() && sim.state().lost_writes_at.is_none() {
@@ -167,33 +220,7 @@ async fn seek(fleet: &mut Fleet) -> Checked {
     start_pass(sim, Some(target))
 }
 
-/// The job may pass the target while the command asks. There are no faults, because the model must know when the job has moved.
-async fn seek_beside_copies(sim: &Sim) -> Checked {
-    let was_calm = sim.calm_down().await;
-    sim.settle().await;
-    let target = (sim.input.borrow().count + 2 * TRANSACTION_INPUTS).saturating_sub(sim.world.random_below(15));
-    let target = target - target % TRANSACTION_INPUTS;
-    let command = Command::Seek(SeekTarget::At(format!("cursor:{target}")));
-    let link = Link::new(sim, "command");
-    let prompt = Prompt::new(&link);
-    let asks = sim.has(Choice::SlowPrompt);
-    let options = if asks { prompt.attach(CommandOptions::default()) } else { CommandOptions::default() };
-    let response = command::run(&link, &command, options, prompt.confirm_slowly()).await?.expect("no kill");
-    sim.input.send_modify(|input| input.count = input.count.max(target));
-    sim.state().is_calm = was_calm;
-    match response.map_err(|error| error.to_string()) {
-        Ok(report) if !report.is_applied => Ok(()),
-        Ok(report) if asks && report.to_string().contains(REPEATS) && !prompt.preview().contains(REPEATS) => {
-            Err(format!("{command:?} replays input, but the operator has confirmed: {}", prompt.preview()))
-        }
-        Ok(_) => start_pass(sim, Some(target)),
-        Err(error) if asks && error.contains(OUTDATED_PREVIEW) => Ok(()),
-        Err(error) if sim.state().model.is_stateful() && error.contains("use `seek --to start`") => Ok(()),
-        Err(error) => Err(format!("{command:?} fails: {error}")),
-    }
-}
-
-fn start_pass(sim: &Sim, target: Option<u64>) -> Checked {
+pub(super) fn start_pass(sim: &Sim, target: Option<u64>) -> Checked {
     let state = &mut *sim.state();
     state.note_move(sim.world.now_ms());
     state.model.start_pass(&state.database, target)?;
@@ -288,7 +315,7 @@ pub(super) async fn perform(fleet: &mut Fleet, event: Choice) -> Checked {
         Choice::Seek => seek(fleet).await,
         Choice::Skip => skip(fleet).await,
         Choice::Redrive => redrive(fleet).await,
-        Choice::Reset => start_over(fleet, &Command::Reset).await,
+        Choice::Reset => reset(fleet).await,
         other => panic!("{other:?} is not a command"),
     }?;
     pauses::end(fleet).await

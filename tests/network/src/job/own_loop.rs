@@ -20,7 +20,8 @@ use super::{
     direct_sink::direct,
     input::Record,
     link::Link,
-    program::{Exit, Handles, STANDBY_TIMEOUT, coordinator_api, sink_options},
+    program::{Exit, Handles, STANDBY_TIMEOUT, coordinator_api, sink_options, with_audit},
+    simulation::Sim,
     sources::{POLL_INTERVAL, fetch},
     staged_sink::Staged,
 };
@@ -30,15 +31,36 @@ struct Loop {
     stop: StopHandle,
     has_opened: AtomicBool,
     is_copying: AtomicBool,
+    /// The program only opens the sink with `open_from_destination`, and closes it.
+    repairs: bool,
+}
+
+/// Runs the program once with `open_from_destination`, and again while a fault interrupts it.
+pub(super) async fn open_from_destination(sim: &Sim) -> Result<(), String> {
+    let attempt = || async {
+        let link = Link::new(sim, "repair");
+        let program = Loop::new(&link, true);
+        let result = tokio::select! {
+            biased;
+            () = link.crashed() => Err("it has crashed".to_owned()),
+            result = link.clone().run(Box::pin(async move { program.run_with_sink().await })) => {
+                result.map(drop).map_err(|error| error.to_string())
+            }
+        };
+        sim.log(format!("{} opens from the destination: {result:?}", link.name));
+        result
+    };
+    if attempt().await.is_ok() {
+        return Ok(());
+    }
+    let was_calm = sim.calm_down().await;
+    let result = attempt().await;
+    sim.state().is_calm = was_calm;
+    result
 }
 
 pub(super) fn start(link: &Link) -> (Handles, BoxFuture<'static, Exit>) {
-    let program = Arc::new(Loop {
-        link: link.clone(),
-        stop: StopHandle::new(),
-        has_opened: AtomicBool::new(false),
-        is_copying: AtomicBool::new(false),
-    });
+    let program = Arc::new(Loop::new(link, false));
     let probed = program.clone();
     let observed = program.clone();
     let handles = Handles {
@@ -47,12 +69,7 @@ pub(super) fn start(link: &Link) -> (Handles, BoxFuture<'static, Exit>) {
         state: Box::new(move || observed.state()),
     };
     let main = async move {
-        let link = &program.link;
-        let result = if link.sim.has(Choice::Staged) || link.sim.has(Choice::Consuming) {
-            program.run(Staged::new(link)).await
-        } else {
-            program.run(direct(link)).await
-        };
+        let result = program.run_with_sink().await;
         let text = result.as_ref().map_or_else(ToString::to_string, |ended| format!("{ended:?}"));
         Exit { result: result.map_err(|error| Some(JobError::Runtime(error))), text }
     };
@@ -60,6 +77,26 @@ pub(super) fn start(link: &Link) -> (Handles, BoxFuture<'static, Exit>) {
 }
 
 impl Loop {
+    fn new(link: &Link, repairs: bool) -> Self {
+        Self {
+            link: link.clone(),
+            stop: StopHandle::new(),
+            has_opened: AtomicBool::new(false),
+            is_copying: AtomicBool::new(false),
+            repairs,
+        }
+    }
+
+    async fn run_with_sink(&self) -> Result<Ended, RuntimeError> {
+        let link = &self.link;
+        match (link.sim.is_staged(), link.sim.has(Choice::TwoTables)) {
+            (true, false) => self.run(Staged::new(link)).await,
+            (true, true) => self.run(with_audit(link, Staged::new(link))).await,
+            (false, false) => self.run(direct(link)).await,
+            (false, true) => self.run(with_audit(link, direct(link))).await,
+        }
+    }
+
     fn state(&self) -> JobState {
         if self.link.life().is_dead {
             JobState::Ended
@@ -82,13 +119,20 @@ impl Loop {
     async fn run<S: TwoPhaseSink<Record = Record>>(&self, sink: S) -> Result<Ended, RuntimeError> {
         let Self { link, .. } = self;
         let is_standby = link.sim.has(Choice::Standbys);
-        let mut named = JobSink::named("job", sink).standby(is_standby).standby_timeout(STANDBY_TIMEOUT);
+        let name = match link.sim.state().reloads {
+            0 => "job".to_owned(),
+            reloads => format!("job-{reloads}"),
+        };
+        let mut named = JobSink::named(&name, sink).standby(is_standby).standby_timeout(STANDBY_TIMEOUT);
         named = named.sink_options(sink_options(link));
         named = if link.sim.has(Choice::Coordinator) {
             named.coordinator_api(coordinator_api(link))
         } else {
             named.state_in_destination()
         };
+        if self.repairs {
+            return named.open_from_destination().await?.close().await.map(|()| Ended::Stopped);
+        }
         let Some(mut sink) = self.unless_stopped(named.open()).await.transpose()? else { return Ok(Ended::Stopped) };
         self.has_opened.store(true, Relaxed);
         loop {
@@ -138,7 +182,12 @@ impl Loop {
     /// "When `commit_position` returns, the decision is final", so no other commit may have these inputs.
     fn note_decision(&self, inputs: Range<u64>) {
         let sim = &self.link.sim;
-        let decided = &mut sim.state().decided;
+        let mut state = sim.state();
+        // A failover can undo a decision.
+        if state.lost_writes_at >= Some(self.link.started_ms) {
+            return;
+        }
+        let decided = &mut state.decided;
         if let Some(other) = decided.iter().find(|other| other.start < inputs.end && inputs.start < other.end) {
             sim.world.record_violation(format!("the inputs {inputs:?} are committed, and so are {other:?}"));
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use ratified_runtime::job::{Command, CommandOptions, JobState};
 
 use super::{
+    choices::Choice,
     command::{execute, read_status},
     fleet::Fleet,
     health,
@@ -81,7 +82,10 @@ pub(super) async fn end(fleet: &Fleet) -> Checked {
     for copy in &fleet.copies {
         let JobState::Paused(pause) = copy.state() else { continue };
         let pauses = &mut sim.state().pauses;
-        if !pauses.authors.contains(&pause.owner) {
+        // A torn record counts as a pause, and has no owner.
+        let is_torn = sim.has(Choice::TornRecord) && pause.owner.is_empty();
+        pauses.needs_resume |= is_torn && copy.link.frozen_for_ms() == 0;
+        if !is_torn && !pauses.authors.contains(&pause.owner) {
             return Err(format!("{} reports a pause that nobody has ordered: {pause:?}", copy.link.name));
         }
         // "A restore or failover rolls back both" the output and the job's records.

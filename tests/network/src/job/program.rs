@@ -10,6 +10,7 @@ use ratified_runtime::{
         JobError, JobSource, JobState, Pipeline, RunError, State, StopHandle, Summary, Tick,
     },
     protocol::{ShortText, TimeoutMs},
+    sinks::composite::Composite,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +19,11 @@ use super::{
     direct_sink::direct,
     input::{Defect, Origin, Record},
     link::{Link, Server},
+    records::state_store,
     simulation::Sim,
     sources::{self, Log},
     staged_sink::{Staged, note_decision},
-    table::state_store,
+    table::Audit,
 };
 
 pub(super) const STANDBY_TIMEOUT: Duration = Duration::from_secs(6);
@@ -99,6 +101,7 @@ pub(super) fn sink_options(link: &Link) -> impl Fn(JobSinkBuilder<()>) -> JobSin
         let Link { sim, name, .. } = &link;
         let observer = link.clone();
         let options = options.on_point(move |point| {
+            observer.note_point(point);
             if point == Point::Decided {
                 note_decision(&observer);
             }
@@ -197,11 +200,22 @@ fn add_sinks<J: JobSource, const IS_SOURCE: bool>(
     link: &Link,
     job: Pipeline<J, Record, IS_SOURCE>,
 ) -> Box<dyn Program> {
-    if link.sim.has(Choice::Staged) || link.sim.has(Choice::Consuming) {
-        configure(link, job.sink(Staged::new(link)), Staged::new(link))
-    } else {
-        configure(link, job.sink(direct(link).trial(link.sim.has(Choice::WriteAhead))), direct(link))
+    let sim = &link.sim;
+    let direct_output = || direct(link).trial(sim.has(Choice::WriteAhead));
+    match (sim.is_staged(), sim.has(Choice::TwoTables)) {
+        (true, false) => configure(link, job.sink(Staged::new(link)), Staged::new(link)),
+        (true, true) => configure(link, job.sink(with_audit(link, Staged::new(link))), Staged::new(link)),
+        (false, false) => configure(link, job.sink(direct_output()), direct(link)),
+        (false, true) => configure(link, job.sink(with_audit(link, direct_output())), direct(link)),
     }
+}
+
+pub(super) fn with_audit(link: &Link, output: impl TwoPhaseSink<Record = Record>) -> Composite<Record> {
+    Composite::builder()
+        .member("output", output, |record: &Record, rows| rows.push(*record))
+        .member("audit", Staged::new(link), |record: &Record, rows| rows.push(Audit(*record)))
+        .build()
+        .expect("distinct members")
 }
 
 fn configure<J: JobSource, S: TwoPhaseSink>(

@@ -11,9 +11,10 @@ use super::{
     choices::Choice,
     fleet::{Fleet, POLL_MS},
     input::TRANSACTION_INPUTS,
-    link::Link,
-    operator,
+    link::{Link, is_about_copies},
+    operator, pauses,
     simulation::{Checked, Sim, sleep_ms},
+    unpaused,
 };
 
 /// Longer than any race.
@@ -35,6 +36,8 @@ enum Counted {
     ExceptDeletes,
     /// The writes to the kind of record that the frozen process is about to write. Their order matters most.
     Conflicting,
+    /// The writes that change the job. A command first announces itself, and its first such write opens the job.
+    ExceptHeartbeats,
 }
 
 #[derive(Default)]
@@ -65,6 +68,7 @@ impl Race {
         let is_counted = match switch.counted {
             Counted::All => true,
             Counted::ExceptDeletes => !label.starts_with("delete"),
+            Counted::ExceptHeartbeats => !is_about_copies(label),
             Counted::Conflicting => record_kind(label) == self.record,
         };
         if !is_counted {
@@ -133,6 +137,9 @@ fn later_switch(sim: &Sim) -> Switch {
 async fn run_one(fleet: &mut Fleet) -> Checked<bool> {
     let sim = &fleet.sim.clone();
     let faces_command = sim.yields_to_commands() && sim.one_in(2);
+    if faces_command && operator::runs_beside_copies(sim) {
+        return face_unpaused_command(fleet).await;
+    }
     // A command meets a takeover more rarely than a successor does, so it needs more of them.
     let is_takeover = sim.one_in(if faces_command { 2 } else { 5 });
     if !freeze_subject(fleet, is_takeover).await? {
@@ -161,6 +168,28 @@ async fn run_one(fleet: &mut Fleet) -> Checked<bool> {
     Ok(true)
 }
 
+/// A pause would fence the frozen owner. Without one, the owner can still commit after a command has inspected the job.
+async fn face_unpaused_command(fleet: &mut Fleet) -> Checked<bool> {
+    let sim = &fleet.sim.clone();
+    let was_calm = unpaused::calm_down(sim).await;
+    let has_subject = operator::run_until_output(fleet).await? && freeze_subject(fleet, false).await?;
+    if has_subject {
+        sim.state().covered.insert(Choice::Race);
+        let switch = Switch { writes: sim.pick(&[0, 0, 0, 1, 2, 4]), counted: Counted::ExceptHeartbeats };
+        sim.state().race.as_mut().expect("a race").switches = vec![switch];
+        match sim.world.random_below(4) {
+            0 if sim.has(Choice::Reset) => unpaused::reset(fleet).await?,
+            1 => unpaused::accept(sim).await?,
+            _ => unpaused::seek(sim).await?,
+        }
+    }
+    end(sim);
+    sleep_ms(sim.max_commit_delay_ms()).await;
+    pauses::end(fleet).await?;
+    sim.state().is_calm = was_calm;
+    Ok(has_subject)
+}
+
 async fn freeze_subject(fleet: &mut Fleet, is_takeover: bool) -> Checked<bool> {
     let sim = &fleet.sim.clone();
     let mut race = Race::default();
@@ -184,7 +213,8 @@ async fn freeze_subject(fleet: &mut Fleet, is_takeover: bool) -> Checked<bool> {
     sim.state().race = Some(race);
     for poll in 0..FIRST_FREEZE_LIMIT_MS / POLL_MS {
         if poll % 8 == 0 {
-            sim.produce(TRANSACTION_INPUTS);
+            // A `seek` can end between two transactions of the source, and so inside such a commit.
+            sim.produce(2 * TRANSACTION_INPUTS);
         }
         sleep_ms(POLL_MS).await;
         if is_running(sim) {

@@ -2,7 +2,7 @@
 
 use super::{
     choices::{Choice, EVENTS},
-    faults,
+    failover, faults,
     fleet::{Fleet, POLL_MS, Process},
     health,
     input::TRANSACTION_INPUTS,
@@ -10,6 +10,7 @@ use super::{
     previews,
     program::STATE_VERSION,
     race,
+    records::SNAPSHOTS,
     simulation::{Checked, Sim, sleep_ms},
 };
 use crate::model::entropy::Rng;
@@ -21,23 +22,23 @@ const TINY_CHECKPOINT_MS_PER_INPUT: u64 = 400;
 /// The longest wait of a parked job before it retries by itself.
 const LONGEST_PARKING_MS: u64 = 300_000;
 const MAX_FINAL_COMMANDS: u32 = 40;
+/// The superseded snapshots that a job keeps in a store which a restore of the destination may not take back.
+const SPARE_SNAPSHOTS: usize = 32;
+/// The snapshots of the last commit and of the last one with output, and those that replaced copies have stored since.
+const RECENT_SNAPSHOTS: usize = 5;
 
 pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
-    // These two strike single requests instead.
-    let is_scheduled =
-        |event: &Choice| sim.has(*event) && ![Choice::LostResponse, Choice::LateResponse].contains(event);
-    let mut events: Vec<_> = EVENTS.iter().copied().chain([Choice::BrokenSink]).filter(is_scheduled).collect();
-    if sim.has(Choice::RollingDeploy) || events.is_empty() {
-        events.push(Choice::Deploy);
-    }
-    if sim.has(Choice::Race) {
-        // About half of the events are races.
-        events.extend(vec![Choice::Race; events.len() - 1]);
-    }
+    let events = weighted_events(sim);
     // With their own generator, a seed keeps its events when the job's requests change.
     let mut rng = Rng::new(!seed);
     let mut fleet = Fleet::new(sim);
     fleet.start_missing_copies();
+    if sim.has(Choice::LargeState) && sim.has(Choice::Coordinator) {
+        // Only then does the job delete snapshots.
+        for _ in 0..SPARE_SNAPSHOTS {
+            run_until_output(&mut fleet).await?;
+        }
+    }
     for _ in 0..rng.between(2, 8) {
         // Some events follow each other at once, and others meet a job that has resumed.
         if !rng.one_in(3) {
@@ -50,6 +51,25 @@ pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
         fleet.start_missing_copies();
     }
     finish(&mut fleet).await
+}
+
+/// The kinds of event to draw from. Races and failovers have the most variants, so they are the most frequent.
+fn weighted_events(sim: &Sim) -> Vec<Choice> {
+    // These strike single requests instead.
+    let unscheduled = [Choice::LostResponse, Choice::LateResponse, Choice::TornRecord];
+    let is_scheduled = |event: &Choice| sim.has(*event) && !unscheduled.contains(event);
+    let mut events: Vec<_> = EVENTS.iter().copied().chain([Choice::BrokenSink]).filter(is_scheduled).collect();
+    if sim.has(Choice::RollingDeploy) || events.is_empty() {
+        events.push(Choice::Deploy);
+    }
+    let others = events.len() - 1;
+    if sim.has(Choice::Race) {
+        events.extend(vec![Choice::Race; others]);
+    }
+    if sim.has(Choice::Failover) {
+        events.extend(vec![Choice::Failover; others / 2]);
+    }
+    events
 }
 
 async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
@@ -74,7 +94,7 @@ async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
         Choice::Freeze => faults::freeze(fleet, sim.pick(&[100, 400, 2000, 9000])),
         Choice::Outage => faults::shut_down_server(sim, sim.pick(&[50, 500, 2000, 9000])),
         Choice::LongFault => faults::outlast_deadlines(fleet).await?,
-        Choice::Failover => faults::fail_over(sim),
+        Choice::Failover => failover::run(fleet).await?,
         Choice::BrokenSink => sim.state().is_sink_broken = true,
         Choice::DryRun => previews::dry_run(fleet).await?,
         command => operator::perform(fleet, command).await?,
@@ -148,7 +168,14 @@ async fn finish(fleet: &mut Fleet) -> Checked {
     health::check_running(fleet).await?;
     // A copy that is still frozen must add nothing when it wakes.
     fleet.stop_all().await?;
-    check_caught_up(fleet, end)
+    check_caught_up(fleet, end)?;
+    check_snapshots(sim)
+}
+
+fn check_snapshots(sim: &Sim) -> Checked {
+    let limit = RECENT_SNAPSHOTS + if sim.has(Choice::Coordinator) { SPARE_SNAPSHOTS } else { 0 };
+    let count = sim.state().database.list(SNAPSHOTS).len();
+    if count <= limit { Ok(()) } else { Err(format!("the job has left {count} snapshots")) }
 }
 
 fn check_caught_up(fleet: &Fleet, end: u64) -> Checked {

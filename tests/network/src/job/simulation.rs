@@ -14,11 +14,14 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     choices::{self, Choice, Choices},
     database::Database,
+    failover::Planned,
     input::{Defect, Defects, Record, TRANSACTION_INPUTS},
     link::{Link, Server},
+    losses::Losses,
     model::Model,
     pauses::Pauses,
     race::Race,
+    situations::Situation,
 };
 use crate::{
     defects::SeededDefect,
@@ -60,6 +63,7 @@ pub(super) struct State {
     pub(super) database: Database,
     pub(super) model: Model,
     pub(super) covered: Choices,
+    pub(super) situations: BTreeSet<Situation>,
     pub(super) events: Vec<String>,
     pub(super) processes: u64,
     /// No response is lost or late, and no step fails temporarily.
@@ -70,6 +74,8 @@ pub(super) struct State {
     /// When a deploy last started a copy beside the others.
     pub(super) deployed_at: Option<u64>,
     pub(super) race: Option<Race>,
+    pub(super) failover: Option<Planned>,
+    pub(super) losses: Losses,
     pub(super) pauses: Pauses,
     pub(super) is_sink_broken: bool,
     /// How often each blocked record was written, by its id.
@@ -95,6 +101,8 @@ pub(super) struct State {
     pub(super) has_dropped_commits: bool,
     /// The inputs of each commit that a `JobSink` has reported as decided.
     pub(super) decided: Vec<Range<u64>>,
+    /// How often the destination was emptied. A `JobSink` then starts over under a new name.
+    pub(super) reloads: u64,
 }
 
 impl State {
@@ -108,6 +116,9 @@ impl State {
         self.note_move(now_ms);
         self.model.start_over(&self.database);
         self.database.truncate();
+        self.losses = Losses::default();
+        self.decided.clear();
+        self.reloads += 1;
     }
 }
 
@@ -143,6 +154,10 @@ impl Simulation {
 
     pub(super) fn has(&self, choice: Choice) -> bool {
         self.choices.contains(&choice)
+    }
+
+    pub(super) fn is_staged(&self) -> bool {
+        self.has(Choice::Staged) || self.has(Choice::Consuming)
     }
 
     pub(super) fn is_stream(&self) -> bool {
@@ -189,6 +204,10 @@ impl Simulation {
     pub(super) fn log(&self, event: impl AsRef<str>) {
         self.world.trace(&event);
         self.state().events.push(format!("{:>6} {}", self.world.now_ms(), event.as_ref()));
+    }
+
+    pub(super) fn reach(&self, situation: Situation) {
+        self.state().situations.insert(situation);
     }
 
     pub(super) fn one_in(&self, sides: u64) -> bool {

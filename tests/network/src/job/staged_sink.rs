@@ -1,8 +1,10 @@
 //! A table as a two-phase sink that stages each transaction in an object. Like a bucket, it cannot fence.
 
+use std::sync::{Arc, Mutex};
+
 use async_trait::async_trait;
 use ratified_runtime::{
-    Capabilities, ClaimStore, Claims, ClientName, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkError, SinkWriter,
+    Capabilities, Claims, ClientName, Committed, MAX_VISIBLE, Place, SinkCommitter, SinkError, SinkWriter,
     TwoPhaseSink, TxnContext, TxnId,
 };
 use serde::{Deserialize, Serialize};
@@ -11,9 +13,14 @@ use super::{
     choices::Choice,
     database::{Database, Write},
     input::Record,
-    link::{Link, Objects},
+    link::Link,
+    records::Objects,
+    simulation::sleep_ms,
+    situations::Situation,
     table::{Row, Table},
 };
+
+const SLOW_PUBLICATION_MS: u64 = 250;
 
 /// The transaction's id is enough to find its rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -33,11 +40,25 @@ pub(super) fn note_decision(link: &Link) {
 pub(super) struct Staged<R> {
     table: Table<R>,
     buffer: Vec<R>,
+    /// The marker of the last commit that this committer has published or verified.
+    predecessor: Arc<Mutex<Option<String>>>,
 }
 
 impl<R: Row> Staged<R> {
     pub(super) fn new(link: &Link) -> Self {
-        Self { table: Table::new(link), buffer: Vec::new() }
+        Self { table: Table::new(link), buffer: Vec::new(), predecessor: Arc::default() }
+    }
+
+    fn checks_commits(&self) -> bool {
+        R::TABLE == Record::TABLE && self.table.link.sim.has(Choice::CheckedCommits)
+    }
+
+    fn note_published(&self, txn: &TxnContext) {
+        let marker = Some(Self::name("visible", txn));
+        let mut predecessor = self.predecessor.lock().expect("no panic");
+        if self.checks_commits() && marker > *predecessor {
+            *predecessor = marker;
+        }
     }
 
     fn prefix(kind: &str, client: &ClientName) -> String {
@@ -82,7 +103,7 @@ impl<R: Row> TwoPhaseSink for Staged<R> {
     }
 
     async fn committer(&self) -> Result<Self, SinkError> {
-        Ok(self.clone())
+        Ok(Self::new(&self.table.link))
     }
 }
 
@@ -132,7 +153,23 @@ impl<R: Row> SinkCommitter for Staged<R> {
 
     async fn commit(&self, txn: &TxnContext, _: &Handle) -> Result<Committed, SinkError> {
         let label = format!("publish {}", Self::name("staged", txn));
-        self.table.link.write(&label, |database| Self::publish(database, txn)).await?
+        let link = &self.table.link;
+        if self.checks_commits() && !link.life().has_listed {
+            link.sim.reach(Situation::SinkCheckedCommit);
+        }
+        // A primary is slow before it fails.
+        let is_slow = link.sim.has(Choice::SlowPublishing) || link.sim.state().failover.is_some();
+        if is_slow && R::TABLE == Record::TABLE {
+            sleep_ms(SLOW_PUBLICATION_MS).await;
+        }
+        let predecessor = self.predecessor.lock().expect("no panic").clone();
+        let publish = |database: &mut Database| match predecessor {
+            Some(marker) if database.get(&marker).is_none() => Err(SinkError::lost("the table has lost history")),
+            _ => Self::publish(database, txn),
+        };
+        let committed = link.write(&label, publish).await??;
+        self.note_published(txn);
+        Ok(committed)
     }
 
     async fn abort(&self, txn: &TxnContext, _: Option<&Handle>) -> Result<(), SinkError> {
@@ -167,35 +204,19 @@ impl<R: Row> SinkCommitter for Staged<R> {
 
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&Handle>) -> Result<(), SinkError> {
         // Without a handle, the transaction may not have written to this sink.
-        if handle.is_some()
-            && self.table.link.read(|database| database.get(&Self::name("visible", txn))).await?.is_none()
-        {
+        if handle.is_none() {
+            return Ok(());
+        }
+        if self.table.link.read(|database| database.get(&Self::name("visible", txn))).await?.is_none() {
             return Err(SinkError::lost("the last commit has no marker"));
         }
+        self.note_published(txn);
         Ok(())
     }
 
     fn claims(&self, client: &ClientName) -> Vec<Claims> {
         let store = Objects { link: self.table.link.clone(), prefix: Self::prefix("claims", client) };
-        vec![Claims::new(Place::named(R::TABLE), store)]
-    }
-}
-
-#[async_trait]
-impl ClaimStore for Objects {
-    async fn list(&self) -> Result<Vec<String>, SinkError> {
-        self.link.read(|database| database.list(&self.prefix)).await
-    }
-
-    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
-        self.link.read(|database| database.get(&self.name(key))).await
-    }
-
-    async fn put(&self, key: &str, value: &[u8]) -> Result<(), SinkError> {
-        self.link.set(self.name(key), Some(value.to_vec())).await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), SinkError> {
-        self.link.set(self.name(key), None).await
+        let claims = Claims::new(Place::named(R::TABLE), store);
+        vec![if self.checks_commits() { claims.checked_by_commit() } else { claims }]
     }
 }

@@ -24,10 +24,14 @@ pub(super) enum Advice {
     Skip,
     /// The only remedy that the error names. The output must be exact all the same.
     Accept,
-    /// `seek --to destination`
+    /// `seek --to destination`, or `open_from_destination`
     Return,
-    /// The command that starts over in an empty destination.
-    Reload(Command),
+    /// Starts over in an empty destination.
+    Reload {
+        command: Command,
+        /// The message that gives this advice.
+        message: String,
+    },
 }
 
 pub(super) fn is_fenced(error: &JobError) -> bool {
@@ -36,7 +40,8 @@ pub(super) fn is_fenced(error: &JobError) -> bool {
 
 /// Whether the job and its destination disagree about the last commit.
 pub(super) fn is_loss(message: &str) -> bool {
-    message.contains("the destination has lost output") || message.contains("the sink has unknown transactions")
+    let signs = ["the destination has lost output", "the sink has unknown transactions", "with open_from_destination"];
+    signs.iter().any(|sign| message.contains(sign))
 }
 
 pub(super) fn predict(copy: &Process, error: &JobError, text: &str) -> Checked<Remedy> {
@@ -117,14 +122,17 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
     // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
     // a part of a commit which is still being written.
     if is_loss(text) {
+        if sim.has(Choice::StateInDestination) && state.lost_writes_at.is_some() && text.contains("restart the job") {
+            return Ok(Remedy::Restart);
+        }
         // An operator gives up no output before a restart has failed too.
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
             return Ok(Remedy::Restart);
         }
         // A copy can find the loss before the operator repairs it, and report it afterwards. If it started after the failover,
         // only a fault delays its exit for that long.
-        let was_repaired_meanwhile = !state.may_have_diverged && state.repaired_at >= Some(link.started_ms);
-        if was_repaired_meanwhile && (saw_failover || life.met_fault) {
+        let was_repaired_meanwhile = state.repaired_at >= Some(link.started_ms);
+        if was_repaired_meanwhile && (saw_failover || (life.met_fault && !state.may_have_diverged)) {
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {
@@ -162,15 +170,19 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
 
 /// The first remedy in a message that gives up no output. The simulated source keeps all input, so its condition holds.
 pub(super) fn advice_in(message: &str) -> Option<Advice> {
+    let reload = |command| Some(Advice::Reload { command, message: message.to_owned() });
     // The guarantees assume that staged data is kept. Without it, only the runbook's reload is exact.
     if message.contains("a part of the last commit, such as its dead letters, is lost") {
-        return Some(Advice::Reload(Command::Seek(SeekTarget::Start)));
+        return reload(Command::Seek(SeekTarget::Start));
+    }
+    if message.contains("with open_from_destination") {
+        return Some(Advice::Return);
     }
     message.split("use `").skip(1).find_map(|rest| match rest.split('`').next()? {
         "skip" => Some(Advice::Skip),
         "seek --to destination" => Some(Advice::Return),
-        "seek --to start" => Some(Advice::Reload(Command::Seek(SeekTarget::Start))),
-        "reset" => Some(Advice::Reload(Command::Reset)),
+        "seek --to start" => reload(Command::Seek(SeekTarget::Start)),
+        "reset" => reload(Command::Reset),
         _ => None,
     })
 }

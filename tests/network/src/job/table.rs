@@ -3,13 +3,14 @@
 use std::{marker::PhantomData, time::Duration};
 
 use ratified_runtime::{Capabilities, SinkError, job::DeadLetter};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     choices::Choice,
     database::Write,
     input::{Defect, Record},
-    link::{Link, Objects},
+    link::Link,
+    records::state_store,
     simulation::sleep_ms,
 };
 
@@ -25,7 +26,7 @@ pub(super) trait Row: Clone + Serialize + DeserializeOwned + Send + Sync + 'stat
 
     fn insert(rows: Vec<Self>) -> Write;
 
-    /// `None` for a dead letter, which is always accepted.
+    /// `None` for a row that is always accepted.
     fn record(&self) -> Option<Record>;
 }
 
@@ -38,6 +39,22 @@ impl Row for Record {
 
     fn record(&self) -> Option<Record> {
         Some(*self)
+    }
+}
+
+/// A row of the second table, which accepts all.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Audit(pub(super) Record);
+
+impl Row for Audit {
+    const TABLE: &str = "audit";
+
+    fn insert(rows: Vec<Self>) -> Write {
+        Write { audit: rows.into_iter().map(|row| row.0).collect(), ..Write::default() }
+    }
+
+    fn record(&self) -> Option<Record> {
+        None
     }
 }
 
@@ -151,8 +168,4 @@ impl<R: Row> Table<R> {
             capabilities.ordered(true)
         }
     }
-}
-
-pub(super) fn state_store(link: &Link) -> Objects {
-    Objects { link: link.clone(), prefix: "state/".to_owned() }
 }
