@@ -136,6 +136,12 @@ pub(crate) trait Authority: Fencing {
 
     /// Whether the pending store shows that the authority was restored or replaced.
     async fn was_replaced(&self, builder: &DynSinkBuilder, client: &ClientName) -> Result<bool, RuntimeError>;
+
+    /// Whether the client's state was restored together with its output, and now ends at `last`, before a commit that
+    /// this process has seen.
+    fn has_gone_back(&self, _client: &ClientName, _last: TxnId) -> bool {
+        false
+    }
 }
 
 /// How the authority's epochs keep two copies of a job apart, together with the [claim](super::claims) in the destination.

@@ -196,4 +196,8 @@ impl Authority for HeadRecords {
     async fn was_replaced(&self, _: &DynSinkBuilder, _: &ClientName) -> Result<bool, RuntimeError> {
         Ok(false)
     }
+
+    fn has_gone_back(&self, client: &ClientName, last: TxnId) -> bool {
+        self.last_commit(client) > Some(last)
+    }
 }
