@@ -17,7 +17,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use self::Step::{After, Before, Verify};
+use self::Step::{After, Before, Verified, Verify};
 use crate::support::{
     World, copy_dir,
     numbers::{Kind, Numbers},
@@ -29,6 +29,8 @@ enum Step {
     After(SinkMethod),
     /// The job has listed the records, and has yet to act on that listing.
     Verify,
+    /// The sink has found the commit, and the job has yet to act on that.
+    Verified,
 }
 
 /// Holds a job at each step until the test drops the step's sender.
@@ -65,7 +67,7 @@ impl Wrapper<MemorySink<u64>> for Stepper {
     ) -> Result<(), SinkError> {
         self.pass(Verify).await?;
         let is_committed = inner.with_contents(|contents| contents.is_committed(txn));
-        if is_committed { Ok(()) } else { Err(SinkError::lost("the rows are missing")) }
+        if is_committed { self.pass(Verified).await } else { Err(SinkError::lost("the rows are missing")) }
     }
 }
 
@@ -276,6 +278,29 @@ async fn a_commit_that_a_failover_undoes_between_two_checks_is_published_again()
         let mut primary = std::mem::replace(contents, replica);
         contents.staged.append(&mut primary.staged);
     });
+    run.finish().await.unwrap();
+    assert_eq!(destination.sink.visible(), [0, 1, 2]);
+}
+
+#[tokio::test]
+async fn a_second_failover_that_undoes_a_repeated_commit_leaves_no_gap() {
+    let destination = Destination::new(false).await;
+    let mut run = destination.start("first", 2);
+    run.through(&[Before(SinkMethod::Commit)]).await;
+    let mut replica = destination.sink.with_contents(|contents| contents.clone());
+    run.finish().await.unwrap();
+
+    // The first failover comes after the next decision, so that only the checks of publishing follow.
+    let mut run = destination.start("first", 3);
+    run.through(&[After(SinkMethod::PreCommit), Verified]).await;
+    destination.sink.with_contents(|contents| {
+        replica.staged.append(&mut contents.staged);
+        *contents = replica.clone();
+    });
+    run.through(&[Before(SinkMethod::Commit)]).await;
+    let replica = destination.sink.with_contents(|contents| contents.clone());
+    run.through(&[Verified]).await;
+    destination.sink.with_contents(|contents| *contents = replica);
     run.finish().await.unwrap();
     assert_eq!(destination.sink.visible(), [0, 1, 2]);
 }

@@ -78,7 +78,7 @@ impl<'a> Chain<'a> {
         Ok(if self.claim.ledger().committed_here == Some(txn.txn_id) { Committed::Now } else { how })
     }
 
-    /// A failover just before `done` can undo the publication of dead letters or of another sink, and no record shows that.
+    /// A failover just before `done` can undo the publication of a commit or of a part, and no record shows that.
     async fn confirm_all_parts(&self, txn: &TxnContext, handle: &Handle) -> Result<(), RuntimeError> {
         let committer = &self.session.committer;
         let mut verified = committer.verify_committed(txn, Some(handle)).await;
@@ -219,10 +219,13 @@ impl<'a> Chain<'a> {
         let Ok(handle) = self.session.decode_handle(previous.handle.as_bytes()) else {
             return Err(self.missing(&previous, &self.records.list().await?));
         };
-        let committed = self.session.committer.commit(&self.claim.context(previous.txn), &handle).await;
+        let txn = self.claim.context(previous.txn);
+        let committed = self.session.committer.commit(&txn, &handle).await;
         let _ = committed.map_err(|error| Loss::Unpublishable.error(error))?;
         self.verify(&previous, &[]).await?;
-        self.records.put(Key::Done(previous.txn), &[]).await
+        self.records.put(Key::Done(previous.txn), &[]).await?;
+        // The next commit follows without another `verify_committed`, and would hide a failover just before `done`.
+        self.confirm_all_parts(&txn, &handle).await
     }
 
     /// Asks the sink for its own evidence of a commit.
