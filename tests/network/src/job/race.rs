@@ -9,7 +9,7 @@ use ratified_runtime::job::JobState;
 
 use super::{
     choices::Choice,
-    fleet::{Fleet, POLL_MS},
+    fleet::{Fleet, POLL_MS, Process},
     input::TRANSACTION_INPUTS,
     link::{Link, is_about_copies},
     operator, pauses,
@@ -172,8 +172,12 @@ async fn run_one(fleet: &mut Fleet) -> Checked<bool> {
 async fn face_unpaused_command(fleet: &mut Fleet) -> Checked<bool> {
     let sim = &fleet.sim.clone();
     let was_calm = unpaused::calm_down(sim).await;
-    let has_subject = operator::run_until_output(fleet).await? && freeze_subject(fleet, false).await?;
-    if has_subject {
+    let has_output = operator::run_until_output(fleet).await?;
+    let processes = sim.state().processes;
+    let has_subject = has_output && freeze_subject(fleet, false).await?;
+    // A copy that is still taking the job over would fence the command, perhaps after its commit.
+    let is_writer = |copy: &Process| copy.link.frozen_for_ms() > 0 && copy.link.name == sim.state().writer;
+    if has_subject && fleet.copies.iter().any(is_writer) && sim.state().processes == processes {
         sim.state().covered.insert(Choice::Race);
         let switch = Switch { writes: sim.pick(&[0, 0, 0, 1, 2, 4]), counted: Counted::ExceptHeartbeats };
         sim.state().race.as_mut().expect("a race").switches = vec![switch];

@@ -122,17 +122,12 @@ fn predict_permanent(link: &Link, text: &str) -> Checked<Remedy> {
     // Guarantee 10. With its state in the destination, the job resumes without a command. The exception is a failover that loses
     // a part of a commit which is still being written.
     if is_loss(text) {
-        if sim.has(Choice::StateInDestination) && state.lost_writes_at.is_some() && text.contains("restart the job") {
-            return Ok(Remedy::Restart);
-        }
         // An operator gives up no output before a restart has failed too.
         if saw_failover && (sim.has(Choice::StateInDestination) || advice_in(text).is_none()) {
             return Ok(Remedy::Restart);
         }
-        // A copy can find the loss before the operator repairs it, and report it afterwards. If it started after the failover,
-        // only a fault delays its exit for that long.
-        let was_repaired_meanwhile = state.repaired_at >= Some(link.started_ms);
-        if was_repaired_meanwhile && (saw_failover || (life.met_fault && !state.may_have_diverged)) {
+        // A copy can find the loss before the operator repairs it, and report it afterwards.
+        if state.repaired_at >= Some(link.started_ms) {
             return Ok(Remedy::Restart);
         }
         if state.may_have_diverged {
