@@ -253,12 +253,12 @@ fn a_write_waits_while_transactions_are_read_only() {
         "ALTER ROLE {JOB_ROLE} SET default_transaction_read_only = on; \
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = '{JOB_ROLE}'"
     ));
+    let status = store.status();
     thread::scope(|scope| {
-        let writer = scope.spawn(|| store.write(claim, batch(1, &[("a", Some("1"))])).unwrap());
-        while !postgres.log().contains("in a read-only transaction") {
-            assert!(!writer.is_finished());
-            thread::sleep(Duration::from_millis(10));
-        }
+        scope.spawn(|| store.write(claim, batch(1, &[("a", Some("1"))])).unwrap());
+        wait_for("the store to find the server read-only", || {
+            status.outage().filter(|problem| problem.contains("does not allow writes"))
+        });
         postgres.sql(&format!("ALTER ROLE {JOB_ROLE} RESET default_transaction_read_only"));
     });
     assert_eq!(load(&mut open(&url(postgres.address())), 2).1, records(&[("a", "1")]));
