@@ -166,8 +166,7 @@ async fn compare(
         boxed(inspector.disregard_lost_commit(client)).await?;
     }
     let found = inspector.inspect(client).await?;
-    facts.has_gone_back =
-        found.problem.is_none() && found.last_txn().is_some_and(|last| builder.authority.has_gone_back(client, last));
+    facts.has_gone_back = found.last_txn().is_some_and(|last| builder.authority.has_gone_back(client, last));
     let published = published(&inspector, client, &found, found.newest_record.is_some()).await?;
     let own = found.lineage.previous.as_ref().map(|write| write.txn);
     let is_later = matches!(&published, Ok(Some(last)) if Some(last.write.txn) > own && stop_of(error) == Some(Stop::UnknownOutput));

@@ -36,7 +36,7 @@ pub(in crate::job) enum LastCommit {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::job) struct Facts {
     pub(in crate::job) last_commit: LastCommit,
-    /// The destination has lost commits together with the job's state, which agrees with the output that remains.
+    /// The destination has lost commits together with the job's state. If a restart cannot resume, its error says why.
     pub(in crate::job) has_gone_back: bool,
     pub(in crate::job) rows: Rows,
     /// The sink cannot tell whether it has rows.
