@@ -110,13 +110,19 @@ impl Link {
         let failovers = self.sim.state().database.failovers;
         let mut life = self.life();
         match point {
-            Point::Prepared if life.has_put_commit_record => {
-                drop(life);
-                self.sim.reach(Situation::AnnouncedCommit);
-            }
-            // Publishing begins with its checks.
-            Point::Decided => {
+            // A direct commit has made its checks. Its other parts are published after its decision.
+            Point::Prepared => {
                 life.checked_failovers = failovers;
+                if life.has_put_commit_record {
+                    drop(life);
+                    self.sim.reach(Situation::AnnouncedCommit);
+                }
+            }
+            Point::Decided => {
+                // Publishing a staged commit begins with its checks.
+                if self.sim.is_staged() || self.sim.has(Choice::WriteAhead) {
+                    life.checked_failovers = failovers;
+                }
                 life.is_publishing = true;
                 life.has_published_after_gap = false;
                 life.has_listed = false;
