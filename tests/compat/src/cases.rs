@@ -137,7 +137,7 @@ const OF_97C6E4C1: &[(Backend, &str, &[&str])] = &[
     (Backend::MariaDb, "named-diskless-direct-sqlx-mysql", DISKLESS_DIRECT_STEPS),
     (Backend::MariaDb, "named-diskless-direct-sqlx-mysql-state", &["committed"]),
     (Backend::Sqlite, "named-direct-sqlite", &["prepared", "committed", "applied"]),
-    (Backend::Commands, "named-redrive", &["decided"]),
+    (Backend::Commands, "named-diskless-standby", &["finished"]),
 ];
 /// The jobs with a `SqlSink` that are replaced while they run. A `clean` one has no rejected rows.
 const SQL_TAKEOVERS: [(&str, &[&str]); 4] = [

@@ -179,6 +179,13 @@ async fn complete(job: &Job, command: impl Fn() -> Command) {
         "gap" => drop(run(command().env("COMMAND", "accept"))),
         "direct-sqlx-escaped" => expect_stop(command().env("FIRST_START", "1"), "DELETE FROM").await,
         "repeated" => expect_stop(command().env("FIRST_START", "1"), "but other records").await,
+        // A command is killed before it writes anything but its heartbeat.
+        "standby" => {
+            run(command().env("FIRST_START", "1"));
+            let mut redrive = command();
+            redrive.env_remove("REJECT").env("COMMAND", "redrive rejects");
+            expect_kill(job, redrive.env("KILL_AT", "begun").env("KILL_SKIP", "0")).await;
+        }
         "paused" | "resumed" => {
             let parked = Process::start(command().env("FIRST_START", "1"));
             poll::until_some("a job to park", || has_stored_stop(command()).then_some(())).await;

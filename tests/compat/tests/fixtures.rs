@@ -152,8 +152,12 @@ mod local {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_killed_redrive_of_97c6e4c1_finishes_exactly_once() {
-        assert_eq!(resume(Release::Ninth, Backend::Commands).await, 1);
+    async fn a_job_takes_over_from_a_killed_command_of_97c6e4c1() {
+        let scenario = Scenario::load(Release::Ninth, Backend::Commands).await;
+        let has_heartbeat = || scenario.holds("named-diskless-standby-finished/out/.claims", r#""command":"redrive""#);
+        assert!(has_heartbeat());
+        assert_eq!(scenario.resume(&current(), Api::Original).await, 1);
+        assert!(!has_heartbeat());
     }
 }
 
