@@ -162,7 +162,7 @@ fn campaign(cases: &[Case], args: &Args) -> bool {
     let covers_pairs =
         args.only.is_empty() && args.with.is_empty() && args.without.is_empty() && args.choices.is_empty();
     // A short run misses some pairs by chance, so it may add seeds that have them.
-    let mut spare_seeds = (args.base + args.seeds..).take(cases.len() / 2);
+    let mut spare_seeds = (args.base + args.seeds..).take(cases.len());
     while covers_pairs
         && tally.failures == 0
         && let (0, missing) = tally.rarest()
