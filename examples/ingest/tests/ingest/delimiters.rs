@@ -27,6 +27,21 @@ fn two_delimiters_with_different_headers_stop_the_job_and_the_option_reads_every
         ("id,v\n1,a\tb\tc\n2,d\te\tf,x\n3,g\th\ti\n".into(), ",", json!({"id": "1", "v": "a\tb\tc"}), 2),
         ("id,a|b|c\n1,x|y|z\n2,u|v|w\n".into(), ",", json!({"id": "1", "a|b|c": "x|y|z"}), 2),
         ("Staff\nname;city;team\nann;rome;red\n".into(), ";", json!({"name": "ann", "city": "rome", "team": "red"}), 1),
+        ("tags\nred,green,blue\nblack,white,grey\nred,pink,rose\n".into(), ";", json!({"tags": "red,green,blue"}), 3),
+        ("log\nINFO\tweb\tup\nWARN\tdb\tslow\nINFO\tweb\tok\n".into(), ",", json!({"log": "INFO\tweb\tup"}), 3),
+        ("to\na@x.eu;b@x.eu;c@x.eu\nd@x.eu;e@x.eu;f@x.eu\n".into(), ",", json!({"to": "a@x.eu;b@x.eu;c@x.eu"}), 2),
+        (
+            "Prices, May\nitem;price\nbun;3,50\negg;0,30\n".into(),
+            "; --skip-lines 1",
+            json!({"item": "bun", "price": "3,50"}),
+            2,
+        ),
+        (
+            "May 3, 2026\nname|home\nann|Hill, York\nbo|Bay, Bath\n".into(),
+            "| --skip-lines 1",
+            json!({"name": "ann", "home": "Hill, York"}),
+            2,
+        ),
         ("Sales, May\na;b;c, net\nx;y;1,5\nu;v;2,5\n".into(), ";", json!({"a": "x", "b": "y", "c, net": "1,5"}), 2),
     ] {
         let dir = input("in.csv", &text);
@@ -46,6 +61,7 @@ fn lists_and_titles_that_are_not_ambiguous_need_no_option() {
         (GENRES, json!({"title": "Heat", "genres": "Action|Crime|Drama"})),
         ("tags\n\"a;b;c\"\n\"d;e;f\"\n\"g;h;i\"\n", json!({"tags": "a;b;c"})),
         ("Staff\nname,city,team\nann,rome,red\nbo,oslo,blue\n", staff.clone()),
+        ("Staff\nname,city,team\nann,rome,red\nname,city,team\nbo,oslo,blue\n", staff.clone()),
         ("Staff\nname\tcity\tteam\nann\trome\tred\nbo\toslo\tblue\n", staff.clone()),
         ("Staff\n\nname|city|team\nann|rome|red\nbo|oslo|blue\n", staff.clone()),
         ("Staff;;\nname;city;team\nann;rome;red\nbo;oslo;7\n", staff.clone()),

@@ -13,7 +13,7 @@ use ratified_runtime::Cause;
 use ratified_runtime::{Certainty, SinkError};
 
 const READ_ONLY: &str = "the server is a standby, or default_transaction_read_only is on, as during a switchover or when \
-     the disk is full. A job continues once the server allows writes";
+     the disk is full. A running job continues once the server allows writes";
 
 /// A call that failed.
 #[derive(Debug)]

@@ -14,6 +14,7 @@ use super::{
 pub(super) const DELIMITERS: [u8; 4] = [b',', b'\t', b';', b'|'];
 /// Writers of CSV do not quote a value for containing these.
 const LIST_SEPARATORS: [u8; 2] = [b';', b'|'];
+const APPLIES_TO_ALL: &str = "That applies to every file of the source, so load files with other delimiters separately";
 
 /// The first rows of a file as one delimiter splits them.
 #[derive(Clone, Copy)]
@@ -42,12 +43,15 @@ pub(super) fn choose(readings: &[Reading<'_>]) -> Option<Choice> {
     let best = first_best(readings.iter(), Reading::rank)?;
     let rival = best.others(readings).find(|other| best.is_contested_by(other));
     let doubt = rival.map(|rival| {
+        let one_column = if rival.width == 1 { ", or for a single column to one that the file lacks" } else { "" };
         format!(
-            "two delimiters give different headers: {} and {}; set delimiter to the one that separates the columns",
+            "two delimiters give different headers: {} and {}; set delimiter to the one that separates the \
+             columns{one_column}. {APPLIES_TO_ALL}",
             best.describe_header(),
             rival.describe_header()
         )
     });
+    let doubt = doubt.or_else(|| best.others(readings).find_map(|other| best.may_be_title_of(other)));
     if let Some(known) = first_best(readings.iter().filter(|reading| reading.is_known), Reading::rank) {
         return Some(known.chosen(doubt));
     }
@@ -165,9 +169,38 @@ impl<'a> Reading<'a> {
         }
         // The file may have a single column, or mostly ragged rows.
         let title = self.titles.iter().find(|title| Some(title.line) == upper.line());
-        LIST_SEPARATORS.contains(&self.delimiter)
-            && title.is_some_and(|title| title.cells.len() == 1)
-            && !self.has_evident_header()
+        let may_be_list = LIST_SEPARATORS.contains(&self.delimiter) || self.has_name_in_its_column();
+        may_be_list && title.is_some_and(|title| title.cells.len() == 1) && !self.has_evident_header()
+    }
+
+    /// Whether a column's name is also one of its values, other than in a repeated header.
+    fn has_name_in_its_column(&self) -> bool {
+        let Some((header, body)) = self.table.split_first() else { return false };
+        let has_name =
+            |row: &Candidate| header.cells.iter().zip(&row.cells).any(|(name, cell)| !name.is_empty() && name == cell);
+        body.iter().any(|row| row.cells != header.cells && has_name(row))
+    }
+
+    /// Why this header may be a title that contains this delimiter, above a table with the other one. That table's header
+    /// then lacks this delimiter, although its values have it.
+    fn may_be_title_of(&self, other: &Self) -> Option<String> {
+        let [title, short, _, ..] = self.table else { return None };
+        let start = other.table.iter().position(|row| row.line == short.line)?;
+        let (header, body) = other.table.get(start..)?.split_first()?;
+        let is_header = header.filled() > 1 && header.cells.iter().all(|cell| infer::kind(cell).is_none());
+        let is_table = body.iter().all(|row| row.cells.len() == header.cells.len() && !row.is_misquoted);
+        if short.cells.len() > 1 || title.cells.len() < 2 || !is_header || !is_table {
+            return None;
+        }
+        Some(format!(
+            "two delimiters give different headers: {} and '{}' gives {} in line {}; set delimiter to the one that \
+             separates the columns, and for the second also skip_lines({}). {APPLIES_TO_ALL}",
+            self.describe_header(),
+            other.delimiter.escape_ascii(),
+            columns::list(header.cells.iter()),
+            header.line,
+            header.line - 1
+        ))
     }
 
     /// Whether this delimiter may be part of the values of another table that starts in the same line.

@@ -313,7 +313,11 @@ impl Search<'_> {
         if row.cells.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
             return Err(unusable(path, line, "it is not UTF-8 text; set encoding, or convert the file to UTF-8"));
         }
-        self.check_table(line, delimiter)?;
+        match (self.check_table(line, delimiter), &doubt) {
+            // The remedies of that check assume that the delimiter is right.
+            (Err(FileSourceError::Header { .. }), Some(why)) => return Err(unusable(self.input.path(), line, why)),
+            (checked, _) => checked?,
+        }
         let path = self.input.path();
         if doubt.is_none() && titles.iter().any(|title| title.filled() > 0) {
             tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
