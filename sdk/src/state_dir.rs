@@ -15,6 +15,7 @@ use std::{
 use ratified_coordinator::{Config, Coordinator, Handle, StartError, issue_token, store::StoreError};
 use ratified_runtime::{
     ApiOptions, BoxError, Cause, CoordinatorApi, Credential,
+    author::create_private_dir,
     job::{EmbeddedLauncher, Service, StopHandle},
 };
 
@@ -97,7 +98,7 @@ async fn lock(dir: &Path) -> Result<File, BoxError> {
 /// The store's commits are only as durable as the directories above it.
 fn create_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<_> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
-    fs::create_dir_all(dir)?;
+    create_private_dir(dir)?;
     missing.into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 

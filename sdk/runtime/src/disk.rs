@@ -108,6 +108,26 @@ pub fn check_local(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Creates a directory for state or spooled records with mode 700, unless it exists. Its missing parents follow the
+/// umask, because they may also hold output. Blocks.
+///
+/// # Errors
+/// A directory cannot be created.
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+    if let Some(parent) = dir.parent().filter(|parent| !parent.exists()) {
+        fs::create_dir_all(parent)?;
+    }
+    private_dirs().recursive(true).create(dir)
+}
+
+/// A builder of directories that only their owner can enter.
+pub(crate) fn private_dirs() -> fs::DirBuilder {
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder
+}
+
 /// Makes renames and removals in a directory durable. Blocks.
 ///
 /// # Errors

@@ -52,6 +52,7 @@ mod pause;
 mod permissions;
 mod pipeline;
 mod positions;
+mod private_state;
 mod recovery;
 mod redrives;
 mod remedies;

@@ -97,7 +97,7 @@ impl FileLog {
     /// Returns the client's log if this process has it open, and otherwise locks and loads it.
     fn open_shared(dir: &Path, client: &ClientName) -> Result<Arc<Self>, PendingError> {
         crate::disk::check_local(dir).map_err(io_error_at(dir))?;
-        fs::create_dir_all(dir).map_err(io_error_at(dir))?;
+        crate::disk::create_private_dir(dir).map_err(io_error_at(dir))?;
         let dir = dir.canonicalize().map_err(io_error_at(dir))?;
         let path = dir.join(format!("{client}.pending"));
         let mut open_logs = OPEN_LOGS.lock().unwrap_or_else(PoisonError::into_inner);

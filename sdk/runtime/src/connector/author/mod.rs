@@ -250,7 +250,10 @@ pub use crate::{
         MAX_VISIBLE, Notices, Place, RecordChange, RecordSize, SinkCommitter, SinkWriter, Slot, TwoPhaseSink,
         TxnContext, UnknownFields, Wrapped, WrappedCommitter, WrappedWriter, Wrapper, WriterCapabilities, direct,
     },
-    disk::{FailedSync, FileError, Found, at, blocking, check_local, compare_file, other_name, sync_dir, try_to_move},
+    disk::{
+        FailedSync, FileError, Found, at, blocking, check_local, compare_file, create_private_dir, other_name,
+        sync_dir, try_to_move,
+    },
     error::{Certainty, ErrorScope, SinkError},
     span::{traced, traced_blocking},
 };

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 
 use super::StateStore;
 use crate::{
-    connector::author::{FileError, at, check_local, sync_dir},
+    connector::author::{FileError, at, check_local, create_private_dir, sync_dir},
     error::{Cause, SinkError},
     span::traced_blocking,
 };
@@ -20,7 +20,7 @@ use crate::{
 pub struct StateDirectory(PathBuf);
 
 impl StateDirectory {
-    /// Uses this directory, which is created with the first snapshot.
+    /// Uses this directory, which is created with mode 700 for the first snapshot.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self(path.into())
     }
@@ -40,7 +40,7 @@ impl StateStore for StateDirectory {
         on_disk(move || {
             let dir = check_local(&dir).and_then(|()| std::path::absolute(&dir)).map_err(at("resolve", &dir))?;
             let created = dir.ancestors().take_while(|dir| !dir.exists()).count();
-            fs::create_dir_all(&dir).map_err(at("create", &dir))?;
+            create_private_dir(&dir).map_err(at("create", &dir))?;
             write(&dir, &path, &bytes).map_err(at("write", &path))?;
             dir.ancestors().take(created + 1).try_for_each(sync_dir)
         })

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    connector::author::{at, blocking, check_local, sync_dir},
+    connector::author::{at, blocking, check_local, create_private_dir, sync_dir},
     error::SinkError,
 };
 
@@ -22,7 +22,8 @@ pub struct SpoolFile {
 }
 
 impl SpoolFile {
-    /// Creates or truncates the file at `path`, which is below `root`, and creates its directories.
+    /// Creates or truncates the file at `path`, which is below `root`, and creates its directories. Only the
+    /// owner can enter a new directory of the file.
     ///
     /// # Errors
     /// The file or a directory cannot be created.
@@ -33,7 +34,7 @@ impl SpoolFile {
             let root = std::path::absolute(&root).map_err(at("resolve", &root))?;
             let top = root.ancestors().find(|directory| directory.exists()).unwrap_or(&root).to_owned();
             let directory = path.parent().unwrap_or(&root);
-            fs::create_dir_all(directory).map_err(at("create", directory))?;
+            create_private_dir(directory).map_err(at("create", directory))?;
             let file = File::create(&path).map_err(at("create", &path))?;
             Ok(Self { path, top, file: Arc::new(file) })
         })

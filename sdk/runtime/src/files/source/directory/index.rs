@@ -21,7 +21,7 @@ use super::{
 use crate::{
     connector::{
         OwnFiles,
-        author::{VersionUpTo, check_local, sync_dir},
+        author::{VersionUpTo, check_local, create_private_dir, sync_dir},
         is_durable,
     },
     job::FileSourceError,
@@ -178,7 +178,7 @@ impl Index {
         check_local(&self.dir)?;
         let dir = std::path::absolute(&self.dir)?;
         let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
-        fs::create_dir_all(&dir)?;
+        create_private_dir(&dir)?;
         let mut file = tempfile::Builder::new().make_in(&dir, |path: &Path| fs::File::create_new(path))?;
         file.write_all(content)?;
         file.as_file().sync_all()?;

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     api::{BackupError, CoordinatorApi},
     connector::author::{at, sync_dir},
+    disk::private_dirs,
     error::Cause,
 };
 
@@ -204,10 +205,7 @@ fn create_target(dir: &Path) -> Result<(), BackupError> {
         let why = format!("{} holds a job's own state; choose another name for the backup", dir.display());
         return Err(BackupError::State(Cause::new(why)));
     }
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    Ok(builder.recursive(true).create(dir).map_err(at("create", dir))?)
+    Ok(private_dirs().recursive(true).create(dir).map_err(at("create", dir))?)
 }
 
 /// Rewriting a file that the previous backup needs would damage that backup if this one is killed.
@@ -218,7 +216,7 @@ async fn put_if_different(target: &StateDirectory, name: &str, bytes: Vec<u8>) -
 /// A hold needs the directory before the job does. The job must own it even if root takes the backup.
 fn create_snapshot_dir(state_dir: &Path) -> Result<(), BackupError> {
     let (parent, dir) = (fs::metadata(state_dir).map_err(at("open", state_dir))?, state_dir.join(SNAPSHOTS));
-    if parent.is_dir() && fs::create_dir(&dir).is_ok() {
+    if parent.is_dir() && private_dirs().create(&dir).is_ok() {
         #[cfg(unix)]
         {
             use std::os::unix::fs::{MetadataExt as _, chown};
