@@ -3,7 +3,10 @@
 use std::{error::Error, path::PathBuf};
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use tokio_postgres::Config;
+use tokio_postgres::{
+    Config,
+    config::{Host, SslMode},
+};
 
 use crate::tls::TlsFiles;
 
@@ -166,15 +169,27 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Pa
     if let Some(schema) = parameters.take("schema").filter(|schema| schema != "public") {
         parameters.add_option(&format!("-c search_path={}", escape_option(&schema)));
     }
-    let (tls_files, password_file) = (parameters.take_tls()?, parameters.take("passfile"));
+    let has_ssl_mode = parameters.0.iter().any(|(name, value)| name == "sslmode" && !value.is_empty());
+    let tls_files = parameters.take_tls()?;
+    let password_file = parameters.take("passfile");
     // The driver would give a host without a port the default one, and then find two.
     let port = (given.get_hosts().len() == 1 && !parameters.has("host")).then(|| parameters.take("port")).flatten();
     let address = port.map_or(address.to_owned(), |port| with_port(address, &port));
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
-    let config: Config = format!("postgresql://{address}?{}", query.join("&")).parse()?;
+    let mut config: Config = format!("postgresql://{address}?{}", query.join("&")).parse()?;
+    // An authority protects nothing if a server can choose plain text instead.
+    if tls_files.roots.is_some() && !has_ssl_mode && !uses_only_unix_sockets(&config) {
+        config.ssl_mode(SslMode::Require);
+    }
     let password_file = password_file.filter(|_| config.get_password().is_none_or(<[u8]>::is_empty)).map(Into::into);
     Ok(Parsed { config, tls_files, password_file })
+}
+
+/// PostgreSQL offers no TLS on a Unix socket.
+fn uses_only_unix_sockets(config: &Config) -> bool {
+    let hosts = config.get_hosts();
+    !hosts.is_empty() && config.get_hostaddrs().is_empty() && !hosts.iter().any(|host| matches!(host, Host::Tcp(_)))
 }
 
 fn escape_option(value: &str) -> String {
@@ -318,6 +333,24 @@ mod tests {
         }
         let files = |query| parse(&format!("postgres://db?{query}"), |_| None).unwrap().tls_files;
         assert_eq!(files("ssl-ca=a&ssl-cert=b&ssl-key=c"), files("sslrootcert=a&sslcert=b&sslkey=c"));
+    }
+
+    #[test]
+    fn an_authority_without_a_mode_requires_tls_on_the_network() {
+        for (text, expected) in [
+            ("postgres://db/x?sslrootcert=ca.pem", SslMode::Require),
+            ("postgres://db/x?ssl-ca=ca.pem&sslmode=", SslMode::Require),
+            ("host=/run/postgresql,db sslrootcert=ca.pem", SslMode::Require),
+            ("hostaddr=127.0.0.1 sslrootcert=ca.pem", SslMode::Require),
+            ("host=/run/postgresql sslrootcert=ca.pem", SslMode::Prefer),
+            ("postgres://db/x?sslrootcert=ca.pem&sslmode=prefer", SslMode::Prefer),
+            ("postgres://db/x?sslrootcert=ca.pem&sslmode=disable", SslMode::Disable),
+            ("postgres://db/x", SslMode::Prefer),
+        ] {
+            assert_eq!(config(text).get_ssl_mode(), expected, "{text}");
+        }
+        let variable = |name: &str| (name == "PGSSLROOTCERT").then(|| "ca.pem".to_owned());
+        assert_eq!(parse("postgres://db/x", variable).unwrap().config.get_ssl_mode(), SslMode::Require);
     }
 
     #[test]

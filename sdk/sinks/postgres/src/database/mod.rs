@@ -114,6 +114,7 @@ impl Database {
     /// `PGPASSWORD` and similar variables supply missing parameters.
     ///
     /// With TLS, the server's certificate is always verified, against `sslrootcert` or the system's authorities.
+    /// `sslrootcert` without `sslmode` requires TLS, except on a Unix socket.
     ///
     /// | Parameters | Handling |
     /// |---|---|

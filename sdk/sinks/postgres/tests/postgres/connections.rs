@@ -81,6 +81,16 @@ async fn tls_modes_verify_the_server_and_present_a_client_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_authority_rejects_a_server_without_tls_unless_a_mode_allows_it() {
+    let server = Postgres::start();
+    let roots = server.dir().join("ca.pem");
+    Authority::new("provider").write(&roots);
+    let url = format!("postgres://tester@{}/postgres?sslrootcert={}", server.address(), roots.display());
+    assert_connects(&url, Some("set sslmode=disable")).await;
+    assert_connects(&format!("{url}&sslmode=disable"), None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn setup_errors_are_permanent_with_and_without_a_pooler() {
     let mut server = Postgres::start();
     server.sql("ALTER ROLE tester PASSWORD 'secret'");
