@@ -213,6 +213,17 @@ async fn a_second_process_of_one_name_stops_the_first_one() {
 }
 
 #[tokio::test]
+async fn an_undecided_message_has_a_deadline_only_with_max_unknown() {
+    let world = World::start().await;
+    let limited = builder(&world, "b").max_unknown(Duration::from_secs(3600)).open().await.unwrap();
+    for (messages, has_deadline) in [(alone(&world, "a").await, false), (limited, true)] {
+        let half = send(&messages, "waiting").await;
+        let txn = world.api().get(&half.id().client, half.txn_id(), None).await.unwrap();
+        assert_eq!(txn.deadline_in_ms.is_some(), has_deadline);
+    }
+}
+
+#[tokio::test]
 async fn a_message_without_an_outcome_is_discarded_after_max_unknown() {
     let world = World::start().await;
     let messages = builder(&world, "a").max_unknown(SHORT).open().await.unwrap();

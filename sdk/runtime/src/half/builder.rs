@@ -37,7 +37,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     /// How long a message may stay undecided before the coordinator discards it. `max_unknown` sets it.
-    pub(super) prepared_timeout: TimeoutMs,
+    pub(super) prepared_timeout: Option<TimeoutMs>,
     pub(super) first_check_delay: TimeoutMs,
     pub(super) check_interval: TimeoutMs,
     pub(super) check_timeout: Duration,
@@ -60,7 +60,7 @@ pub struct HalfMessagesBuilder<S> {
     instance_name: String,
     sink: S,
     coordinator: CoordinatorApi,
-    max_unknown: Duration,
+    max_unknown: Option<Duration>,
     first_check: Duration,
     next_check: Duration,
     check_timeout: Duration,
@@ -77,7 +77,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             instance_name: instance.to_owned(),
             sink,
             coordinator,
-            max_unknown: Duration::from_secs(72 * 3600),
+            max_unknown: None,
             first_check: Duration::from_secs(6),
             next_check: Duration::from_secs(30),
             check_timeout: Duration::from_secs(10),
@@ -89,10 +89,11 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
     }
 
     /// Sets how long a message may stay undecided before it is discarded (`maxMessageUnknownTime` in Pulsar's proposal
-    /// PIP-31). It must exceed any outage of the whole group. Default: 72 hours; maximum: 7 days.
+    /// PIP-31). A longer outage of the whole group then loses the messages of committed transactions. Default: no limit;
+    /// maximum: 7 days.
     #[must_use]
     pub fn max_unknown(mut self, time: Duration) -> Self {
-        self.max_unknown = time;
+        self.max_unknown = Some(time);
         self
     }
 
@@ -162,7 +163,7 @@ impl<S: TwoPhaseSink> HalfMessagesBuilder<S> {
             return Err(HalfError::OutOfBounds { key: "writers", bounds: "at least 1" });
         }
         Ok(Settings {
-            prepared_timeout: validate("max_unknown", self.max_unknown)?,
+            prepared_timeout: self.max_unknown.map(|time| validate("max_unknown", time)).transpose()?,
             first_check_delay: validate("first check", self.first_check)?,
             check_interval: validate("next check", self.next_check)?,
             check_timeout: validate("check_timeout", self.check_timeout)?.as_duration(),

@@ -100,7 +100,7 @@ impl<S: TwoPhaseSink> Instance<S> {
             epoch: Some(self.epoch),
             checkpoint_id: None,
             payload: Some(payload.clone()),
-            prepared_timeout_ms: Some(self.settings.prepared_timeout),
+            prepared_timeout_ms: self.settings.prepared_timeout,
             check_back: Some(check_back),
         };
         let response = self.coordinator.prepare(&id.client, id.txn_id, &request).await;
