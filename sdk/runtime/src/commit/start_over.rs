@@ -101,7 +101,7 @@ impl DynSinkBuilder {
     /// The rows in the main destination; `None` if the sink cannot tell.
     pub(crate) async fn rows(&self) -> Option<Rows> {
         let mut capabilities = self.sink.capabilities();
-        capabilities.services.complete_probes(capabilities.is_ordered);
+        capabilities.complete_probes();
         capabilities.services.rows().await
     }
 }

@@ -142,15 +142,15 @@ impl Capabilities {
         self
     }
 
-    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`. For an
-    /// [ordered](Self::is_ordered) or [transactional](Self::holds_transaction) sink without this probe, the preview states the
-    /// risk, and the operator consents by confirming it.
+    /// Tells whether a record can replace an earlier one, as in a compacted topic. `redrive` then needs `--overwrite`. It also needs
+    /// that for an [ordered](Self::is_ordered) or [transactional](Self::holds_transaction) sink without this probe.
     #[must_use]
     pub fn overwrites<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<bool, SinkError>> + Send + 'static,
     {
         self.services.overwrite_probes.push(Arc::new(move || Box::pin(probe())));
+        self.services.lacks_overwrite_probe = false;
         self
     }
 
@@ -294,8 +294,8 @@ impl Capabilities {
 
     /// The capabilities of two sinks that commit together.
     pub(crate) fn merge(mut self, mut other: Self) -> Self {
-        self.services.complete_probes(self.is_ordered);
-        other.services.complete_probes(other.is_ordered);
+        self.complete_probes();
+        other.complete_probes();
         let destinations = [self.described(), other.described()].concat();
         self.places.extend(other.places);
         Self {
@@ -309,6 +309,11 @@ impl Capabilities {
             holds_transaction: self.holds_transaction || other.holds_transaction,
             checkpoint_hint: self.checkpoint_hint.merge(other.checkpoint_hint),
         }
+    }
+
+    /// Records the assumptions about this sink, before a merge mixes its properties with another's.
+    pub(crate) fn complete_probes(&mut self) {
+        self.services.complete_probes(self.is_ordered, self.holds_transaction);
     }
 }
 

@@ -63,6 +63,8 @@ pub(crate) struct Services {
     lacks_output_probe: bool,
     pub(super) keyed_probes: Vec<Probe>,
     pub(super) overwrite_probes: Vec<Probe>,
+    /// The sink, or one of its members, is able to replace rows and has not declared whether it does.
+    pub(crate) lacks_overwrite_probe: bool,
     pub(super) json_text_probes: Vec<Probe>,
     pub(super) recorded_choices: Vec<Describe>,
     /// `None` if the sink, or one of several, cannot identify its system.
@@ -77,6 +79,7 @@ impl Services {
             contents: [self.contents, other.contents].concat(),
             keyed_probes: [self.keyed_probes, other.keyed_probes].concat(),
             overwrite_probes: [self.overwrite_probes, other.overwrite_probes].concat(),
+            lacks_overwrite_probe: self.lacks_overwrite_probe || other.lacks_overwrite_probe,
             json_text_probes: [self.json_text_probes, other.json_text_probes].concat(),
             recorded_choices: [self.recorded_choices, other.recorded_choices].concat(),
             state_store: self.state_store.or(other.state_store),
@@ -132,10 +135,14 @@ impl Services {
         }
     }
 
-    /// Adds the result that is assumed for an ordered sink without a probe.
-    pub(crate) fn complete_probes(&mut self, is_ordered: bool) {
+    /// Adds what is assumed about a sink without probes.
+    pub(super) fn complete_probes(&mut self, is_ordered: bool, holds_transaction: bool) {
         if is_ordered && self.keyed_probes.is_empty() {
             self.keyed_probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
+        }
+        // Any other sink may publish its transactions out of order, so it can only append.
+        if (is_ordered || holds_transaction) && self.overwrite_probes.is_empty() {
+            self.lacks_overwrite_probe = true;
         }
     }
 
@@ -149,6 +156,7 @@ impl Services {
         self.lacks_output_probe = output.lacks_output_probe;
         self.keyed_probes.clone_from(&output.keyed_probes);
         self.overwrite_probes.clone_from(&output.overwrite_probes);
+        self.lacks_overwrite_probe = output.lacks_overwrite_probe;
         self.json_text_probes.clone_from(&output.json_text_probes);
     }
 
@@ -179,9 +187,8 @@ impl Services {
         any(&self.output_probes).await
     }
 
-    /// `None` if the sink does not report it.
-    pub(crate) async fn overwrites(&self) -> Result<Option<bool>, SinkError> {
-        Ok(Some(any(&self.overwrite_probes).await?).filter(|_| !self.overwrite_probes.is_empty()))
+    pub(crate) async fn overwrites(&self) -> Result<bool, SinkError> {
+        any(&self.overwrite_probes).await
     }
 
     pub(super) async fn takes_json_text(&self) -> Result<bool, SinkError> {

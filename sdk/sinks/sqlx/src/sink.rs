@@ -172,8 +172,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares whether a record can replace or delete the result of another, as an upsert does. If so, `redrive` needs
-    /// `--overwrite`. Without this call, its preview only states that risk.
+    /// Declares whether a record can replace or delete the result of another, as an upsert does. `redrive` needs
+    /// `--overwrite` unless this is set to `false`.
     #[must_use]
     pub const fn overwrites(mut self, overwrites: bool) -> Self {
         self.overwrites = Some(overwrites);

@@ -254,7 +254,7 @@ async fn redrive(fleet: &mut Fleet) -> Checked {
     let file = export(&letters);
     // The job stores this path, so it must be the same in each run of a seed.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let options = CommandOptions::default().overwrite(sim.has(Choice::Overwrites));
+    let options = CommandOptions::default().overwrite(!sim.has(Choice::Appends));
     let result = execute(sim, &Command::Redrive(path.into()), options).await?;
     let state = sim.state();
     match result.map_err(|error| error.to_string()) {

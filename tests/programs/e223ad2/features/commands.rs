@@ -49,7 +49,7 @@ impl Program {
     }
 
     async fn execute(&self, command: Command) -> Result<CommandReport, RunError> {
-        self.job().execute(command, CommandOptions::default().reason("a test").confirm(|_| true)).await
+        self.job().execute(command, CommandOptions::default().reason("a test").overwrite(true).confirm(|_| true)).await
     }
 }
 

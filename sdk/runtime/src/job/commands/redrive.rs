@@ -31,6 +31,11 @@ use crate::{
 };
 
 const BATCH: usize = 5000;
+const OVERWRITES: &str = "a redriven record replaces the row with its key, even if newer input has changed or deleted \
+    that row. Remove such letters from the file, and add --overwrite";
+const MAY_OVERWRITE: &str = "the sink does not declare whether a redriven record can replace a newer value. Remove \
+    outdated letters from the file, and add --overwrite. If records never replace each other, declare that with the \
+    sink's overwrites option instead";
 const MAX_SHOWN: u64 = 20;
 
 struct Delivery<'a> {
@@ -137,26 +142,18 @@ impl Operator {
 
     /// Requires consent if a letter can replace newer input. Returns what the preview says about that.
     async fn check_overwrites(&mut self) -> Result<&'static str, JobError> {
-        let capabilities = self.job.sinks.capabilities();
-        let overwrites = capabilities
-            .services
-            .overwrites()
-            .await
-            .map_err(|error| RuntimeError::Sink { call: "sink.overwrites", error })?;
-        let options = &self.request.options;
-        let has_consent = options.may_overwrite || options.is_dry_run || overwrites.is_none();
-        match (overwrites.unwrap_or(capabilities.is_ordered), has_consent) {
-            (false, _) if overwrites.is_none() && capabilities.holds_transaction => {
-                Ok(", which does not declare whether they can overwrite newer rows")
-            }
-            (false, _) => Ok(""),
-            (true, true) => Ok(", where they may overwrite or delete newer rows"),
-            (true, false) => Err(JobError::Command(
-                "nothing was changed: a redriven record replaces the row with its key, even if newer input has changed or \
-                 deleted that row. Remove such letters from the file, and add --overwrite"
-                    .to_owned(),
-            )),
+        let services = self.job.sinks.capabilities().services;
+        let overwrites =
+            services.overwrites().await.map_err(|error| RuntimeError::Sink { call: "sink.overwrites", error })?;
+        if !overwrites && !services.lacks_overwrite_probe {
+            return Ok("");
         }
+        let options = &self.request.options;
+        if options.may_overwrite || options.is_dry_run {
+            return Ok(", where they may overwrite or delete newer rows");
+        }
+        let why = if overwrites { OVERWRITES } else { MAY_OVERWRITE };
+        Err(JobError::Command(format!("nothing was changed: {why}")))
     }
 
     /// The letters that are not delivered yet, each once.

@@ -54,6 +54,8 @@ struct Settings {
     /// `None` for the topic's newest.
     schema: Option<PulsarSchema>,
     is_raw: bool,
+    /// Whether messages can have keys, by which the topic may be compacted.
+    has_keys: bool,
     accepted: Vec<TxnId>,
 }
 
@@ -177,6 +179,7 @@ impl<R> PulsarSink<R> {
             batches_by_key: None,
             schema: None,
             is_raw: matches!(format, Format::Raw(_)),
+            has_keys: matches!(format, Format::Raw(_)),
             accepted: Vec::new(),
         };
         Ok(Self { session: Session::new(pulsar, &settings.topic), settings, format, annotations: Vec::new() })
@@ -195,7 +198,8 @@ impl<R> PulsarSink<R> {
 
     /// Takes each message's keys, properties and times from another message, as in `.metadata(|event| &event.message)`.
     /// It replaces what earlier options have set.
-    pub fn metadata(self, message: impl Fn(&R) -> &PulsarMessage + Send + Sync + 'static) -> Self {
+    pub fn metadata(mut self, message: impl Fn(&R) -> &PulsarMessage + Send + Sync + 'static) -> Self {
+        self.settings.has_keys = true;
         self.annotated(move |record, envelope| {
             let null_value = envelope.metadata.null_value;
             *envelope = Envelope::of(message(record));
@@ -209,7 +213,10 @@ impl<R> PulsarSink<R> {
     }
 
     /// Sets each message's key, which chooses its partition. Messages without one are spread over all partitions.
-    pub fn key<K: Into<Option<String>>>(self, key: impl Fn(&R) -> K + Send + Sync + 'static) -> Self {
+    ///
+    /// Compaction keeps the last message of each key, so `redrive` then needs `--overwrite`.
+    pub fn key<K: Into<Option<String>>>(mut self, key: impl Fn(&R) -> K + Send + Sync + 'static) -> Self {
+        self.settings.has_keys = true;
         self.annotated(move |record, Envelope { metadata, .. }| {
             (metadata.partition_key, metadata.partition_key_b64_encoded) = (key(record).into(), None)
         })

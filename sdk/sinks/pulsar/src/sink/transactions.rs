@@ -208,7 +208,9 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         let takes_json_text = open.clone();
         let session = self.session.clone();
         let topic = self.settings.topic.clone();
+        let has_keys = self.settings.has_keys;
         Capabilities::default()
+            .overwrites(move || std::future::ready(Ok(has_keys)))
             .has_output(move || has_output(session.client.clone(), topic.clone()))
             .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
             .target(self.settings.topic.to_string())

@@ -45,7 +45,7 @@ async fn large_keyed_state_needs_no_disk<DB: Db>(bank: Bank<DB>) {
 async fn the_commands_need_no_disk<DB: Db>(bank: Bank<DB>) {
     let [input, letters] = ["in.jsonl", "letters.jsonl"].map(|name| bank.dir.path().join(name));
     fs::write(&input, "{\"id\":1,\"cents\":1}\n{\"id\":2,\"cents\":0}\n").unwrap();
-    let job = || bank.job_from(JsonLinesSource::<Payment>::new(&input), booking(&bank.pool));
+    let job = || bank.job_from(JsonLinesSource::<Payment>::new(&input), booking(&bank.pool).overwrites(false));
     let execute = async |command| job().execute(command, CommandOptions::default()).await.unwrap();
     job().run().await.unwrap();
     let status = execute(Command::Status).await.to_string();

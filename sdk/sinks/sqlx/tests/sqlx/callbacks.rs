@@ -141,7 +141,7 @@ async fn a_redrive_beside_the_job_invalidates<DB: Db>(bank: Bank<DB>) {
     // Either callback would stop the command if it were called.
     let sink = counting(&bank).0.on_begin(|_, _: Option<&bool>| Box::pin(async { Ok(false) }));
     let command = bank.job_from(JsonLinesSource::<Payment>::new(&input), sink.after_commit(|_: &bool| {}));
-    command.standby(true).execute(Command::Redrive(letters), CommandOptions::default()).await.unwrap();
+    command.standby(true).execute(Command::Redrive(letters), CommandOptions::default().overwrite(true)).await.unwrap();
     assert_eq!(append(valid, 5).await, 1);
     stop.stop();
     running.await.unwrap().unwrap();

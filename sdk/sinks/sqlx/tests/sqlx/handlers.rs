@@ -86,7 +86,7 @@ async fn each_input_has_a_transaction<DB: Db>(bank: Bank<DB>) {
                 book::<DB>(db, payment).await
             })
         });
-        sink.transaction_per_input(true)
+        sink.transaction_per_input(true).overwrites(false)
     };
     let [input, letters] = ["in.jsonl", "letters.jsonl"].map(|name| bank.dir.path().join(name));
     let line = |id: i64, cents: i64| format!("{}\n", serde_json::json!(Payment { id, cents }));
@@ -196,7 +196,10 @@ async fn redrive_and_seek_follow_the_declarations<DB: Db>(bank: Bank<DB>) {
 
     let error = job(sink().overwrites(true)).execute(redrive(), CommandOptions::default()).await.unwrap_err();
     assert!(error.to_string().contains("add --overwrite") && bank.totals()[0] == 1, "{error}");
-    job(sink().overwrites(true)).execute(redrive(), CommandOptions::default().overwrite(true)).await.unwrap();
+    let error = job(sink()).execute(redrive(), CommandOptions::default()).await.unwrap_err().to_string();
+    assert!(error.contains("does not declare") && error.contains("add --overwrite"), "{error}");
+    assert_eq!(bank.totals()[0], 1);
+    job(sink()).execute(redrive(), CommandOptions::default().overwrite(true)).await.unwrap();
     assert_eq!(bank.totals()[0], 2);
 
     let declared =

@@ -98,7 +98,7 @@ impl JobSinks {
 impl DynSink for JobSinks {
     fn capabilities(&self) -> Capabilities {
         let mut output = self.output.capabilities();
-        output.services.complete_probes(output.is_ordered);
+        output.complete_probes();
         // Dead letters are rare, so their sink does not choose the checkpoint size.
         let mut letters = self.letters.as_deref().map(Composite::capabilities);
         letters.iter_mut().for_each(|letters| letters.services.always_stage());
