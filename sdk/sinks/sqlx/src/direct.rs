@@ -18,9 +18,9 @@ use crate::{
     transaction::{Open, SHARED_TEMPORARY_TABLE},
 };
 
-const STALE_READS: &str = "the handler runs at REPEATABLE READ, and the records of a checkpoint share one snapshot, so a read after \
-    a lock can be stale. Call isolation(Isolation::ReadCommitted) or transaction_per_input(true) on the SqlSink, or keep this \
-    with isolation(Isolation::RepeatableRead)";
+const STALE_READS: &str = "several records have shared a transaction at REPEATABLE READ, so a read after a lock can be \
+    stale. Commit each record alone, call isolation(Isolation::ReadCommitted) on the SqlSink, or keep this with \
+    isolation(Isolation::RepeatableRead)";
 
 /// Identifies the transactions of one marker and table.
 fn lock(marker: &str, table: &str) -> i64 {
@@ -82,7 +82,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         if self.control.has_letters {
             self.control.letter_table().await?;
         }
-        self.isolation_check.get_or_try_init(|| self.check_isolation()).await?;
+        self.has_stale_reads.get_or_try_init(|| self.find_stale_reads()).await?;
         let table = &self.control.home().await?.spelling;
         let tables = self.control.tables().await?;
         self.handler.invalidation.create_row(&self.control).await?;
@@ -97,20 +97,23 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         })
     }
 
-    async fn check_isolation(&self) -> Result<(), SinkError> {
-        let has_chosen = self.isolation.is_some() || self.declared.checkpoint_hint.is_per_input;
-        if has_chosen || self.control.is_for_letters() {
-            return Ok(());
-        }
-        let Some(query) = D::Dialect::STALE_READS else { return Ok(()) };
+    async fn find_stale_reads(&self) -> Result<bool, SinkError> {
+        let Some(query) = D::Dialect::STALE_READS.filter(|_| self.may_read_stale_rows()) else { return Ok(false) };
         match self.control.run(query).await {
+            Ok(found) => Ok(!found.0.is_empty()),
             // A proxy that lacks the statement must not stop the job.
-            Err(SinkError::Rejected(_)) => {}
-            Err(outage) => return Err(outage),
-            Ok(found) if found.0.is_empty() => {}
-            Ok(_) => self.notices.add(STALE_READS),
+            Err(SinkError::Rejected(_)) => Ok(false),
+            Err(outage) => Err(outage),
         }
-        Ok(())
+    }
+
+    /// Batches, pages and the transactions of a program's own loop can have several records despite the default.
+    fn count_applied(&self, open: &mut Open<D>, records: usize) {
+        let had_several = open.applied > 1;
+        open.applied += records;
+        if !had_several && open.applied > 1 && self.has_stale_reads.get() == Some(&true) {
+            self.notices.add(STALE_READS);
+        }
     }
 
     async fn fail(&self, open: &mut Open<D>, failure: Failure) -> SinkError {
@@ -173,7 +176,10 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     async fn write(&self, transaction: &mut SqlTransaction<D>, records: &[R]) -> Result<(), SinkError> {
         let open = self.open_for_records(transaction).await?;
         match self.handler.apply(open, records, self.timeout).await {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.count_applied(open, records.len());
+                Ok(())
+            }
             Err(failure) => Err(self.fail(open, failure).await),
         }
     }
@@ -186,7 +192,10 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
         let open = self.open_for_records(transaction).await?;
         open.run("SAVEPOINT ratified_batch").await?;
         match self.handler.apply_and_find_cause(open, records, self.timeout).await {
-            Ok(()) => open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok),
+            Ok(()) => {
+                self.count_applied(open, records.len());
+                open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok)
+            }
             Err(failure) if failure.kind == Kind::Record => {
                 if !open.undo_batch(&failure).await? {
                     // Only a new connection is free of the batch's rows in a temporary MEMORY table.

@@ -20,6 +20,7 @@ use crate::{
     invalidation::Invalidation,
     on_begin::OnBegin,
     pipelined::is_postgres,
+    statements::Statements as _,
     store::Store,
     transaction::LastCommit,
 };
@@ -92,7 +93,10 @@ pub struct SqlSink<D: Driver, R> {
     /// What the program has declared besides those.
     pub(crate) declared: Capabilities,
     pub(crate) notices: Notices,
-    pub(crate) isolation_check: OnceCell<()>,
+    /// Whether the program has called `transaction_per_input`.
+    has_chosen_sharing: bool,
+    /// Whether records that share a transaction read one snapshot, although the program has not chosen that.
+    pub(crate) has_stale_reads: OnceCell<bool>,
     /// The partitions of a group take turns. They would otherwise exhaust the pool, and deadlock on shared rows.
     /// The value is set if the last transaction has committed.
     pub(crate) turn: Arc<Mutex<Option<LastCommit>>>,
@@ -142,17 +146,18 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             overwrites: None,
             declared: Capabilities::default().checkpoint_hint(hint),
             notices: Notices::default(),
-            isolation_check: OnceCell::new(),
+            has_chosen_sharing: false,
+            has_stale_reads: OnceCell::new(),
             turn: Arc::default(),
         }
     }
 
     /// The isolation level of the handler's transactions. Default: that of the pool's sessions.
     ///
-    /// The records of a checkpoint share one transaction. At MySQL's default, REPEATABLE READ, they also share one snapshot, so a
-    /// read after `SELECT ... FOR UPDATE` can miss what the lock's last holder wrote. Choose [`Isolation::ReadCommitted`], unless
-    /// the handler relies on gap locks. The sink warns once at that default, until this or
-    /// [`transaction_per_input`](Self::transaction_per_input) is set.
+    /// At MySQL's default, REPEATABLE READ, the records of a transaction share one snapshot. A read after
+    /// `SELECT ... FOR UPDATE` can then miss what the lock's last holder wrote. So on MySQL, a handler of [`each`](Self::each) has a
+    /// [transaction per input](Self::transaction_per_input) until you choose a level. [`Isolation::ReadCommitted`] is right unless
+    /// the handler relies on gap locks.
     #[must_use]
     pub const fn isolation(mut self, level: Isolation) -> Self {
         self.isolation = Some(level);
@@ -160,7 +165,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 
     /// Commits after each input, so that no input sees another's snapshot, locks, local settings or temporary tables. This is much
-    /// slower. Default: `false`.
+    /// slower. Default: `true` for [`each`](Self::each) on MySQL without an [`isolation`](Self::isolation), and otherwise `false`.
     ///
     /// It applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. The outputs of one
     /// input still share a transaction, as do the changes of one captured transaction. **So do the records of one
@@ -169,6 +174,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     #[must_use]
     pub const fn transaction_per_input(mut self, is_enabled: bool) -> Self {
         self.declared.checkpoint_hint.is_per_input = is_enabled;
+        self.has_chosen_sharing = true;
         self
     }
 
@@ -262,6 +268,12 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self.write_ahead()
     }
 
+    /// Whether the database's default level gives a transaction one snapshot, and the program has made no choice about it.
+    pub(crate) fn may_read_stale_rows(&self) -> bool {
+        let has_chosen = self.isolation.is_some() || self.has_chosen_sharing;
+        D::Dialect::STALE_READS.is_some() && !has_chosen && !self.control.is_for_letters()
+    }
+
     pub(crate) fn all_capabilities(&self) -> Capabilities {
         let [for_job, for_state, for_start, for_records, for_system, for_owners, for_rows] =
             [(); 7].map(|()| self.control.clone());
@@ -279,6 +291,10 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             .system_id(move || for_system.clone().system_id());
         if self.control.is_for_letters() {
             capabilities = capabilities.commit_owners(move |commits| for_owners.clone().commit_owners(commits));
+        }
+        // Such a handler was probably written for a transaction of its own. READ COMMITTED would remove its gap locks.
+        if self.may_read_stale_rows() && matches!(self.handler.function, Function::Each(_)) {
+            capabilities.checkpoint_hint.is_per_input = true;
         }
         if let Some(overwrites) = self.overwrites {
             capabilities = capabilities.overwrites(move || ready(Ok(overwrites)));

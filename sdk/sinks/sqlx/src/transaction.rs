@@ -72,6 +72,8 @@ pub(crate) struct Open<D: Driver> {
     scope: Scope,
     /// The number of calls of the handler.
     pub(crate) calls: u64,
+    /// The number of records that the handler has accepted.
+    pub(crate) applied: usize,
     /// See [`Statements::ROLE`].
     restore_role: String,
     is_flushed: bool,
@@ -119,6 +121,7 @@ impl<D: Driver> Open<D> {
             control,
             scope,
             calls: 0,
+            applied: 0,
             restore_role,
             is_flushed: false,
             has_all_records: false,

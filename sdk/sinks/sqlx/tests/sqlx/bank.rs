@@ -43,7 +43,7 @@ pub(crate) async fn book<DB: Db>(db: &mut DB::Connection, payment: &Payment) -> 
 }
 
 pub(crate) fn booking<DB: Db>(pool: &Pool<DB>) -> Sink<DB> {
-    SqlSink::each(pool, "ledger", |db, payment| Box::pin(book::<DB>(db, payment)))
+    SqlSink::each(pool, "ledger", |db, payment| Box::pin(book::<DB>(db, payment))).transaction_per_input(false)
 }
 
 pub(crate) async fn until(mut holds: impl FnMut() -> bool) {

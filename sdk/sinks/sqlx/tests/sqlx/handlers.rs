@@ -35,6 +35,7 @@ fn running<DB: Db>(bank: &Bank<DB>, statements: &str) -> Sink<DB> {
         let sql = statements.replace("$id", &payment.id.to_string()).replace("$cents", &payment.cents.to_string());
         DB::exec(db, sql)
     })
+    .transaction_per_input(false)
 }
 
 fn with_a_rejection() -> Vec<Payment> {
@@ -42,13 +43,14 @@ fn with_a_rejection() -> Vec<Payment> {
 }
 
 async fn a_read_after_a_lock_is_current<DB: Db>(bank: Bank<DB>) {
-    let stale_by_default = if DB::IS_POSTGRES { ("1", 0) } else { ("0", 1) };
+    let shared = if DB::IS_POSTGRES { "1" } else { "0" };
     let choices = [
-        (None, false, stale_by_default),
-        (Some(Isolation::ReadCommitted), false, ("1", 0)),
-        (Some(Isolation::RepeatableRead), false, ("0", 0)),
-        (Some(Isolation::RepeatableRead), true, ("1", 0)),
-        (None, true, ("1", 0)),
+        (None, None, "1"),
+        (None, Some(false), shared),
+        (None, Some(true), "1"),
+        (Some(Isolation::ReadCommitted), None, "1"),
+        (Some(Isolation::RepeatableRead), None, "0"),
+        (Some(Isolation::RepeatableRead), Some(true), "1"),
     ];
     for (number, (isolation, is_per_input, expected)) in choices.into_iter().enumerate() {
         let pool = bank.pool.clone();
@@ -64,13 +66,19 @@ async fn a_read_after_a_lock_is_current<DB: Db>(bank: Bank<DB>) {
                 Ok(())
             })
         });
-        let sink = isolation.into_iter().fold(sink, SqlSink::isolation).transaction_per_input(is_per_input);
+        let sink = isolation.into_iter().fold(sink, SqlSink::isolation);
+        let sink = is_per_input.into_iter().fold(sink, SqlSink::transaction_per_input);
         let job = Job::named(number).source(MemorySource::new(payments(1..3))).sink(sink);
         let summary =
             job.checkpoint_interval(std::time::Duration::from_secs(3600)).state_in_destination().run().await.unwrap();
         let balance = bank.sql("DELETE FROM ledger; SELECT cents FROM balances WHERE id = 2");
-        assert_eq!((balance.as_str(), summary.notices.len()), expected, "choice {number}");
+        assert_eq!((balance.as_str(), summary.notices.len()), (expected, 0), "choice {number}");
     }
+
+    let sink = SqlSink::batch(&bank.pool, "ledger", |_, _: &[Payment]| Box::pin(async { Ok(()) }));
+    let job = Job::named("batches").source(MemorySource::new(payments(1..3))).sink(sink);
+    let notices = job.state_in_destination().run().await.unwrap().notices;
+    assert_eq!(notices.iter().any(|notice| notice.contains("can be stale")), !DB::IS_POSTGRES, "{notices:?}");
 }
 
 /// The handler fails unless another connection sees all earlier inputs.

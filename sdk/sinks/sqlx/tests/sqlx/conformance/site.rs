@@ -80,7 +80,7 @@ impl<DB: Db> Target for Handler<DB> {
             Box::pin(async move { DB::insert(db, insert, vec![vec![payment.id, payment.cents]]).await })
         });
         // The other sinks know these facts without a call.
-        sink.only_writer(true).overwrites(false).record_content(json_content)
+        sink.transaction_per_input(false).only_writer(true).overwrites(false).record_content(json_content)
     }
 
     fn letters(&self) -> impl IntoSink<Sink: TwoPhaseSink<Record = DeadLetter>> {

@@ -84,6 +84,7 @@ fn transfers<P: Pool>(job: &Workload, pool: &P) -> Direct<SqlSink<P, Row>> {
         let insert = format!("INSERT INTO out_rows (n, value) VALUES {}", values(row));
         P::run(db, Box::new([debit].into_iter().chain(credit).chain([insert])))
     });
+    let sink = sink.transaction_per_input(false);
     match job.spec.api {
         Api::Named | Api::Stateful | Api::Loop => Direct::new(sink),
         Api::New | Api::Engine | Api::Half | Api::HalfTakeover => sink.write_ahead(),
