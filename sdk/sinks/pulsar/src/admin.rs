@@ -213,7 +213,7 @@ impl Admin {
                 Ok(response) => response,
                 Err(error) if self.is_optional.load(Relaxed) && !self.has_responded.load(Relaxed) => {
                     if !self.has_failed.swap(true, Relaxed) {
-                        tracing::warn!("{}; continuing without it", unavailable(error));
+                        tracing::warn!("{}; skipping the checks that need it", unavailable(error));
                     }
                     return Ok(Response::Forbidden);
                 }

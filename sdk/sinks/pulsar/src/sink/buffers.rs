@@ -211,17 +211,18 @@ impl Buffers {
         }
     }
 
-    /// Says what to grant if the role cannot confirm or repair commits.
-    pub(super) async fn check_access(&self) -> Result<()> {
+    /// Fails if commits cannot be confirmed, unless the program allows that. Says what to grant if they cannot be repaired.
+    pub(super) async fn check_access(&self, allows_unconfirmed: bool) -> Result<()> {
         let output = &self.output;
         let Some(partition) = self.client.partitions(output).await?.into_iter().next() else { return Ok(()) };
         let peek = format!("{}/lastMessageId", partition.path());
+        if !allows_unconfirmed {
+            self.client.admin.probe().await;
+        }
         if self.buffer(&partition).await?.is_none() {
-            tracing::warn!(
-                "cannot confirm commits to {output}, so rows can be lost or duplicated when a bundle moves; check that the \
-                 admin URL {} is right, and let the role read /admin/v3/transactions there",
-                self.client.pulsar.admin
-            );
+            if !allows_unconfirmed && !self.has_had_access() {
+                return Err(self.cannot_confirm());
+            }
         } else if matches!(self.client.admin.call(Method::GET, &peek).await?, Response::Forbidden) {
             tracing::warn!(
                 "cannot read back rows of {output}, so the job may have to stop if Pulsar drops a commit; grant the role \
@@ -229,6 +230,17 @@ impl Buffers {
             );
         }
         Ok(())
+    }
+
+    fn cannot_confirm(&self) -> Error {
+        let why = format!(
+            "cannot confirm commits to {}, so rows could be lost or duplicated when a bundle moves; check that the admin \
+             URL {} is right, and let the role read /admin/v3/transactions there. To accept that risk instead, call \
+             allow_unconfirmed(true) on the sink",
+            self.output, self.client.pulsar.admin
+        );
+        // An API that has never responded may only be down.
+        if self.client.admin.is_absent() { Error::Unavailable(why) } else { Error::Permanent(why) }
     }
 }
 

@@ -57,6 +57,7 @@ struct Settings {
     /// Whether messages can have keys, by which the topic may be compacted.
     has_keys: bool,
     accepted: Vec<TxnId>,
+    allows_unconfirmed: bool,
 }
 
 /// Writes to an existing topic exactly once. Pass it to `Job::named`, or call [`write_ahead`](Self::write_ahead) for an
@@ -84,8 +85,7 @@ struct Settings {
 /// Pulsar 4.2.4 can drop a commit while a bundle moves. Pulsar 3.0.7 and 4.0.6 handle that failure with the same code. The
 /// repair has these limits:
 ///
-/// - If the admin API is forbidden or unreachable at startup, the job warns, and runs unconfirmed until the API responds. A
-///   dropped commit can then lose or duplicate rows. After the crash of a job that had access, the start waits for the API.
+/// - A job does not start without the admin API, unless you set [`allow_unconfirmed`](Self::allow_unconfirmed).
 /// - Without `consume` on the output topic, the job stops if it must read rows back. It must do so after a crash, or if a
 ///   checkpoint exceeds 16 MiB.
 /// - If the job dies before it has confirmed, the broker may delete the rows that it needs. The job then stops, and names the
@@ -181,6 +181,7 @@ impl<R> PulsarSink<R> {
             is_raw: matches!(format, Format::Raw(_)),
             has_keys: matches!(format, Format::Raw(_)),
             accepted: Vec::new(),
+            allows_unconfirmed: false,
         };
         Ok(Self { session: Session::new(pulsar, &settings.topic), settings, format, annotations: Vec::new() })
     }
@@ -286,6 +287,14 @@ impl<R> PulsarSink<R> {
         }
         namespace.clone_into(&mut self.settings.marker_namespace);
         Ok(self)
+    }
+
+    /// Lets the job start if the admin API is forbidden or unreachable. It then confirms no commit until the API responds, so
+    /// a [dropped commit](#dropped-commits) can lose or duplicate rows. After the crash of a job that had access, the start
+    /// still waits for the API. Default: `false`.
+    pub fn allow_unconfirmed(mut self, allows: bool) -> Self {
+        self.settings.allows_unconfirmed = allows;
+        self
     }
 
     /// Continues after a transaction whose commit Pulsar has dropped, although some of its rows may be missing.

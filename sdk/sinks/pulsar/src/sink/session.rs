@@ -137,7 +137,7 @@ impl Session {
         if !output.is_open() || output.listed_at.elapsed() >= DISCOVERY_INTERVAL {
             output.discover(&self.client, settings).await?;
         }
-        self.is_access_checked.get_or_try_init(|| self.buffers.check_access()).await?;
+        self.is_access_checked.get_or_try_init(|| self.buffers.check_access(settings.allows_unconfirmed)).await?;
         output.has_key_shared |= self.has_key_shared.fetch_or(output.has_key_shared, Relaxed);
         Ok(output)
     }

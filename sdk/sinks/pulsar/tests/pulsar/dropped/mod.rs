@@ -288,7 +288,7 @@ fn a_true_404_does_not_block_the_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
+async fn a_sink_may_run_without_the_admin_api_but_waits_if_it_loses_access() {
     let broker = Broker::shared();
     for allowed in [0, 1] {
         let admin = broker.admin_url().replace("http://", "").parse().unwrap();
@@ -303,7 +303,7 @@ async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
         });
         let (topic, dir) = (broker.create_topic(0), tempfile::tempdir().unwrap());
         let sink = PulsarSink::json(&Pulsar::new(&broker.url(), &proxy.url()).unwrap(), &topic).unwrap();
-        let running = tokio::spawn(write(vec![1], sink, dir.path()).run());
+        let running = tokio::spawn(write(vec![1], sink.allow_unconfirmed(true), dir.path()).run());
         if allowed == 0 {
             running.await.unwrap().unwrap();
         } else {
@@ -312,4 +312,18 @@ async fn a_sink_runs_without_the_admin_api_but_waits_if_it_loses_access() {
         }
         assert_eq!(broker.count(&topic), u64::from(allowed == 0));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_does_not_start_without_the_admin_api() {
+    let broker = Broker::shared();
+    let forbidding = HttpProxy::start(|_| Ok(Response::new(403, "text/plain", "forbidden")));
+    let topic = broker.create_topic(0);
+    let dir = tempfile::tempdir().unwrap();
+    let sink = |admin_url: &str| PulsarSink::json(&Pulsar::new(&broker.url(), admin_url).unwrap(), &topic).unwrap();
+    let error = write(vec![1, 2], sink(&forbidding.url()), dir.path()).run().await.unwrap_err().to_string();
+    assert!(error.contains("allow_unconfirmed(true)"), "{error}");
+    assert_eq!(broker.count(&topic), 0);
+    write(vec![1, 2], sink(&broker.admin_url()), dir.path()).run().await.unwrap();
+    assert_eq!(broker.values(&topic), ["1", "2"]);
 }
