@@ -89,8 +89,8 @@ type Decode<R> = Arc<dyn Fn(&Row) -> Result<R, Cause> + Send + Sync>;
 ///
 /// You can add or remove selected columns, except with `DISTINCT` or a set operation.
 ///
-/// A filter such as `created_at < now() - interval '5 minutes'` does not prevent late ids. Use
-/// [`wait_for_writers`](Self::wait_for_writers), which needs no extra permissions.
+/// A filter such as `created_at < now() - interval '5 minutes'` does not prevent late ids. Keep
+/// [`wait_for_writers`](Self::wait_for_writers) on, which needs no extra permissions.
 pub struct PostgresSource<R> {
     database: Database,
     query: Query,
@@ -194,14 +194,16 @@ impl<R> PostgresSource<R> {
         self
     }
 
-    /// Holds rows back until no open transaction can still commit a smaller position. On by default with `follow` or
-    /// `allowed_lateness`.
+    /// Holds rows back until no open transaction can still commit a smaller position. Default: `true`.
     ///
     /// Concurrent writers commit sequence values out of order. The source notes the greatest visible position, waits for
     /// the transactions then writing to the query's tables or their sequences, and reads up to that position. Meanwhile it
     /// returns [`Read::Idle`]. A standby cannot see writers: use [`allowed_lateness`](Self::allowed_lateness) there.
     ///
-    /// While a long or prepared write delays the source, it logs the blockers every 30 seconds.
+    /// `now()` is the start of its transaction. With a timestamp position, the source therefore waits for all open
+    /// transactions of the database, including readers, unless you set `allowed_lateness`.
+    ///
+    /// While a long or prepared transaction delays the source, it logs the blockers every 30 seconds.
     #[must_use]
     pub fn wait_for_writers(mut self, waits: bool) -> Self {
         self.options.waits_for_writers = Some(waits);
@@ -209,7 +211,7 @@ impl<R> PostgresSource<R> {
     }
 
     /// Holds each row back this long before waiting for writers. Use it when a position is assigned before its INSERT
-    /// starts, as with `now()` or an application's clock. Rows arrive up to twice this duration after their commit.
+    /// starts, as with an application's clock. Rows arrive up to twice this duration after their commit.
     ///
     /// Also use it if the source cannot see the writers, as with standbys, foreign tables and tables behind functions.
     ///

@@ -24,6 +24,10 @@ const WRITERS: &str = "SELECT DISTINCT virtualtransaction, pid FROM pg_locks WHE
          WHERE refclassid = 'pg_class'::regclass AND refobjid = ANY ($1) \
        UNION SELECT refobjid FROM pg_attrdef AS a JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = a.oid \
          WHERE adrelid = ANY ($1)))";
+/// Each transaction locks its own virtual id from its start. Autovacuum has no user.
+const OTHER_TRANSACTIONS: &str = "SELECT virtualtransaction, pid FROM pg_locks JOIN pg_stat_activity USING (pid) \
+     WHERE locktype = 'virtualxid' AND mode = 'ExclusiveLock' AND datname = current_database() \
+       AND usesysid IS NOT NULL AND pid <> pg_backend_pid()";
 const CLOCKS: [&str; 4] = ["now()", "_timestamp()", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP"];
 
 pub(super) struct Tables {
@@ -61,8 +65,15 @@ impl Tables {
     }
 
     /// The open transactions that write to the tables, each with its process unless it is prepared.
-    pub(super) async fn writers(&self, session: &Session) -> Result<Vec<(String, Option<i32>)>, Trouble> {
-        let rows = session.query_typed("list the source's writers", WRITERS, &[(&self.oids, Type::OID_ARRAY)]).await?;
+    ///
+    /// `includes_future` adds those that have not written yet.
+    pub(super) async fn writers(
+        &self,
+        session: &Session,
+        includes_future: bool,
+    ) -> Result<Vec<(String, Option<i32>)>, Trouble> {
+        let query = if includes_future { format!("{WRITERS} UNION {OTHER_TRANSACTIONS}") } else { WRITERS.to_owned() };
+        let rows = session.query_typed("list the source's writers", &query, &[(&self.oids, Type::OID_ARRAY)]).await?;
         rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Positions are drawn in ascending order. So once a position is visible, each smaller one is either visible or belongs
 //! to a transaction that is writing at that moment. When those transactions have ended, the range is complete.
+//!
+//! `now()` is drawn when its transaction starts. For a time, any open transaction therefore counts as a writer.
 
 use std::time::{Duration, Instant};
 
@@ -57,9 +59,12 @@ impl Watermark {
                 key.map(|key| Candidate { key, seen: Instant::now(), next_warning: WARN_EVERY, writers: None });
         }
         let Some(candidate) = &mut self.candidate else { return Ok(Bound::NoRows) };
-        if candidate.seen.elapsed() < lateness
-            || (waits && candidate.is_blocked_by(scope.tables.writers(scope.session).await?))
-        {
+        if candidate.seen.elapsed() < lateness {
+            return Ok(Bound::Waiting);
+        }
+        // A program that sets the lateness has stated how long a transaction can take to write. A standby has only readers.
+        let waits_for_all = is_timestamp(scope) && scope.options.lateness.is_none() && !scope.tables.is_standby;
+        if waits && candidate.is_blocked_by(scope.tables.writers(scope.session, waits_for_all).await?) {
             return Ok(Bound::Waiting);
         }
         let key = candidate.key.clone();
@@ -80,7 +85,7 @@ impl Candidate {
             tracing::warn!(
                 ?pids,
                 prepared = open.len() - pids.len(),
-                "PostgreSQL source is waiting for transactions that write to its tables; see pg_stat_activity and pg_prepared_xacts"
+                "PostgreSQL source is waiting for transactions that may write to its tables; see pg_stat_activity and pg_prepared_xacts"
             );
         }
         !open.is_empty()
@@ -96,9 +101,11 @@ fn policy(scope: &Scope<'_>) -> Result<(bool, Duration), Trouble> {
                 .to_owned(),
         ));
     }
-    let waits = options.waits_for_writers.unwrap_or(options.follows || options.lateness.is_some());
-    let is_timestamp =
-        scope.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&first.kind));
-    let needs_delay = waits && (is_timestamp || tables.filters_by_clock || tables.is_standby);
+    let waits = options.waits_for_writers.unwrap_or(true);
+    let needs_delay = waits && (is_timestamp(scope) || tables.filters_by_clock || tables.is_standby);
     Ok((waits, options.lateness.unwrap_or(if needs_delay { DEFAULT_CLOCK_LATENESS } else { Duration::ZERO })))
+}
+
+fn is_timestamp(scope: &Scope<'_>) -> bool {
+    scope.columns.first().is_some_and(|first| [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&first.kind))
 }

@@ -7,7 +7,7 @@ use ratified_servers::Postgres;
 
 use crate::{
     connections::client,
-    source::{read_all, source},
+    source::{default_source, read_all, source},
 };
 
 const TABLE: &str =
@@ -56,7 +56,7 @@ async fn rows_wait_for_earlier_writers_but_not_for_later_ones() {
     let (slow, later) = (client(&server.url()).await, client(&server.url()).await);
     // The reader needs no permission beyond SELECT.
     server.sql("CREATE ROLE reader; GRANT SELECT ON t TO reader; ALTER ROLE tester SET role = reader");
-    let mut source = source(&server, "TABLE t", "id").wait_for_writers(true);
+    let mut source = default_source(&server, "TABLE t", "id");
     source.seek(None).await.unwrap();
     slow.batch_execute("BEGIN; SELECT nextval('t_id_seq')").await.unwrap();
     later.batch_execute("INSERT INTO t (note) VALUES ('fast')").await.unwrap();
@@ -75,10 +75,28 @@ async fn rows_wait_for_earlier_writers_but_not_for_later_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_waits_for_a_transaction_that_has_not_written_yet() {
+    let server = server();
+    server.sql("CREATE TABLE events (at timestamptz DEFAULT now(), note text)");
+    let slow = client(&server.url()).await;
+    slow.batch_execute("BEGIN; SELECT 1").await.unwrap();
+    server.sql("INSERT INTO events (note) VALUES ('fast')");
+    server.sql("CREATE ROLE reader; GRANT SELECT ON events TO reader; ALTER ROLE tester SET role = reader");
+    let mut source = default_source(&server, "TABLE events", "at");
+    source.seek(None).await.unwrap();
+    assert_eq!(source.read(9).await.unwrap(), Read::Idle);
+    // The default lateness passes.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(source.read(9).await.unwrap(), Read::Idle);
+    slow.batch_execute("INSERT INTO events (note) VALUES ('slow'); COMMIT").await.unwrap();
+    assert_eq!(read_all(&mut source, 9).await.unwrap(), ["slow", "fast"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lateness_covers_positions_assigned_before_the_insert() {
     let server = server();
     let explicit = source(&server, "TABLE t", "id").allowed_lateness(Duration::from_secs(1));
-    let by_clock = source(&server, "SELECT * FROM t WHERE to_timestamp(id) < now()", "id").follow(true);
+    let by_clock = default_source(&server, "SELECT * FROM t WHERE to_timestamp(id) < now()", "id").follow(true);
     for mut source in [explicit, by_clock] {
         server.sql("DELETE FROM t; INSERT INTO t VALUES (2, 'b')");
         source.seek(None).await.unwrap();

@@ -17,7 +17,12 @@ use ratified_servers::Postgres;
 
 use crate::site::{Number, Place, number};
 
+/// Holds no row back for a time, so a read is idle only while it waits for a writer.
 pub(crate) fn source(server: &Postgres, query: &str, column: &str) -> PostgresSource<String> {
+    default_source(server, query, column).allowed_lateness(std::time::Duration::ZERO)
+}
+
+pub(crate) fn default_source(server: &Postgres, query: &str, column: &str) -> PostgresSource<String> {
     let database = Database::new(&server.url()).unwrap();
     PostgresSource::new(database, query, column, |row| row.try_get::<_, String>("note").map_err(Cause::new)).unwrap()
 }
