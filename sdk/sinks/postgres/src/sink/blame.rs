@@ -93,19 +93,13 @@ impl Fault {
 
     /// Fails if BEFORE triggers have skipped rows that must not be skipped.
     pub(super) fn check_skipped(skipped: u64, target: &Target, settings: &Settings) -> Result<(), Self> {
-        if skipped == 0 || settings.allows_skipped_rows == Some(true) {
+        if skipped == 0 || settings.allows_skipped_rows {
             return Ok(());
         }
         let message = format!(
             "a BEFORE trigger on table {} skipped a row by returning NULL; if that is intended, set allow_skipped_rows(true)",
             target.table
         );
-        // Programs that implement `PgRecord` rely on triggers that route or deduplicate rows.
-        let is_lenient = settings.allows_skipped_rows.is_none() && !settings.maps_by_name();
-        if is_lenient && (target.behaviour.may_route || target.behaviour.may_filter) {
-            settings.skip_warning.call_once(|| tracing::warn!("{message}, and otherwise allow_skipped_rows(false)"));
-            return Ok(());
-        }
         match target.behaviour.may_route {
             // The row may be stored elsewhere, so it is not a dead letter.
             true => Err(SinkError::unusable(message).into()),

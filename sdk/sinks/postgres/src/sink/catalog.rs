@@ -30,8 +30,6 @@ pub(super) struct Behaviour {
     pub(super) raises_on_content: bool,
     /// A BEFORE trigger may store a row elsewhere.
     pub(super) may_route: bool,
-    /// A BEFORE trigger may skip a row because of its values.
-    pub(super) may_filter: bool,
     /// Every `RETURN NULL` in its BEFORE triggers directly follows a condition on `NEW`.
     pub(super) skips_on_content: bool,
     /// A sequence records the order in which rows arrive.
@@ -77,7 +75,6 @@ impl Behaviour {
             raises_on_content: row.try_get("raises_on_content")?,
             related: row.try_get("related")?,
             may_route: row.try_get("may_route")?,
-            may_filter: row.try_get("may_filter")?,
             skips_on_content: row.try_get("skips_on_content")?,
             numbers_rows: row.try_get("numbers_rows")?,
             has_foreign_keys: row.try_get("has_foreign_keys")?,

@@ -17,7 +17,7 @@ WITH family AS (
         coalesce(keys && ARRAY(SELECT attnum FROM unfilled WHERE attrelid = relid), true) AS reads_unfilled
     FROM rules
 ), functions AS (
-    SELECT DISTINCT lanname, tgtype & 3 = 3 AS edits_rows, tgqual IS NOT NULL AS has_condition,
+    SELECT DISTINCT lanname, tgtype & 3 = 3 AS edits_rows,
         lower(prosrc) AS source, regexp_split_to_array(lower(prosrc), '\W+') AS words
     FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
     WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D'
@@ -56,10 +56,6 @@ SELECT
     EXISTS (SELECT FROM opaque WHERE edits_rows) OR EXISTS (
         SELECT FROM functions WHERE edits_rows AND source ~ '\m(insert\s+into|merge\s+into|delete\s+from|update\s[^;]*\mset)\M'
     ) AS may_route,
-    EXISTS (
-        SELECT FROM functions WHERE edits_rows AND source ~ '\mnull\M'
-            AND (has_condition OR source ~ '\mnew\.' AND words && '{if,case,exception}')
-    ) AS may_filter,
     coalesce((SELECT bool_and(regexp_replace(source, '\m(els)?if\M[^;]*\mnew\.[^;]*\mthen\s+return\M', '', 'g') !~ '\mreturn\s+null\M')
               FROM functions WHERE edits_rows AND source ~ '\mreturn\s+null\M'), false) AS skips_on_content,
     EXISTS (SELECT FROM unfilled WHERE attrelid = $1::text::regclass AND pg_get_serial_sequence($1, attname) IS NOT NULL) AS numbers_rows,

@@ -108,7 +108,7 @@ pub(super) struct Settings {
     pub(super) is_check: bool,
     pub(super) dropped: Arc<super::keyed::dropped::Dropped>,
     pub(super) notices: ratified_runtime::author::Notices,
-    pub(super) allows_skipped_rows: Option<bool>,
+    pub(super) allows_skipped_rows: bool,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
     pub(super) unknown_fields: UnknownFields,
@@ -118,7 +118,6 @@ pub(super) struct Settings {
     pub(super) has_screen_failed: Arc<AtomicBool>,
     /// The table and the unique index of the last duplicate key.
     pub(super) violated_key: Arc<Mutex<Option<(String, String)>>>,
-    pub(super) skip_warning: Arc<Once>,
     pub(super) contention: Arc<super::keyed::Contention>,
     pub(super) watch: Option<Watch>,
 }
@@ -147,7 +146,7 @@ impl Settings {
             is_check: false,
             dropped: Arc::default(),
             notices: Default::default(),
-            allows_skipped_rows: None,
+            allows_skipped_rows: false,
             trusts_column_types: false,
             coerces_values: false,
             unknown_fields: UnknownFields::Stop,
@@ -155,7 +154,6 @@ impl Settings {
             fallback_warning: Arc::new(Once::new()),
             has_screen_failed: Arc::default(),
             violated_key: Arc::default(),
-            skip_warning: Arc::new(Once::new()),
             contention: Arc::default(),
             watch: None,
         }
@@ -395,21 +393,13 @@ impl<R> PostgresSinkBuilder<R> {
         self
     }
 
-    /// Lets BEFORE triggers filter or redirect rows by returning NULL. With `false`, a filtered row is rejected.
-    /// That is the default, except that [`PostgresSink::builder`] appends with a warning if the trigger reads the row.
+    /// Lets BEFORE triggers filter or redirect rows by returning NULL. Default: `false`.
     ///
-    /// Unless this is `true`, the result depends on the trigger and on the sink's constructor:
-    ///
-    /// | The trigger | `table`, or `allow_skipped_rows(false)` | `builder` |
-    /// |---|---|---|
-    /// | Can write to a table, so it may have routed the row | The job stops | A warning |
-    /// | Tests the row's values | As for a plain `RAISE` | A warning |
-    /// | Does neither | As for a plain `RAISE` | As for a plain `RAISE` |
-    ///
-    /// [`PostgresSink`] describes the result of a plain `RAISE`.
+    /// Without it, a skipped row stops the job if the trigger can write to a table, because it may have routed the row. Any
+    /// other skipped row is treated like a plain `RAISE`, which [`PostgresSink`] describes.
     #[must_use]
     pub fn allow_skipped_rows(mut self, allows: bool) -> Self {
-        self.settings.allows_skipped_rows = Some(allows);
+        self.settings.allows_skipped_rows = allows;
         self
     }
 

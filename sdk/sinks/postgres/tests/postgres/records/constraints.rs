@@ -34,13 +34,7 @@ async fn only_invalid_inputs_become_dead_letters_whatever_the_checkpoint_size() 
         ),
         (trigger("items", lookup), singly([order(1), item(2, 1), item(3, 4), order(4), item(5, 4)]), "2 5|1 4|2"),
         (trigger("orders", "IF NEW.id = 2 THEN RAISE 'not two'; END IF"), singly([1, 2].map(order)), "|1|1"),
-        (trigger("orders", "IF NEW.id = 2 THEN RETURN NULL; END IF"), singly([1, 2, 3].map(order)), "|1 3|"),
-        (
-            trigger("orders", "PERFORM FROM orders WHERE id = NEW.id; IF FOUND THEN RETURN NULL; END IF"),
-            singly([1, 1, 3].map(order)),
-            "|1 3|",
-        ),
-        (trigger("orders", "INSERT INTO items VALUES (NEW.*); RETURN NULL"), singly([1, 2].map(order)), "1 2||"),
+        (trigger("orders", "IF NEW.id = 2 THEN RETURN NULL; END IF"), singly([1, 2, 3].map(order)), "|1 3|1"),
         ("ALTER TABLE orders ALTER id TYPE smallint".into(), singly([88_888, 1, 99_999].map(order)), "|1|0 2"),
         // The key of a rejected input stays free.
         (FOREIGN_KEY.into(), vec![vec![order(1), negative(item(2, 1))], vec![order(1)]], "|1|0"),
@@ -52,6 +46,26 @@ async fn only_invalid_inputs_become_dead_letters_whatever_the_checkpoint_size() 
             let ended = shop.job(staging, &inputs).batch_records(size).checkpoint_records(1).run().await;
             assert_eq!(shop.ids(), expected, "{staging:?}, {size}, {schema}: {ended:?}");
             ended.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trigger_may_filter_or_route_rows_only_if_the_program_allows_it() {
+    let filter = "PERFORM FROM orders WHERE id = NEW.id; IF FOUND THEN RETURN NULL; END IF";
+    let route = "INSERT INTO items VALUES (NEW.*); RETURN NULL";
+    let mut shop = Shop::start().await;
+    for staging in STAGINGS {
+        for (body, ids, expected) in [(filter, [1, 1, 3], "|1 3|"), (route, [1, 2, 3], "1 2 3||")] {
+            shop.reset(&trigger("orders", body));
+            let inputs = singly(ids.map(order));
+            if body == route {
+                let error = shop.job(staging, &inputs).run().await.unwrap_err().to_string();
+                assert!(error.contains("allow_skipped_rows(true)"), "{staging:?}: {error}");
+            }
+            let sink = shop.sink(staging, 0).allow_skipped_rows(true).build().unwrap();
+            shop.job_on(shop.runtime(sink), &inputs).run().await.unwrap();
+            assert_eq!(shop.ids(), expected, "{staging:?}");
         }
     }
 }
