@@ -303,7 +303,7 @@ impl<R> PostgresSinkBuilder<R> {
     ///
     /// # Debezium's placeholder
     /// A column whose value is `__debezium_unavailable_value` keeps its stored value. That includes the forms that Debezium
-    /// gives it in JSON, `bytea`, `hstore` and array columns. If the row does not exist, the column is NULL.
+    /// gives it in JSON, `bytea`, `hstore` and array columns. If the row does not exist, the record is rejected.
     ///
     /// # Startup checks
     /// The sink rejects these at startup, and names the object and the remedy:

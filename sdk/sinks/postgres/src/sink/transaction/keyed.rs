@@ -30,7 +30,7 @@ impl Transaction {
         self.keyed_statements += statements.changes;
         match self.line.execute(&statements.list).await {
             Ok(counts) => {
-                statements.check_skipped(&counts, &self.settings)?;
+                statements.check_counts(&counts, &self.settings)?;
                 statements.report_dropped(&counts, &self.settings);
                 Ok(())
             }

@@ -142,7 +142,7 @@ impl Transaction {
             };
             let is_usual = fingerprint? == targets.fingerprint
                 && marked.is_ok()
-                && statements.check_skipped(&counts, settings).is_ok();
+                && statements.check_counts(&counts, settings).is_ok();
             Ok(if is_usual {
                 statements.report_dropped(&counts, settings);
                 Attempt::Written { method, bytes, checked: self.checked(txn.txn_id) }

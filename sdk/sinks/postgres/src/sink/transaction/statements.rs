@@ -1,6 +1,7 @@
 //! The statements that write some runs of rows, and the check of their row counts.
 
 use bytes::Bytes;
+use ratified_runtime::SinkError;
 
 use crate::sink::{blame::Fault, config::Settings, keyed::Audit, targets::Target, text};
 
@@ -82,19 +83,21 @@ impl<'a> Statements<'a> {
                 settings.dropped.add(&target.table, *count);
             }
         }
-        let unmatched = self.unmatched.iter().filter(|index| counts.get(**index).is_some_and(|count| *count > 0));
-        for target in unmatched.filter_map(|index| self.target(*index)) {
-            settings.notices.add(format!(
-                "Debezium's placeholder arrived for a row that table {} does not have, and was written as NULL (a snapshot \
-                 of the source table restores the value)",
-                target.table
-            ));
-        }
     }
 
-    /// Takes the row count of each statement.
-    pub(super) fn check_skipped(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
+    /// Takes the row count of each statement. Fails if a row or one of its values was not stored.
+    pub(super) fn check_counts(&self, counts: &[u64], settings: &Settings) -> Result<(), Fault> {
         let count = |index: usize| counts.get(index).copied().unwrap_or(0);
+        if let Some(target) =
+            self.unmatched.iter().find(|index| count(**index) > 0).and_then(|index| self.target(*index))
+        {
+            let why = format!(
+                "Debezium's placeholder stands for a value of a row that table {} does not have; a snapshot of the source \
+                 table restores that row",
+                target.table
+            );
+            return Err(SinkError::invalid_record(why).into());
+        }
         self.audited.iter().try_for_each(|Audited { index, sent, audit, target }| {
             let found = audit.query().map_or(0, |_| count(index + 1));
             Fault::check_skipped(audit.skipped(*sent, count(*index), found), target, settings)

@@ -60,7 +60,7 @@ async fn text_fields_keep_their_order_their_versions_and_their_constraints() {
                 "CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL, doc jsonb NOT NULL, note text); {extra}"
             ));
             let sink = shop.table().upsert(["id"]).version_column("v");
-            assert_eq!((shop.load(sink, &records, size).await, shop.rows().as_str()), (Ok(1), "(1,4,3,b) (2,1,2,)"));
+            assert_eq!((shop.load(sink, &records, size).await, shop.rows().as_str()), (Ok(2), "(1,4,3,b)"));
         }
     }
 }
@@ -73,19 +73,19 @@ async fn an_append_and_a_key_store_the_text() {
     assert_eq!(shop.load(shop.table(), &records, 9).await, Ok(0));
     assert_eq!(shop.rows(), format!("({PLACEHOLDER},{PLACEHOLDER})"));
     shop.create("CREATE TABLE t (id text PRIMARY KEY, note text)");
-    assert_eq!(shop.load(shop.table().upsert(["id"]), &records, 9).await, Ok(0));
-    assert_eq!(shop.rows(), format!("({PLACEHOLDER},)"));
+    let keyed = [json!({"id": PLACEHOLDER, "note": "a"})];
+    assert_eq!(shop.load(shop.table().upsert(["id"]), &keyed, 9).await, Ok(0));
+    assert_eq!(shop.rows(), format!("({PLACEHOLDER},a)"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_placeholder_without_a_row_is_reported() {
+async fn only_a_placeholder_without_a_row_is_a_dead_letter() {
     let mut shop = Shop::start().await;
-    shop.create("CREATE TABLE t (id int PRIMARY KEY, note text)");
-    let records = [(1, "a"), (1, PLACEHOLDER), (2, PLACEHOLDER)].map(|(id, note)| json!({"id": id, "note": note}));
-    for (count, is_reported) in [(2, false), (3, true)] {
-        let job = Job::named("notes").source(MemorySource::new(records[..count].to_vec()));
-        let summary = job.sink(shop.table().upsert(["id"])).state_in_destination().run().await.unwrap();
-        assert_eq!(summary.to_string().contains("was written as NULL"), is_reported, "{summary}");
+    let records = [(1, "a"), (1, PLACEHOLDER), (2, PLACEHOLDER), (3, PLACEHOLDER), (3, "c"), (3, PLACEHOLDER)];
+    let records = records.map(|(id, note)| json!({"id": id, "note": note}));
+    for size in [1, 9] {
+        shop.create("CREATE TABLE t (id int PRIMARY KEY, note text)");
+        assert_eq!(shop.load(shop.table().upsert(["id"]), &records, size).await, Ok(2));
+        assert_eq!(shop.rows(), "(1,a) (3,c)");
     }
-    assert_eq!(shop.rows(), "(1,a) (2,)");
 }
