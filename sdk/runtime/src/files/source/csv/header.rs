@@ -34,7 +34,7 @@ pub(super) struct Header {
     pub(super) added: Vec<String>,
     /// Set up for the rows below.
     pub(super) records: Records,
-    /// Set if another delimiter fits the file too.
+    /// Set if the rows may be misread, as when another delimiter fits the file too.
     doubt: Option<String>,
 }
 
@@ -213,7 +213,7 @@ impl Search<'_> {
             return Err(unusable(self.input.path(), line, "it is a header, but none is expected; set skip_lines(1)"));
         }
         let row = Candidate { line, end: self.start, cells: names, is_misquoted: false };
-        Ok(self.accept(&row, delimiter, false)?.map(|header| Header { doubt, ..header }))
+        Ok(self.accept(&row, delimiter, false)?.map(|header| Header { doubt: doubt.or(header.doubt), ..header }))
     }
 
     /// Whether the job has read records of this file with these columns.
@@ -326,7 +326,9 @@ impl Search<'_> {
         if let Some((column, name)) = row.cells.iter().zip(&cells).find(|(cell, name)| cell != name) {
             tracing::warn!(path = %path.display(), ?column, ?name, "numbering columns whose name is empty or repeated");
         }
-        Ok(self.accept(&Candidate { cells, ..*row }, delimiter, trim)?.map(|header| Header { doubt, ..header }))
+        Ok(self
+            .accept(&Candidate { cells, ..*row }, delimiter, trim)?
+            .map(|header| Header { doubt: doubt.or(header.doubt), ..header }))
     }
 
     fn empty_file(&self) -> Result<Option<Header>, FileSourceError> {
@@ -423,10 +425,12 @@ impl Search<'_> {
         }
         let columns = self.expected.bind(&names);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
-        if matches!(self.shape, Shape::Cell) && row.cells.len() > 1 {
-            let path = self.input.path().display();
-            tracing::warn!(%path, "the row type holds one value, so only the first column is read; use a struct, a tuple or a map");
-        }
+        let drops_columns = matches!(self.shape, Shape::Cell) && row.cells.iter().skip(1).any(|cell| !cell.is_empty());
+        let doubt = drops_columns.then(|| {
+            "the row type holds one value, but the file has several columns; use a struct, a tuple or a map. A tuple of \
+             one value, such as (u64,), reads only the first column"
+                .to_owned()
+        });
         self.input.seek(&row.end)?;
         let trim = self.settings.trim.unwrap_or(trim);
         let plain_quotes = match &self.input.facts().header {
@@ -443,7 +447,7 @@ impl Search<'_> {
             Shape::Hidden(probe) => Some(HiddenFields::new(*probe, is_padded)),
             _ => None,
         };
-        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records, doubt: None }))
+        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records, doubt }))
     }
 }
 

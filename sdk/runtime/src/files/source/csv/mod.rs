@@ -136,7 +136,7 @@ pub enum RowFault {
 /// | An enum with `#[serde(tag)]` or `#[serde(untagged)]`, or a struct with `#[serde(flatten)]` | Its columns by name | Needs [`column_names`](Self::column_names) |
 /// | A `Vec` | All columns in order | The same |
 /// | A tuple | The first columns, as in the `csv` crate | The same |
-/// | A number, a string or a plain enum | The first column, as in the `csv` crate, with a warning if there are more | The same |
+/// | A number, a string or a plain enum | The only column. A file with more stops the job | The same |
 /// | A newtype or an `Option` | Its inner type. A row of empty cells is `None` | As its inner type |
 ///
 /// `Value`, enums and flattened structs do not state the types of their fields. They get `250` as a number and `true` as a
