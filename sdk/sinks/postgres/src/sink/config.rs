@@ -107,7 +107,6 @@ pub(super) struct Settings {
     /// The writer only checks the tables, before the job takes over.
     pub(super) is_check: bool,
     pub(super) dropped: Arc<super::keyed::dropped::Dropped>,
-    pub(super) notices: ratified_runtime::author::Notices,
     pub(super) allows_skipped_rows: bool,
     pub(super) trusts_column_types: bool,
     pub(super) coerces_values: bool,
@@ -145,7 +144,6 @@ impl Settings {
             job: None,
             is_check: false,
             dropped: Arc::default(),
-            notices: Default::default(),
             allows_skipped_rows: false,
             trusts_column_types: false,
             coerces_values: false,

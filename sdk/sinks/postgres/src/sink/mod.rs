@@ -228,7 +228,6 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
             .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
             .has_output(move || services::has_rows(settings.clone(), false))
             .has_keyed_output(move || services::has_rows(keyed.clone(), true))
-            .notices(self.settings.notices.clone())
             .record_content(self.mapping.content)
             .overwrites(move || std::future::ready(Ok(overwrites)))
             .place(self.settings.database.place(self.settings.sink.as_str()))

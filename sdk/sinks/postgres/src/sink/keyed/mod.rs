@@ -42,7 +42,7 @@ pub(super) async fn check_hazards(
     events: &[&str],
 ) -> Result<(), SinkError> {
     let (doing, query, name) = (format!("check table {table}"), include_str!("hazards.sql"), table.quoted());
-    let (is_mirror, may_skip) = (settings.is_mirror(), settings.allows_skipped_rows == Some(true));
+    let (is_mirror, may_skip) = (settings.is_mirror(), settings.allows_skipped_rows);
     let row =
         session.query_opt(&doing, query, &[&name, &table.key, &table.columns, &events, &is_mirror, &may_skip]).await;
     let Some(row) = row.map_err(Failure::into_determinate)? else { return Ok(()) };

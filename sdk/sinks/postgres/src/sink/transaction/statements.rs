@@ -29,7 +29,7 @@ pub(super) struct Statements<'a> {
 
 /// The audit of a keyed target, unless rows may be skipped.
 pub(super) fn audit<'a>(target: &'a Target, settings: &Settings) -> Option<&'a Audit> {
-    target.keyed.as_ref()?.audit.as_ref().filter(|_| settings.allows_skipped_rows != Some(true))
+    target.keyed.as_ref()?.audit.as_ref().filter(|_| !settings.allows_skipped_rows)
 }
 
 impl<'a> Statements<'a> {
