@@ -3,6 +3,7 @@
 
 Each release's surface is recorded in tests/programs/RELEASE/surface.txt. Never delete a line there: restore the item.
 Since 0.8.0, a record has no Rust items. scripts/check-programs guards those that the user docs name.
+Only --rust reads the earlier records, because that needs a run of rustdoc.
 """
 
 import argparse
@@ -19,6 +20,7 @@ from rust_api import Api
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
+LAST_RELEASE = "97c6e4c1"
 # These only choose how librdkafka is built, and need system libraries.
 NATIVE_FEATURES = ("tls-vendored", "gssapi")
 # These are now aliases, whose methods rustdoc does not list, and a trait with another sealed parent.
@@ -73,15 +75,19 @@ def main() -> int:
     parser.add_argument("binaries", type=Path, help="directory that holds ratifyd and ratify")
     parser.add_argument("--source", type=Path, default=ROOT, help="checkout they were built from")
     parser.add_argument("--record", type=Path, metavar="FILE", help="record flags, keys, metrics and routes")
+    parser.add_argument("--rust", action="store_true", help="also check the Rust items of releases before 0.8.0")
     args = parser.parse_args()
     current = set(programs.facts(args.source, args.binaries.resolve()))
     if args.record:
         args.record.write_text("".join(f"{fact}\n" for fact in sorted(current)))
         return 0
-    api, features = rust_api(args.source)
-    current.update(api.facts(), (f"feature {feature}" for feature in features))
-    promised = {fact: file.parent.name for file in ROOT.glob("tests/programs/*/surface.txt") for fact in read(file)}
-    renames = sorted(set(api.renames()))
+    renames: list[tuple[str, str]] = []
+    if args.rust:
+        api, features = rust_api(args.source)
+        current.update(api.facts(), (f"feature {feature}" for feature in features))
+        renames = sorted(set(api.renames()))
+    records = ROOT.glob(f"tests/programs/{'*' if args.rust else LAST_RELEASE}/surface.txt")
+    promised = {fact: file.parent.name for file in records for fact in read(file)}
     checked = (fact for fact in promised if not CHECKED_BY_COMPILER.match(fact))
     broken = sorted(fact for fact in checked if not any(is_kept(one, current) for one in spellings(fact, renames)))
     for fact in broken:
