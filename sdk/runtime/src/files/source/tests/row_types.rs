@@ -105,7 +105,8 @@ async fn a_type_that_cannot_find_its_columns_names_the_remedy() {
     assert_mentions(&read::<Tagged>(text, false).await, "column_names");
     assert_mentions(&read::<Flattened>(text, false).await, "column_names");
     assert_mentions(&read::<Untagged>("1,tea,250\n", false).await[0], "column_names");
-    assert_mentions(&read::<Plain>(text, false).await[0], "serde(tag");
+    assert_mentions(&read::<Plain>(text, false).await, "serde(tag");
+    assert_mentions(&read::<Plain>("Sale\n", false).await[0], "serde(tag");
 }
 
 #[tokio::test]
