@@ -134,7 +134,7 @@ async fn a_deferred_constraint_rejects_only_its_record<DB: Db>(bank: Bank<DB>) {
     assert_eq!((bank.totals(), bank.letters()), ([100; 3], 1));
 }
 
-/// Runs this statement before the payment 5, and ignores its result.
+/// Runs this statement before the payment 5, in the transaction of the earlier payments, and ignores its result.
 fn with_statement<DB: Db>(bank: &Bank<DB>, sql: &'static str) -> Sink<DB> {
     SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
         Box::pin(async move {
@@ -144,6 +144,7 @@ fn with_statement<DB: Db>(bank: &Bank<DB>, sql: &'static str) -> Sink<DB> {
             book::<DB>(db, payment).await
         })
     })
+    .transaction_per_input(false)
 }
 
 async fn failure<DB: Db>(bank: &Bank<DB>, sink: Sink<DB>) -> String {
