@@ -425,7 +425,7 @@ impl Search<'_> {
         }
         let columns = self.expected.bind(&names);
         let columns = columns.map_err(|found| mismatch(self.input.path(), row.line, row.cells.iter(), found))?;
-        let drops_columns = matches!(self.shape, Shape::Cell) && row.cells.iter().skip(1).any(|cell| !cell.is_empty());
+        let drops_columns = matches!(self.shape, Shape::Cell) && row.cells.len() > 1;
         let doubt = drops_columns.then(|| {
             "the row type holds one value, but the file has several columns; use a struct, a tuple or a map. A tuple of \
              one value, such as (u64,), reads only the first column. An enum with fields needs #[serde(tag)]"

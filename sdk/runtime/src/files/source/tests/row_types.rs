@@ -121,7 +121,8 @@ async fn an_optional_row_is_none_only_if_all_its_cells_are_empty() {
 async fn sequences_and_single_values_match_by_position() {
     assert_eq!(read::<Vec<Value>>(TEA, true).await, json!([[1, "tea", 250]]));
     assert_eq!(read::<(Value, String)>(TEA, true).await, json!([[1, "tea"]]));
-    assert_eq!(read::<Option<u32>>("id,\n1,\n,\n", true).await, json!([1, null]));
+    assert_eq!(read::<u32>("id\n1\n", true).await, json!([1]));
+    assert_mentions(&read::<u32>("id,\n1,tea\n", true).await, "the file has several columns");
     assert_mentions(&read::<u32>(TEA, true).await, "the file has several columns");
     assert_mentions(&read::<Option<u32>>("1,tea\n,tea\n", false).await, "such as (u64,)");
     assert_eq!(read::<(Option<u32>,)>("1,tea\n,tea\n", false).await, json!([[1], [null]]));
