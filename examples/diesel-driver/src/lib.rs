@@ -35,6 +35,10 @@ impl Driver for Diesel {
     fn max_connections(&self) -> usize {
         self.0.status().max_size
     }
+    fn busy_connections(&self) -> usize {
+        let status = self.0.status();
+        status.size.saturating_sub(status.available)
+    }
     async fn acquire(&self) -> Result<Self::Connection, BoxError> {
         // diesel's error does not tell an outage from a wrong password.
         Ok(self.0.get().await.map_err(Cause::temporary)?)

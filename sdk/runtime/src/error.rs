@@ -47,6 +47,12 @@ struct Instructions(String);
 /// Marks the cause of [`SinkError::blocked_record`].
 struct Blocked;
 
+/// Marks the cause of [`SinkError::shared_transaction`].
+pub(crate) struct SharedTransaction;
+
+/// Marks the cause of [`SinkError::may_be_stale`].
+pub(crate) struct MayBeStale;
+
 /// A [`Cause`] inside a [`BoxError`].
 #[derive(Error)]
 #[error("{0}")]
@@ -399,6 +405,19 @@ impl SinkError {
     /// A permanent error that a smaller transaction would avoid: [`ErrorScope::Capacity`].
     pub fn capacity(reason: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::rejected(reason).with_scope(ErrorScope::Capacity)
+    }
+
+    /// The records of a transaction have affected each other, so each needs its own. A job rolls back, and from then on commits
+    /// each input alone. It stops with this error if it already does so, or if its source cannot repeat its input.
+    pub fn shared_transaction(reason: impl Into<BoxError>) -> Self {
+        Self::unusable(reason).attach(SharedTransaction)
+    }
+
+    /// Marks the rejection of a record that may be due to its transaction's old snapshot. A job commits the inputs before that
+    /// record, and tries it once more as the first of a new transaction.
+    #[must_use]
+    pub fn may_be_stale(self) -> Self {
+        self.attach(MayBeStale)
     }
 
     /// A permanent error of the sink, for which no record is to blame: [`ErrorScope::Sink`].

@@ -313,17 +313,21 @@ pub enum RuntimeError {
 pub(crate) enum Conflict {
     /// The state in the destination is that of a job with other targets.
     OtherTargets,
+    /// The coordinator has the position of a job with other targets.
+    NewTargets,
     /// The state should be in the destination, but the last writer had a coordinator.
     CoordinatedWriter,
     /// Another kind of sink in the same database has the state.
     OtherSink,
     /// The destination has rows, but no state.
     NoState,
+    /// The table has rows, and the client has no position.
+    HasRows,
     /// The program requires a position, and there is none.
     NoPosition,
     /// The destination was restored, and some of the input since is gone.
     InputGone,
-    /// The state directory has the same job under another name.
+    /// The same job has run under another name.
     Renamed,
 }
 
@@ -339,7 +343,8 @@ impl Conflict {
                 ". Read the position with that sink, open this one with accept_unknown_data for one run, and commit it. If \
                  that is another program, give this one another name"
             }
-            Self::NoState => {
+            Self::NewTargets => ". To write only later output there, set allow_new_targets(true)",
+            Self::NoState | Self::HasRows => {
                 ". If this program wrote that output, restore its state too. Otherwise set first_start(true) for one run"
             }
             Self::NoPosition | Self::InputGone | Self::Renamed => "",
@@ -452,6 +457,11 @@ impl RuntimeError {
     pub(crate) fn blockage(&self) -> Option<&Cause> {
         let Self::Sink { call, error } = self else { return None };
         error.blockage().filter(|_| *call == WriterCall::Write.name())
+    }
+
+    /// Whether the sink's error has this mark.
+    pub(crate) fn is_marked<Mark: std::any::Any>(&self) -> bool {
+        matches!(self, Self::Sink { error, .. } if error.attached::<Mark>().is_some())
     }
 
     /// See [`SinkError::record_index`].

@@ -1,14 +1,17 @@
 //! Reads a client's state from the coordinator and the destination for a command. It fences nothing and writes nothing.
 
+use std::collections::BTreeSet;
+
 use ratified_protocol::{
-    ClientItem, ClientName, Epoch, LastCommitted, MaybeKnown, Payload, TxnId, TxnState, deciding_sink,
+    ClientItem, ClientName, EndReason, Epoch, LastCommitted, MaybeKnown, Payload, TxnId, TxnState, WallTime,
+    deciding_sink,
 };
 
 use super::{
     authority::{HeadLog, Outcomes, client_item},
     claims::{
         Chain, ClaimValue, CommitValue, Evidence, Foreign, Key, Ledger, Lineage, Liveness, Notes, RecordStore, Records,
-        Write, WriterClaim, rivals,
+        Write, WriterClaim, rivals, store_error,
     },
     decide::Progress,
     error::RuntimeError,
@@ -42,6 +45,15 @@ impl Published {
     /// Turns a commit whose output may be lost into the reason.
     pub(crate) fn verified(found: Result<Option<Self>, String>) -> Result<Option<Self>, String> {
         found.and_then(|last| last.as_ref().and_then(|last| last.loss.clone()).map_or(Ok(last), Err))
+    }
+
+    /// The state of a client that only the destination still knows.
+    pub(crate) fn into_inspection(self) -> Result<Inspection, RuntimeError> {
+        let mut last = LastCommitted::new(self.write.txn, WallTime::from_unix_millis(0), EndReason::Client);
+        last.payload = Some(self.payload);
+        let lineage = Lineage::after_last(Some(&last))?;
+        let pending = usize::from(!self.is_done);
+        Ok(Inspection { last: Some(last), position: Some(self.position), lineage, pending, ..Inspection::default() })
     }
 
     pub(crate) fn notes(&self) -> Notes {
@@ -263,6 +275,21 @@ impl Inspector {
         };
         let gone = claim.ledger().decided.keys().find(is_gone).copied();
         gone.map_or(Ok(()), |txn| Err(Loss::Unpublishable.error(lost(&format!("commit {txn}")))))
+    }
+
+    /// The other clients that have records beside this one's, as far as the sink can list them.
+    pub(crate) async fn neighbours(&self, client: &ClientName) -> Result<BTreeSet<ClientName>, RuntimeError> {
+        let mut clients = BTreeSet::new();
+        for claims in self.session.committer.claims(client).iter().filter(|claims| claims.is_guarded) {
+            let list = || async { claims.store.clients().await.map_err(store_error) };
+            match self.session.retry_claims(self.limit(), list).await {
+                // The permissions may cover only this client's records.
+                Err(error) if !error.is_temporary() => {}
+                listed => clients.extend(listed?),
+            }
+        }
+        clients.remove(client);
+        Ok(clients)
     }
 
     pub(crate) async fn has_staged(&self, client: &ClientName) -> Result<bool, RuntimeError> {

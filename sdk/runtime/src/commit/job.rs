@@ -11,7 +11,7 @@ use super::{
     claims::{Chain, Lineage, Notes, rivals},
     decide::{Acked, ClientToOpen, CommitStep, MAX_RECOVERY_ATTEMPTS, Progress, RecoveryInput, RecoveryRules},
     direct,
-    error::RuntimeError,
+    error::{Conflict, RuntimeError},
     metrics::PendingTimer,
     payload::Envelope,
     queue::QueuedCommit,
@@ -52,6 +52,7 @@ impl DynJobSink {
         let opened = open_client(&mut recovery, &client).await.map_err(|error| recovery.finisher.explain(error))?;
         let last = opened.last_committed.as_ref();
         let progress = Progress::resumed(last)?;
+        note_targets(&mut recovery, &client)?;
         let earlier_destination = recovery.destination.note_destination(&recovery.context, &client, last);
         let mut lineage = std::mem::take(&mut recovery.destination.lineage);
         if let Some(action) = &recovery.context.settings.action {
@@ -320,6 +321,19 @@ impl DynJobSink {
         let session = &self.transactions.session;
         boxed(rivals::displacement(session, &*session.claim()?)).await
     }
+}
+
+/// Fails if a coordinator's position belongs to other tables, unless a command has checked that.
+fn note_targets(recovery: &mut Recovery, client: &ClientName) -> Result<(), RuntimeError> {
+    let OpenContext { session, settings, .. } = &recovery.context;
+    let lineage = &mut recovery.destination.lineage;
+    let is_checked = settings.action.is_some() || settings.repair.is_some() || settings.accept_unknown_data;
+    if let Some(fact) = session.new_targets(lineage).filter(|_| !is_checked) {
+        return Err(Conflict::NewTargets.error(client, fact));
+    }
+    let has_coordinator = session.authority.coordinator().is_some();
+    lineage.note_targets(if has_coordinator { &session.targets } else { &[] });
+    Ok(())
 }
 
 /// Opens and recovers the client. That is repeated if a prepared transaction turns out to be committed, because the

@@ -46,6 +46,7 @@ pub mod decide;
 mod direct;
 mod engine;
 mod error;
+mod first_start;
 mod inspect;
 mod job;
 mod loss;
@@ -74,6 +75,7 @@ pub(crate) use self::{
     claims::{Liveness, MAX_DESTINATION_BYTES, Notes},
     engine::DynEngineSink,
     error::Conflict,
+    first_start::rows_without_position,
     inspect::{Inspection, Inspector, Published},
     job::DynJobSink,
     loss::Loss,

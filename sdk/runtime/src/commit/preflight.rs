@@ -7,7 +7,12 @@ use std::time::Duration;
 
 use ratified_protocol::{ClientName, Escaped};
 
-use super::{error::RuntimeError, inspect::Inspector, settings::DynSinkBuilder, sink_call::sink_call};
+use super::{
+    error::{Conflict, RuntimeError},
+    inspect::Inspector,
+    settings::DynSinkBuilder,
+    sink_call::sink_call,
+};
 use crate::error::Cause;
 
 impl DynSinkBuilder {
@@ -99,9 +104,11 @@ impl DynSinkBuilder {
         {
             return Err(loss);
         }
-        if found.other_job.is_some() {
-            // A mistyped table is the likelier cause. `open` rejects another job's state before it fences.
-            return self.check_start(client).await.map(|()| None);
+        if let Some(fact) = found.other_job {
+            // A mistyped table is the likelier cause.
+            self.check_start(client).await?;
+            // Without a coordinator, `open` rejects another job's state before it fences.
+            return if has_coordinator { Err(Conflict::NewTargets.error(client, fact)) } else { Ok(None) };
         }
         Ok(found.holder.is_some().then_some(inspector))
     }

@@ -6,6 +6,7 @@ use ratified_protocol::{ClientName, EndReason, Epoch, MaybeKnown, ShortText, Txn
 
 use super::{
     authority::{Authority, find_owner},
+    claims::Lineage,
     claims::{Chain, WriterClaim},
     error::RuntimeError,
     loss::Loss,
@@ -37,6 +38,7 @@ pub(crate) struct Session {
     pub(crate) delays: RetryDelays,
     /// See [`Capabilities::targets`](crate::Capabilities::targets).
     pub(crate) targets: Vec<String>,
+    pub(crate) allows_new_targets: bool,
     /// See [`Settings::system`](super::Settings::system).
     pub(crate) system: Option<u32>,
     pub(crate) inspects_engine: bool,
@@ -58,10 +60,16 @@ impl Session {
             accepted_losses: settings.accepted_losses.clone(),
             delays: settings.delays,
             targets: sink.capabilities().targets,
+            allows_new_targets: settings.allows_new_targets,
             system: settings.system.get().copied(),
             inspects_engine: settings.inspects_engine,
             claim: Mutex::default(),
         })
+    }
+
+    /// Says that a coordinator's position belongs to other targets than this sink's.
+    pub(crate) fn new_targets(&self, lineage: &Lineage) -> Option<String> {
+        lineage.other_targets(&self.targets).filter(|_| !self.allows_new_targets)
     }
 
     /// A session with the same authority, for a part of the sink.
@@ -75,6 +83,7 @@ impl Session {
             accepted_losses: self.accepted_losses.clone(),
             delays: self.delays,
             targets: self.targets.clone(),
+            allows_new_targets: self.allows_new_targets,
             system: self.system,
             inspects_engine: self.inspects_engine,
             claim: Mutex::default(),

@@ -77,6 +77,7 @@ pub(crate) struct Settings {
     pub(crate) system: Arc<OnceLock<u32>>,
     /// The program says where a job without a position starts, so earlier output does not stop it.
     pub(crate) has_stated_start: bool,
+    pub(crate) allows_new_targets: bool,
     /// An inspection expects the commits of an engine, which have no position.
     pub(crate) inspects_engine: bool,
 }
@@ -121,6 +122,7 @@ impl Default for Settings {
             has_warned_of_claims: Arc::default(),
             system: Arc::default(),
             has_stated_start: false,
+            allows_new_targets: false,
             inspects_engine: false,
             observer: Observer::default(),
         }

@@ -131,6 +131,20 @@ impl Capabilities {
         self
     }
 
+    /// Tells whether a job without a position must not start, wherever it keeps its state. A table's sink returns `true` if
+    /// the table has rows that a replay would change.
+    ///
+    /// Without this probe, a [`DirectSink`](crate::direct::DirectSink) uses [`has_output`](Self::has_output). Without both, it
+    /// always needs a position.
+    #[must_use]
+    pub fn needs_position<F>(mut self, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<bool, SinkError>> + Send + 'static,
+    {
+        self.services.position_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
     /// Like [`has_output`](Self::has_output), for the records of an [ordered](Self::is_ordered) sink that a run from the
     /// start would not duplicate. Without this probe, such a sink is assumed to have some.
     #[must_use]
@@ -182,6 +196,24 @@ impl Capabilities {
         F: Future<Output = Result<bool, SinkError>> + Send + 'static,
     {
         self.services.json_text_probes.push(Arc::new(move || Box::pin(probe())));
+        self
+    }
+
+    /// Lists the columns that store text. A CSV source of dynamic rows then keeps `1.10` in such a column from becoming 1.1.
+    #[must_use]
+    pub fn text_columns<F>(mut self, lookup: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Vec<String>, SinkError>> + Send + 'static,
+    {
+        self.services.text_columns.push(Arc::new(move || Box::pin(lookup())));
+        self
+    }
+
+    /// Declares that writing a record again duplicates nothing, as with an upsert. A directory source then reads a file that
+    /// is delivered again, instead of stopping.
+    #[must_use]
+    pub const fn idempotent(mut self, is_idempotent: bool) -> Self {
+        self.services.is_idempotent = is_idempotent;
         self
     }
 
@@ -374,10 +406,10 @@ pub struct SourceCapabilities {
     /// must also [rewind](Self::can_rewind) and report [record sizes](super::Source::record_size).
     pub splits_records: bool,
     /// Whether a job without a position starts at the end of the input. Such a job cannot duplicate earlier output, so it
-    /// starts even if it has no state and its destination is not empty. This flag is read before the first `seek`.
+    /// starts on a topic that is not empty. This flag is read before the first `seek`.
     pub starts_at_end: bool,
     /// Whether the program names where a job without a position starts, such as a time or another consumer's offsets. Such a
-    /// job also starts on a destination that is not empty. This flag is read before the first `seek`.
+    /// job also starts on a topic that is not empty. This flag is read before the first `seek`.
     pub has_explicit_start: bool,
     /// Whether a process gets each record only once, and cannot copy it.
     pub(crate) is_read_once: bool,

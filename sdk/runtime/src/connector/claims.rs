@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use async_trait::async_trait;
-use ratified_protocol::TxnId;
+use ratified_protocol::{ClientName, TxnId};
 
 use super::{Key, Place};
 use crate::error::SinkError;
@@ -40,6 +40,12 @@ pub trait ClaimStore: Send + Sync + 'static {
 
     /// Removes a record, if it exists.
     async fn delete(&self, key: &str) -> Result<(), SinkError>;
+
+    /// The clients that have records in the same place, which may include this one. A job without a position reads their
+    /// last commits, to notice that it was renamed. The default knows none.
+    async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
+        Ok(Vec::new())
+    }
 
     /// Removes the epoch that [`fence`](super::SinkCommitter::fence) stored, because it came from another coordinator.
     /// The default does nothing.

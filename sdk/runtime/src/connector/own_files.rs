@@ -28,6 +28,10 @@ pub struct OwnFiles {
     tables: Vec<String>,
     state: Vec<PathBuf>,
     sink: Services,
+    /// See [`CheckpointHint::splits_pages`](super::CheckpointHint::splits_pages).
+    pub(crate) splits_pages: bool,
+    /// Whether a transform stands between the source and the sink.
+    pub(crate) has_steps: bool,
     /// Set for a job that keeps its state in the destination.
     pub(crate) index: Option<IndexStorage>,
     /// Set for any other named job, in case it once did.
@@ -80,6 +84,8 @@ impl OwnFiles {
             output: places.filter_map(|place| place.strip_prefix("directory ").map(PathBuf::from)).collect(),
             state: state.collect(),
             sink: sink.services.clone(),
+            has_steps: false,
+            splits_pages: sink.checkpoint_hint.is_per_input && sink.checkpoint_hint.splits_pages,
             index: None,
             earlier_index: None,
         }
@@ -92,6 +98,19 @@ impl OwnFiles {
             SinkError::Retry { cause, .. } => Cause::temporary(cause),
             error => Cause::new(error),
         })
+    }
+
+    /// See [`Capabilities::text_columns`]. A sink that cannot tell has none, and reports its own error later.
+    pub(crate) async fn sink_text_columns(&self) -> Result<Vec<String>, Cause> {
+        match self.sink.text_columns().await {
+            Err(SinkError::Retry { cause, .. }) => Err(Cause::temporary(cause)),
+            found => Ok(found.unwrap_or_default()),
+        }
+    }
+
+    /// See [`Capabilities::idempotent`].
+    pub(crate) const fn is_sink_idempotent(&self) -> bool {
+        self.sink.is_idempotent
     }
 
     /// Resolves the paths that exist now, and drops those that contain the input's own directory. Call this before
@@ -111,8 +130,7 @@ impl OwnFiles {
             output: resolve(&self.output),
             state: resolve(&self.state),
             sink: self.sink.clone(),
-            index: None,
-            earlier_index: None,
+            ..Self::default()
         }
     }
 

@@ -19,6 +19,7 @@ type ClientCall = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<(), SinkEr
 type Rename = Arc<dyn Fn(ClientName, ClientName) -> BoxFuture<'static, Result<(), SinkError>> + Send + Sync>;
 type Probe = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, SinkError>> + Send + Sync>;
 type Describe<T = String> = Arc<dyn Fn(ClientName) -> BoxFuture<'static, Result<Vec<T>, SinkError>> + Send + Sync>;
+type Names = Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<String>, SinkError>> + Send + Sync>;
 type SystemId = Arc<dyn Fn() -> BoxFuture<'static, Result<Option<String>, SinkError>> + Send + Sync>;
 /// Returns `None` for records of another type, which a wrapper has yet to convert.
 type RecordCheck = Arc<dyn Fn(ClientName, Batch) -> Option<BoxFuture<'static, Result<(), SinkError>>> + Send + Sync>;
@@ -62,10 +63,14 @@ pub(crate) struct Services {
     /// A member of a composite sink has no output probe.
     lacks_output_probe: bool,
     pub(super) keyed_probes: Vec<Probe>,
+    /// See [`Capabilities::needs_position`](super::Capabilities::needs_position).
+    pub(crate) position_probes: Vec<Probe>,
     pub(super) overwrite_probes: Vec<Probe>,
     /// The sink, or one of its members, is able to replace rows and has not declared whether it does.
     pub(crate) lacks_overwrite_probe: bool,
     pub(super) json_text_probes: Vec<Probe>,
+    pub(super) text_columns: Vec<Names>,
+    pub(super) is_idempotent: bool,
     pub(super) recorded_choices: Vec<Describe>,
     /// `None` if the sink, or one of several, cannot identify its system.
     pub(crate) system_ids: Option<Vec<SystemId>>,
@@ -78,9 +83,12 @@ impl Services {
             file_probes: [self.file_probes, other.file_probes].concat(),
             contents: [self.contents, other.contents].concat(),
             keyed_probes: [self.keyed_probes, other.keyed_probes].concat(),
+            position_probes: [self.position_probes, other.position_probes].concat(),
             overwrite_probes: [self.overwrite_probes, other.overwrite_probes].concat(),
             lacks_overwrite_probe: self.lacks_overwrite_probe || other.lacks_overwrite_probe,
             json_text_probes: [self.json_text_probes, other.json_text_probes].concat(),
+            text_columns: [self.text_columns, other.text_columns].concat(),
+            is_idempotent: self.is_idempotent && other.is_idempotent,
             recorded_choices: [self.recorded_choices, other.recorded_choices].concat(),
             state_store: self.state_store.or(other.state_store),
             start_checks: [self.start_checks, other.start_checks].concat(),
@@ -146,6 +154,16 @@ impl Services {
         }
     }
 
+    /// For a sink that does not say when it needs a position: it does if it has output, or cannot tell.
+    pub(super) fn need_position_for_output(&mut self) {
+        if self.position_probes.is_empty() {
+            self.position_probes.clone_from(&self.output_probes);
+        }
+        if self.position_probes.is_empty() {
+            self.position_probes.push(Arc::new(|| Box::pin(async { Ok(true) })));
+        }
+    }
+
     /// Describes only this sink's output, and not that of a sink that was merged with it.
     pub(crate) fn take_probes(&mut self, output: &Self) {
         self.output_probes.clone_from(&output.output_probes);
@@ -155,8 +173,11 @@ impl Services {
         self.record_check.clone_from(&output.record_check);
         self.lacks_output_probe = output.lacks_output_probe;
         self.keyed_probes.clone_from(&output.keyed_probes);
+        self.position_probes.clone_from(&output.position_probes);
         self.overwrite_probes.clone_from(&output.overwrite_probes);
         self.lacks_overwrite_probe = output.lacks_overwrite_probe;
+        self.text_columns.clone_from(&output.text_columns);
+        self.is_idempotent = output.is_idempotent;
         self.json_text_probes.clone_from(&output.json_text_probes);
     }
 
@@ -187,12 +208,24 @@ impl Services {
         any(&self.output_probes).await
     }
 
+    pub(crate) async fn needs_position(&self) -> Result<bool, SinkError> {
+        any(&self.position_probes).await
+    }
+
     pub(crate) async fn overwrites(&self) -> Result<bool, SinkError> {
         any(&self.overwrite_probes).await
     }
 
     pub(super) async fn takes_json_text(&self) -> Result<bool, SinkError> {
         any(&self.json_text_probes).await
+    }
+
+    pub(super) async fn text_columns(&self) -> Result<Vec<String>, SinkError> {
+        let mut names = Vec::new();
+        for lookup in &self.text_columns {
+            names.extend(lookup().await?);
+        }
+        Ok(names)
     }
 
     pub(crate) async fn recorded_choices(&self, client: &ClientName) -> Result<Vec<String>, SinkError> {

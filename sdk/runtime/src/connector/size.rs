@@ -45,6 +45,8 @@ pub struct CheckpointHint {
     /// Whether each input needs a transaction of its own, even if the program sets a size. A source with boundaries commits at
     /// each boundary instead.
     pub is_per_input: bool,
+    /// Whether that also applies to the records of one [`Page`](crate::job::Page).
+    pub splits_pages: bool,
 }
 
 impl CheckpointHint {
@@ -119,6 +121,7 @@ impl CheckpointHint {
             interval: self.interval.max(other.interval),
             is_prompt: self.is_prompt && other.is_prompt,
             is_per_input: self.is_per_input || other.is_per_input,
+            splits_pages: self.splits_pages || other.splits_pages,
             max_interval: self.max_interval.into_iter().chain(other.max_interval).min(),
             write_time: self.write_time.into_iter().chain(other.write_time).min(),
             min_write_time: self.min_write_time.zip(other.min_write_time).map(|(own, other)| own.max(other)),

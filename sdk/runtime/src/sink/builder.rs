@@ -158,6 +158,14 @@ impl<S, D> SinkBuilder<S, D> {
         self
     }
 
+    /// Lets the program name other tables or topics than it had before, as one with dated tables does. They get only the later
+    /// output. By default, a job stops if it keeps none of its earlier ones.
+    #[must_use]
+    pub fn allow_new_targets(mut self, is_allowed: bool) -> Self {
+        self.settings.allows_new_targets = is_allowed;
+        self
+    }
+
     /// Declares that the client only stores positions, so that its sink needs no claims.
     #[doc(hidden)]
     #[must_use]

@@ -11,7 +11,10 @@ use ratified_protocol::{ClientName, TxnId};
 use super::standby::{Standby, is_taken};
 use crate::{
     boxed::boxed,
-    commit::{ClientOpener, DynJobSink, DynSinkBuilder, Ownership, RuntimeError, Timing, open_from_destination},
+    commit::{
+        ClientOpener, DynJobSink, DynSinkBuilder, Ownership, RuntimeError, Timing, open_from_destination,
+        rows_without_position,
+    },
     connector::erased::Batch,
     error::Cause,
     warnings::reported,
@@ -179,6 +182,7 @@ pub(super) async fn open_first(
         builder.clone().import(&client, imported).await?;
     }
     match start {
+        Start::Agreed if builder.starts_on_rows(&client).await? => Err(rows_without_position(&client)),
         Start::Agreed => builder.open(client).await,
         Start::FromDestination => boxed(open_from_destination(builder, client)).await,
     }

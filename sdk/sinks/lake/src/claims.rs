@@ -175,6 +175,13 @@ impl ClaimStore for LakeClaims {
         }
     }
 
+    async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
+        match self.records().await? {
+            Records::Current(staging) => staging.clients().await,
+            Records::NoTable | Records::RolledBack(..) => Ok(Vec::new()),
+        }
+    }
+
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
         match self.records().await? {
             Records::NoTable => Ok(None),

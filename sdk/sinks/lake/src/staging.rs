@@ -77,6 +77,14 @@ impl Staging {
         Ok(Self { storage: storage.clone(), root, location, key })
     }
 
+    /// The clients of the same sink, by their directories. A name with a replaced character is not recovered.
+    pub(crate) async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
+        let mut parts: Vec<_> = self.root.parts().collect();
+        parts.pop();
+        let directories = self.storage.subdirectories(&Path::from_iter(parts)).await?;
+        Ok(directories.iter().filter_map(|name| name.rsplit_once('-')?.0.parse().ok()).collect())
+    }
+
     /// The start of the final names of a transaction's files.
     pub(crate) fn file_stem(&self, txn: TxnId) -> String {
         format!("part-{txn}-{}", digest(&self.key))

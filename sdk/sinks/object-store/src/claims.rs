@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 use object_store::{Error as StoreError, ObjectStore, ObjectStoreExt as _, path::Path};
-use ratified_runtime::{ClaimStore, SinkError};
+use ratified_runtime::{ClaimStore, ClientName, SinkError};
 
 use super::errors::failed;
 
@@ -31,6 +31,14 @@ impl<S: ObjectStore> ClaimStore for ObjectClaims<S> {
         // Some stores also list the folder itself.
         let records = objects.iter().filter(|object| object.location != self.folder);
         Ok(records.filter_map(|object| key(&object.location)).collect())
+    }
+
+    async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
+        let mut parts: Vec<_> = self.folder.parts().collect();
+        parts.pop();
+        let parent = Path::from_iter(parts);
+        let listed = self.store.list_with_delimiter(Some(&parent)).await.map_err(failed("list", &parent))?;
+        Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename()?.parse().ok()).collect())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {

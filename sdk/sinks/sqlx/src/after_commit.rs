@@ -62,6 +62,12 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         F: Fn(&P) + Send + Sync + 'static,
     {
         let notify = Arc::new(notify);
+        let rehearsed = notify.clone();
+        self.after_commit.rehearsals.push(Box::new(move || {
+            if let Ok(position) = P::deserialize(crate::check_handler::Placeholder::default()) {
+                rehearsed(&position);
+            }
+        }));
         self.after_commit.callbacks.push(Box::new(move |positions| {
             let (_, position) = positions.decode::<P>().map_err(|_| {
                 let given = std::any::type_name::<P>();
@@ -83,6 +89,8 @@ type Prepare = Box<dyn Fn(&Positions) -> Result<Notification, SinkError> + Send 
 #[derive(Default)]
 pub(crate) struct AfterCommit {
     callbacks: Vec<Prepare>,
+    /// The same callbacks for `check_handler`, which has no positions.
+    rehearsals: Vec<Box<dyn Fn() + Send + Sync>>,
     /// Each client's last commit that returned an error. Only its response may have been lost.
     in_doubt: Mutex<HashMap<String, (TxnId, Vec<Notification>)>>,
 }
@@ -90,6 +98,13 @@ pub(crate) struct AfterCommit {
 impl AfterCommit {
     pub(crate) fn is_used(&self) -> bool {
         !self.callbacks.is_empty()
+    }
+
+    /// A callback may expect a real position, so its panic is no mistake.
+    pub(crate) fn rehearse(&self) {
+        for notify in &self.rehearsals {
+            let _ = catch_unwind(AssertUnwindSafe(notify));
+        }
     }
 
     /// Runs before the commit, while a wrong type can still stop the job.

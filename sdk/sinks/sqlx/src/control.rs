@@ -275,6 +275,24 @@ impl<D: Driver> Control<D> {
         }
     }
 
+    /// Also `true` if row security hides some. `false` for a missing table, which the start check reports.
+    pub(crate) async fn may_have_rows(&self) -> Result<bool, SinkError> {
+        match self.checked_table().await {
+            Err(SinkError::Rejected(_)) => return Ok(false),
+            checked => checked?,
+        };
+        if self.has_rows().await? {
+            return Ok(true);
+        }
+        let Some(query) = D::Dialect::hidden_rows(&self.table) else { return Ok(false) };
+        Ok(!self.run(&query).await?.0.is_empty())
+    }
+
+    /// Whether this is the first sink of a job.
+    pub(crate) fn is_output(&self) -> bool {
+        self.job().and_then(Job::output).is_some_and(|output| std::ptr::eq(&*output, self))
+    }
+
     pub(crate) async fn has_rows(&self) -> Result<bool, SinkError> {
         let table = self.checked_table().await?;
         Ok(!self.run(&format!("SELECT 'row' FROM {table} LIMIT 1")).await?.0.is_empty())

@@ -10,12 +10,14 @@ use tokio::time::timeout;
 
 use crate::{
     Driver, SqlSink, SqlTransaction,
-    deferred::Deferrable,
-    failure::Failure,
+    failure::{Failure, Origin},
+    handler::Function,
     on_begin::Prologue,
+    pipelined::is_postgres,
+    pool_use::WRITES_THROUGH_POOL,
     sink::DEFAULT_TIMEOUT,
     statements::{Expected, Kind, Scope, Statements as _, bytes, text},
-    transaction::{Open, SHARED_TEMPORARY_TABLE},
+    transaction::{Checks, Open, SHARED_TEMPORARY_TABLE},
 };
 
 const STALE_READS: &str = "several records have shared a transaction at REPEATABLE READ, so a read after a lock can be \
@@ -37,14 +39,30 @@ fn without_record(mut failure: Failure) -> Failure {
 
 impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     async fn open<'t>(&self, transaction: &'t mut SqlTransaction<D>) -> Result<&'t mut Open<D>, SinkError> {
-        let SqlTransaction { name, open, .. } = transaction;
+        let SqlTransaction { name, open, attachments, .. } = transaction;
         if let Some(open) = open {
             return Ok(open);
         }
         let turn = timeout(self.timeout, self.turn.clone().lock_owned()).await;
         let turn = turn.map_err(|_| SinkError::determinate("another transaction of this sink is still open"))?;
         let scope = self.scope(name).await?;
-        Ok(open.insert(Open::begin(self.control.clone(), scope, turn, None).await?))
+        let checks = self.checks(attachments.is_some()).await?;
+        Ok(open.insert(Open::begin(self.control.clone(), scope, checks, turn, None).await?))
+    }
+
+    /// `decides` is `false` for a spooled transaction. That is already committed, so it cannot be divided.
+    async fn checks(&self, decides: bool) -> Result<Checks, SinkError> {
+        let may_share = if is_postgres::<D>() { !self.has_chosen_sharing } else { self.separates_by_default() };
+        Ok(Checks { survey: self.survey.current(&self.control).await?, isolates_records: decides && may_share })
+    }
+
+    /// Whether records of `each` would read one snapshot in MySQL, although the program has not chosen that.
+    fn separates_by_default(&self) -> bool {
+        self.has_stale_reads.get() == Some(&true) && matches!(self.handler.function, Function::Each(_))
+    }
+
+    fn check_pool_use(&self) -> Result<(), SinkError> {
+        if self.handler.pool_use().writes_through_pool { Err(SinkError::unusable(WRITES_THROUGH_POOL)) } else { Ok(()) }
     }
 
     /// Also runs what must precede the first record, outside the savepoint of any batch.
@@ -53,6 +71,9 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         transaction: &'t mut SqlTransaction<D>,
     ) -> Result<&'t mut Open<D>, SinkError> {
         let prologue = std::mem::replace(&mut transaction.prologue, Prologue { position: None, has_run: true });
+        if !prologue.has_run {
+            self.check_pool_use()?;
+        }
         let open = self.open(transaction).await?;
         if !prologue.has_run
             && let Err(failure) = self.run_prologue(open, prologue.position.as_ref()).await
@@ -63,7 +84,10 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 
     async fn run_prologue(&self, open: &mut Open<D>, position: Option<&CommittedPosition>) -> Result<(), Failure> {
-        self.handler.invalidation.replace_token(&mut open.connection).await?;
+        if self.handler.invalidation.replace_token(&mut open.connection).await? {
+            // Its row count is a `SELECT` that reads no table.
+            open.reads = open.reads.map(|reads| reads + 1);
+        }
         let Some(position) = position else { return Ok(()) };
         for check in &self.on_begin {
             self.handler.caller(self.timeout).run::<D>(check(open.connection.inner()?, position)).await?;
@@ -107,11 +131,11 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         }
     }
 
-    /// Batches, pages and the transactions of a program's own loop can have several records despite the default.
+    /// A batch handler and a spool share a transaction in any case. The flush checks any other.
     fn count_applied(&self, open: &mut Open<D>, records: usize) {
         let had_several = open.applied > 1;
         open.applied += records;
-        if !had_several && open.applied > 1 && self.has_stale_reads.get() == Some(&true) {
+        if !had_several && open.applied > 1 && open.reads.is_none() && self.has_stale_reads.get() == Some(&true) {
             self.notices.add(STALE_READS);
         }
     }
@@ -120,7 +144,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         if failure.kind == Kind::TableExists && open.calls > 1 {
             self.notices.add(SHARED_TEMPORARY_TABLE);
         }
-        open.fail(failure).await
+        let error = open.fail(failure).await;
+        self.check_pool_use().err().unwrap_or(error)
     }
 }
 
@@ -152,18 +177,15 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
     }
 
     async fn begin_if_unchanged(&self, key: &str, marker: &str, target_id: Option<&str>) -> Option<SqlTransaction<D>> {
-        let mut turn = self.turn.clone().try_lock_owned().ok()?;
-        let last = turn.as_mut()?;
+        let turn = self.turn.clone().try_lock_owned().ok()?;
+        let role = turn.as_ref()?.role.clone();
         let same_table = self.control.token_condition(target_id)?;
         let mut transaction = self.begin_deciding(key).await.ok()?;
         let scope = self.scope(&transaction.name).await.ok()?;
-        if scope.guards_session {
-            last.deferrable = Some(Deferrable::current(last.deferrable, &self.control).await);
-        }
-        let role = last.role.clone();
+        let checks = self.checks(transaction.attachments.is_some()).await.ok()?;
         let name = text::<D::Dialect>(&transaction.name);
         let expected = Expected { same_table, name, marker: bytes::<D::Dialect>(marker.as_bytes()), role };
-        transaction.open = Some(Open::begin(self.control.clone(), scope, turn, Some(expected)).await.ok()?);
+        transaction.open = Some(Open::begin(self.control.clone(), scope, checks, turn, Some(expected)).await.ok()?);
         Some(transaction)
     }
 
@@ -196,12 +218,15 @@ impl<D: Driver, R: Send + Sync + 'static> DirectSink for SqlSink<D, R> {
                 self.count_applied(open, records.len());
                 open.run("RELEASE SAVEPOINT ratified_batch").await.map(Ok)
             }
-            Err(failure) if failure.kind == Kind::Record => {
+            Err(failure) if failure.kind == Kind::Record && self.check_pool_use().is_ok() => {
                 if !open.undo_batch(&failure).await? {
                     // Only a new connection is free of the batch's rows in a temporary MEMORY table.
                     return Err(self.fail(open, failure).await);
                 }
-                Ok(Err(Failure::locate(failure.index, SinkError::invalid_record(failure.cause))))
+                let error = Failure::locate(failure.index, SinkError::invalid_record(failure.cause));
+                // Without the driver's error, the verdict may hide a serialization failure.
+                let may_be_stale = failure.origin == Origin::Program && open.keeps_snapshot();
+                Ok(Err(if may_be_stale { error.may_be_stale() } else { error }))
             }
             Err(failure) => Err(self.fail(open, failure).await),
         }

@@ -48,6 +48,11 @@ pub trait Driver: Clone + Send + Sync + 'static {
     /// The pool's limit. The sink needs two connections.
     fn max_connections(&self) -> usize;
 
+    /// The number of connections that are in use. With it, the sink notices a handler that writes through the pool.
+    fn busy_connections(&self) -> usize {
+        0
+    }
+
     /// Takes a connection from the pool.
     async fn acquire(&self) -> Result<Self::Connection, BoxError>;
 

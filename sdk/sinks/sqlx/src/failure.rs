@@ -22,6 +22,8 @@ const CONFLICTS: [&str; 10] = [
     "E40P01",
     "E40001",
 ];
+pub(crate) const KEPT_STATEMENT: &str = "A prepared statement belongs to one connection, and the handler gets different ones. \
+    Prepare it on `db` in each call. Behind a pooler, mark the query .persistent(false)";
 /// Precedes a server's message in the text of sqlx's error.
 const SQLX_PREFIX: &str = "error returned from database: ";
 
@@ -103,6 +105,9 @@ impl Failure {
         // The handler's request to another server may fail for one record only, which `skip` must be able to pass.
         let is_of_driver = cause.chain().any(|error| D::classify(error).is_some());
         match found {
+            Some(DriverError::Server(error)) if error.sqlstate == "26000" => {
+                Self::with_cause(Kind::Permanent, cause.with_hint(KEPT_STATEMENT))
+            }
             Some(DriverError::Server(error)) => Self {
                 column_query: D::Dialect::required_column(&error),
                 is_conflict: D::Dialect::is_conflict(&error),

@@ -3,7 +3,10 @@
 use std::{
     panic::AssertUnwindSafe,
     pin::Pin,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -14,6 +17,7 @@ use crate::{
     Driver,
     failure::{Failure, Origin},
     invalidation::Invalidation,
+    pool_use::{PoolUse, watch},
     statements::Kind,
     transaction::Open,
 };
@@ -36,6 +40,7 @@ type Call<C, T> = Box<dyn for<'a> Fn(&'a mut C, &'a T) -> HandlerFuture<'a> + Se
 pub(crate) struct Handler<D: Driver, R> {
     pub(crate) function: Function<D, R>,
     pub(crate) invalidation: Invalidation,
+    pub(crate) pool_use: Mutex<PoolUse>,
 }
 
 pub(crate) enum Function<D: Driver, R> {
@@ -87,6 +92,7 @@ impl BatchSizes {
 pub(crate) struct Caller<'a> {
     timeout: Duration,
     invalidation: &'a Invalidation,
+    pool_use: &'a Mutex<PoolUse>,
 }
 
 impl Caller<'_> {
@@ -102,7 +108,11 @@ impl Caller<'_> {
 
 impl<D: Driver, R: Sync> Handler<D, R> {
     pub(crate) const fn caller(&self, timeout: Duration) -> Caller<'_> {
-        Caller { timeout, invalidation: &self.invalidation }
+        Caller { timeout, invalidation: &self.invalidation, pool_use: &self.pool_use }
+    }
+
+    pub(crate) fn pool_use(&self) -> PoolUse {
+        *self.pool_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) async fn apply(&self, open: &mut Open<D>, records: &[R], timeout: Duration) -> Result<(), Failure> {
@@ -181,8 +191,19 @@ async fn call<D: Driver, T: Sync + ?Sized>(
     caller: Caller<'_>,
 ) -> Result<(), Failure> {
     open.calls += 1;
+    let pool_use = *caller.pool_use.lock().unwrap_or_else(PoisonError::into_inner);
+    if !pool_use.is_watched() {
+        let connection = open.connection.inner()?;
+        return caller.run::<D>(async { handler(connection, input).await }).await;
+    }
+    let writes = pool_use.before_call(open).await?;
     let connection = open.connection.inner()?;
-    caller.run::<D>(async { handler(connection, input).await }).await
+    let (result, has_taken) =
+        watch(&open.control.pool, caller.run::<D>(async { handler(connection, input).await })).await;
+    result?;
+    let pool_use = pool_use.after_call(open, writes, has_taken).await?;
+    *caller.pool_use.lock().unwrap_or_else(PoisonError::into_inner) = pool_use;
+    Ok(())
 }
 
 /// Runs the user's code, and turns a panic or a timeout into a failure.

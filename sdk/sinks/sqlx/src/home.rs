@@ -115,8 +115,8 @@ impl<D: Driver> Control<D> {
                 _ => {}
             }
         }
-        // An empty table has nothing to duplicate. One that the role may not read may have rows.
-        if home.doubtful.is_some() && matches!(self.has_rows().await, Ok(false)) {
+        // An empty table has nothing to duplicate.
+        if home.doubtful.is_some() && self.is_known_empty().await? {
             home.doubtful = None;
         }
         Ok(home)
@@ -239,7 +239,7 @@ impl<D: Driver> Control<D> {
     pub(crate) fn token_condition(&self, token: Option<&str>) -> Option<String> {
         match (&*self.token.lock().unwrap_or_else(PoisonError::into_inner), token) {
             (Some((known, condition)), Some(token)) if known == token => Some(condition.clone()),
-            // The dialect has no tokens.
+            // The sink has no tokens.
             (None, None) => Some("1 = 1".to_owned()),
             _ => None,
         }
@@ -249,9 +249,12 @@ impl<D: Driver> Control<D> {
     pub(crate) async fn table_token(&self) -> Result<Option<String>, SinkError> {
         self.checked_table().await?;
         let markers = &self.tables().await?.markers;
-        let Some((table_id, control_id)) = D::Dialect::table_id(&self.table).zip(D::Dialect::table_id(markers)) else {
+        // Any other sink would pay a request for each transaction.
+        if !D::Dialect::HAS_STABLE_IDS && !self.is_output() {
             return Ok(None);
-        };
+        }
+        let table_id = D::Dialect::table_id(&self.table);
+        let control_id = D::Dialect::table_id(markers);
         let Home { spelling, table_schema, .. } = self.home().await?;
         let plain = format!("table/{spelling}");
         let scoped = format!("table@{table_schema}/{spelling}");
@@ -269,7 +272,10 @@ impl<D: Driver> Control<D> {
             if let Some(current) =
                 [valid(&plain), valid(&scoped)].into_iter().flatten().find(|old| old.table_id == table)
             {
-                let condition = format!("{table_id} = '{table}' AND {control_id} = '{control}'");
+                let mut condition = format!("{table_id} = '{table}'");
+                if D::Dialect::HAS_STABLE_IDS {
+                    condition += &format!(" AND {control_id} = '{control}'");
+                }
                 *self.token.lock().unwrap_or_else(PoisonError::into_inner) =
                     Some((current.token.to_owned(), condition));
                 return Ok(Some(current.token.to_owned()));
@@ -280,10 +286,18 @@ impl<D: Driver> Control<D> {
             let name = if is_taken || stored(&scoped).is_some() { &scoped } else { &plain };
             let token = match stored(name).and_then(Token::parse) {
                 Some(restored) if restored.control_id != control => restored.token.to_owned(),
+                Some(altered) if !D::Dialect::HAS_STABLE_IDS && !self.is_known_empty().await? => {
+                    altered.token.to_owned()
+                }
                 _ => Uuid::new_v4().to_string(),
             };
             self.run(&self.change(name, stored(name), &format!("{table} {control} {token}")).await?).await?;
         }
+    }
+
+    /// A table that the role may not read may have rows.
+    async fn is_known_empty(&self) -> Result<bool, SinkError> {
+        Ok(if_readable(self.has_rows().await.map(Some))? == Some(false))
     }
 }
 

@@ -129,7 +129,7 @@ impl Recorded {
 
     /// The id of the table that the job last wrote, unless a restore has changed all ids. Empty if that table was replaced.
     pub(crate) fn written_id(&self) -> Option<&str> {
-        self.marker.target_id.as_ref()?;
+        self.marker.target_id.as_ref().filter(|_| !self.control.id.is_empty())?;
         match tokens_in(&self.tokens).find(|(_, token)| self.is_current(token)) {
             Some((_, token)) => (token.control_id == self.control.id).then_some(token.table_id),
             None => Some(""),

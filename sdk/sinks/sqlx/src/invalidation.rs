@@ -123,8 +123,9 @@ impl Invalidation {
         self.row.get_or_try_init(create).await.map(drop)
     }
 
-    pub(crate) async fn replace_token<D: Driver>(&self, connection: &mut Connection<D>) -> Result<(), Failure> {
-        let Some(row) = self.row.get() else { return Ok(()) };
+    /// Returns whether the sink has a token.
+    pub(crate) async fn replace_token<D: Driver>(&self, connection: &mut Connection<D>) -> Result<bool, Failure> {
+        let Some(row) = self.row.get() else { return Ok(false) };
         let next = Uuid::new_v4();
         let last = std::mem::replace(&mut *self.token.lock().unwrap_or_else(PoisonError::into_inner), next);
         let [compare_and_set, overwrite] = row.statements::<D>(last, next);
@@ -132,7 +133,7 @@ impl Invalidation {
             self.mark_stale();
             connection.execute(&overwrite).await?;
         }
-        Ok(())
+        Ok(true)
     }
 }
 

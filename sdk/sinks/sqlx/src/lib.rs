@@ -8,7 +8,6 @@ mod check_handler;
 mod connection;
 mod control;
 mod cursor_row;
-mod deferred;
 pub mod dialect;
 mod direct;
 mod driver;
@@ -24,11 +23,14 @@ mod letters;
 mod mysql;
 mod on_begin;
 mod pipelined;
+mod pool_use;
 mod postgres;
 mod rebuilds;
+mod sharing;
 mod sink;
 mod statements;
 mod store;
+mod survey;
 mod transaction;
 
 #[cfg(feature = "sqlx")]

@@ -62,9 +62,15 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     const TEXT_VALUE: &'static str = "value";
     const BASE64_VALUE: &'static str = "TO_BASE64(value)";
     const FLUSH: &'static str = "SAVEPOINT ratified_probe; ROLLBACK TO SAVEPOINT ratified_probe; SHOW WARNINGS";
-    const FIND_DEFERRABLE: Option<&'static str> = None;
+    const OWN_WRITES: &'static str = "SHOW SESSION STATUS WHERE Variable_name IN ('Com_insert', 'Com_insert_select', 'Com_update', \
+        'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select')";
+    const POOL_WRITES: Option<&'static str> = None;
     const RECORDS_ESCAPES: bool = true;
     const AFTER_ROLLBACK: &'static str = "; SHOW WARNINGS";
+
+    fn survey() -> Option<String> {
+        None
+    }
 
     fn probe(_: bool) -> &'static str {
         "SHOW ERRORS;"
@@ -147,9 +153,19 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
         ))
     }
 
-    /// ALTER TABLE and OPTIMIZE TABLE change every id that a table has.
-    fn table_id(_: &str) -> Option<String> {
+    fn hidden_rows(_: &str) -> Option<String> {
         None
+    }
+
+    /// ALTER TABLE and OPTIMIZE TABLE change every id that a table has.
+    const HAS_STABLE_IDS: bool = false;
+
+    /// TRUNCATE keeps this time, and a view may have none.
+    fn table_id(name: &str) -> String {
+        format!(
+            "CONCAT(COALESCE((SELECT MAX(UNIX_TIMESTAMP(CREATE_TIME)) FROM information_schema.TABLES WHERE {}), 0))",
+            is_table(name)
+        )
     }
 
     fn begin_control() -> String {

@@ -8,6 +8,7 @@ use ratified_runtime::author::sql_tables::staged_queries;
 use crate::{
     ServerError,
     dialect::Postgres,
+    sharing,
     statements::{Expected, Isolation, Kind, MARKERS, Scope, Statements, bytes, qualified, text, to_base64},
 };
 
@@ -65,10 +66,20 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     const TEXT_VALUE: &'static str = "convert_from(value, 'UTF8')";
     const BASE64_VALUE: &'static str = "encode(value, 'base64')";
     const FLUSH: &'static str = "SET CONSTRAINTS ALL IMMEDIATE; CLOSE ratified_guard";
-    const FIND_DEFERRABLE: Option<&'static str> =
-        Some("SELECT 'deferrable' FROM pg_constraint WHERE condeferrable LIMIT 1");
+    /// A transaction gets its id at its first write.
+    const OWN_WRITES: &'static str = "SELECT clock_timestamp()::text WHERE txid_current_if_assigned() IS NOT NULL";
+    /// An idle session shows its last statement.
+    const POOL_WRITES: Option<&'static str> = Some(
+        "SELECT 'written' FROM pg_stat_activity own JOIN pg_stat_activity other USING (usesysid, datid, application_name) \
+         WHERE own.pid = pg_backend_pid() AND other.client_addr IS NOT DISTINCT FROM own.client_addr AND other.state = 'idle' \
+         AND other.query_start >= own.xact_start AND other.query ~* '^[[:space:]]*(insert|update|delete|merge|call|commit$)' LIMIT 1",
+    );
     const RECORDS_ESCAPES: bool = false;
     const AFTER_ROLLBACK: &'static str = "";
+
+    fn survey() -> Option<String> {
+        Some(format!("SELECT '', '' FROM pg_constraint WHERE condeferrable LIMIT 1; {}", sharing::find_settings()))
+    }
 
     /// A pooler would pass the setting on to other clients. Only without one do the driver's startup parameters reach the server.
     fn session(login_setting: Option<&str>) -> String {
@@ -151,8 +162,18 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         None
     }
 
-    fn table_id(name: &str) -> Option<String> {
-        Some(format!("{}::regclass::oid::text", text::<Self>(name)))
+    fn hidden_rows(name: &str) -> Option<String> {
+        Some(format!(
+            "SELECT 'hidden' FROM to_regclass({}) t WHERE row_security_active(t) AND (pg_relation_size(t) > 0 \
+             OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0))",
+            text::<Self>(name)
+        ))
+    }
+
+    const HAS_STABLE_IDS: bool = true;
+
+    fn table_id(name: &str) -> String {
+        format!("{}::regclass::oid::text", text::<Self>(name))
     }
 
     fn begin_control() -> String {
@@ -213,6 +234,7 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         match (code, code.get(..2).unwrap_or_default()) {
             ("34000", _) if error.message.contains("ratified_guard") => Kind::Ended,
             ("42704", _) if error.message.contains(NO_COMMIT) => Kind::CommitPrevented,
+            ("42704", _) if error.message.contains(sharing::HAS_STATE) => Kind::SharedState,
             ("57014", _) if error.message.contains("PgCopyIn dropped") => Kind::CopyDropped,
             ("25P02", _) => Kind::Swallowed,
             ("25P01" | "3B001", _) => Kind::Ended,

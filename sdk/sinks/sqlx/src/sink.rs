@@ -20,8 +20,10 @@ use crate::{
     invalidation::Invalidation,
     on_begin::OnBegin,
     pipelined::is_postgres,
+    pool_use::PoolUse,
     statements::Statements as _,
     store::Store,
+    survey::LastSurvey,
     transaction::LastCommit,
 };
 
@@ -93,8 +95,9 @@ pub struct SqlSink<D: Driver, R> {
     /// What the program has declared besides those.
     pub(crate) declared: Capabilities,
     pub(crate) notices: Notices,
-    /// Whether the program has called `transaction_per_input`.
-    has_chosen_sharing: bool,
+    /// Whether the program has called `transaction_per_input` or `transaction_per_page`.
+    pub(crate) has_chosen_sharing: bool,
+    pub(crate) survey: LastSurvey,
     /// Whether records that share a transaction read one snapshot, although the program has not chosen that.
     pub(crate) has_stale_reads: OnceCell<bool>,
     /// The partitions of a group take turns. They would otherwise exhaust the pool, and deadlock on shared rows.
@@ -135,7 +138,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         }
         Self {
             control,
-            handler: Handler { function, invalidation: Invalidation::default() },
+            handler: Handler { function, invalidation: Invalidation::default(), pool_use: Default::default() },
             move_row: None,
             on_begin: Vec::new(),
             after_commit: AfterCommit::default(),
@@ -147,6 +150,7 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
             declared: Capabilities::default().checkpoint_hint(hint),
             notices: Notices::default(),
             has_chosen_sharing: false,
+            survey: LastSurvey::default(),
             has_stale_reads: OnceCell::new(),
             turn: Arc::default(),
         }
@@ -164,17 +168,38 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Commits after each input, so that no input sees another's snapshot, locks, local settings or temporary tables. This is much
-    /// slower. Default: `true` for [`each`](Self::each) on MySQL without an [`isolation`](Self::isolation), and otherwise `false`.
+    /// With `true`, commits after each input, so that no input sees another's snapshot, locks, local settings or temporary tables.
+    /// This is much slower. `false` declares that sharing them is right.
     ///
-    /// It applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. The outputs of one
-    /// input still share a transaction, as do the changes of one captured transaction. **So do the records of one
-    /// [`Page`](ratified_runtime::job::Page)**, so return pages of one record. With `JobSink`, commit after each input
-    /// yourself.
+    /// Without this call, a job chooses a transaction per input for [`each`](Self::each) on MySQL without an
+    /// [`isolation`](Self::isolation). On PostgreSQL, it does so once the handler has left a setting, a role or temporary rows
+    /// behind. It then keeps each [`Page`](ratified_runtime::job::Page) whole, and stops if the records of one may affect each other.
+    ///
+    /// `true` applies to `Job::named` and its commands, and overrides the job's sizes of checkpoints and batches. It also splits
+    /// pages. The outputs of one input still share a transaction, as do the changes of one captured transaction. With `JobSink`,
+    /// commit after each input yourself.
     #[must_use]
     pub const fn transaction_per_input(mut self, is_enabled: bool) -> Self {
+        self = self.transaction_per_page(is_enabled);
+        self.declared.checkpoint_hint.splits_pages = is_enabled;
+        self
+    }
+
+    /// Like [`transaction_per_input`](Self::transaction_per_input), but the records of one [`Page`](ratified_runtime::job::Page)
+    /// commit together. A [`cursor_row`](Self::cursor_row) then always matches the output.
+    #[must_use]
+    pub const fn transaction_per_page(mut self, is_enabled: bool) -> Self {
         self.declared.checkpoint_hint.is_per_input = is_enabled;
+        self.declared.checkpoint_hint.splits_pages = false;
         self.has_chosen_sharing = true;
+        self
+    }
+
+    /// Declares that the handler only reads through the pool. Otherwise the job stops if most early calls take a pooled
+    /// connection, and it seems to be the one that writes. Default: `false`.
+    #[must_use]
+    pub fn allow_pool_reads(mut self, is_allowed: bool) -> Self {
+        self.handler.pool_use = if is_allowed { PoolUse::ALLOWED } else { PoolUse::default() }.into();
         self
     }
 
@@ -186,8 +211,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares that applying the same input again gives the same rows. Commands and errors then offer a replay without emptying
-    /// the table, and [`only_writer`](Self::only_writer) has no effect. Default: `false`.
+    /// Declares that applying the same input again gives the same rows. A job without a position then starts although the table has
+    /// rows. Commands and errors offer a replay without emptying the table, and [`only_writer`](Self::only_writer) has no effect. Default: `false`.
     #[must_use]
     pub const fn idempotent(mut self, is_idempotent: bool) -> Self {
         self.is_idempotent = is_idempotent;
@@ -241,8 +266,8 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         self
     }
 
-    /// Declares that only this job adds rows to the table. A job without a disk then stops if it finds rows but no position, as
-    /// after a rename. Default: `false`.
+    /// Declares that all of the job's output is rows of this table, to which nobody else adds. Commands and errors then know that
+    /// a replay into an empty table repeats nothing. Default: `false`.
     #[must_use]
     pub const fn only_writer(mut self, is_only_writer: bool) -> Self {
         self.is_only_writer = is_only_writer;
@@ -275,13 +300,14 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
     }
 
     pub(crate) fn all_capabilities(&self) -> Capabilities {
-        let [for_job, for_state, for_start, for_records, for_system, for_owners, for_rows] =
-            [(); 7].map(|()| self.control.clone());
+        let [for_job, for_state, for_start, for_records, for_system, for_owners, for_rows, for_position] =
+            [(); 8].map(|()| self.control.clone());
         let mut capabilities = self
             .declared
             .clone()
             .target(self.control.home.get().map_or(&self.control.table, |home| &home.spelling))
             .tracks_position(self.move_row.is_some() || !self.on_begin.is_empty() || self.after_commit.is_used())
+            .idempotent(self.is_idempotent)
             .notices(self.notices.clone())
             .record_content(json_content::<serde_json::Value>)
             .on_job(move |job| for_job.join(job))
@@ -299,6 +325,12 @@ impl<D: Driver, R: Send + Sync + 'static> SqlSink<D, R> {
         if let Some(overwrites) = self.overwrites {
             capabilities = capabilities.overwrites(move || ready(Ok(overwrites)));
         }
+        // A cursor row has the position, whatever becomes of the job's.
+        let is_safe = self.is_idempotent || self.move_row.is_some();
+        capabilities = capabilities.needs_position(move || {
+            let control = for_position.clone();
+            async move { Ok(!is_safe && control.may_have_rows().await?) }
+        });
         let has_rows = move || {
             let control = for_rows.clone();
             async move { control.has_rows().await }

@@ -63,6 +63,8 @@ pub enum Kind {
     TooLarge,
     /// A temporary table may be left from an earlier call in the transaction.
     TableExists,
+    /// The records of the transaction have [shared state](crate::sharing).
+    SharedState,
     /// The handler's COMMIT was turned into a rollback.
     CommitPrevented,
     /// The handler has dropped a COPY, and this is the response to that.
@@ -177,8 +179,12 @@ pub trait Statements: 'static {
     fn job_column(name: &str, length: usize) -> String;
     /// Returns the columns of a dead-letter table that would cut or change a letter.
     fn unfit_letter_columns(name: &str) -> Option<String>;
+    /// Returns a row if the table may have rows that this role cannot see.
+    fn hidden_rows(name: &str) -> Option<String>;
     /// An expression for a table's id as text. The id changes when the table is recreated.
-    fn table_id(name: &str) -> Option<String>;
+    fn table_id(name: &str) -> String;
+    /// Whether that id survives a migration. Otherwise a new id only counts if the table is empty.
+    const HAS_STABLE_IDS: bool;
 
     /// Begins a durable transaction for the control tables.
     fn begin_control() -> String;
@@ -190,9 +196,13 @@ pub trait Statements: 'static {
     fn begin_if(scope: &Scope, expected: &Expected) -> (String, bool);
     /// Runs deferred checks, still under the handler's role. It may return [`NOT_UNDONE`].
     const FLUSH: &'static str;
-    /// Returns a row if the database has a constraint that `FLUSH` would check. `None` if a flush has a result to read
-    /// in any case.
-    const FIND_DEFERRABLE: Option<&'static str>;
+    /// Returns the rows of a [survey](crate::survey): settings with their values, and an empty name if the database has a
+    /// constraint that `FLUSH` would check. `None` if a flush has a result to read in any case.
+    fn survey() -> Option<String>;
+    /// Returns other values after a call of the handler than before it, if the transaction has written rows.
+    const OWN_WRITES: &'static str;
+    /// Returns a row if another session of this program has just written.
+    const POOL_WRITES: Option<&'static str>;
     /// Runs a [required](Self::required) change, commits and restores the session.
     fn commit(scope: &Scope, change: &str) -> String;
     /// Whether `commit` has failed because of that row count.

@@ -8,7 +8,7 @@
 //!
 //! After a commit, the next transaction in PostgreSQL needs only one request for step 1, which fails if anything has changed. Without a
 //! pooler, it also omits the savepoint, which would cost a second transaction id. The guard's cursor then gives the proof of step 3.
-//! Steps 3 to 5 then share one request, unless the database has [deferrable constraints](crate::deferred).
+//! Steps 3 to 5 then share one request, unless the database has [deferrable constraints](crate::survey).
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -20,13 +20,15 @@ use crate::{
     attachments::{Attachments, Object},
     connection::Connection,
     control::Control,
-    deferred::Deferrable,
     failure::{Failure, Origin},
     handler::{StartCheck, guarded},
     inserts::Required,
+    pipelined::is_postgres,
+    sharing::{COUNT_READS, SHARED_SNAPSHOT, SHARED_STATE, check_state, take_reads},
     sink::DEFAULT_TIMEOUT,
-    statements::{Expected, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
+    statements::{Expected, Isolation, Kind, LOCK_TIMEOUT, NOT_UNDONE, Reply, Scope, Statements},
     store,
+    survey::Survey,
 };
 
 const SWALLOWED: &str = "the handler ignored a failed statement, which has aborted its transaction. Return the error, or run the \
@@ -63,7 +65,13 @@ impl<D: Driver> fmt::Debug for SqlTransaction<D> {
 pub(crate) struct LastCommit {
     /// See [`Statements::ROLE`].
     pub(crate) role: String,
-    pub(crate) deferrable: Option<Deferrable>,
+}
+
+/// What the flush of a transaction must check.
+pub(crate) struct Checks {
+    pub(crate) survey: Arc<Survey>,
+    /// Whether its records may share neither state nor a snapshot.
+    pub(crate) isolates_records: bool,
 }
 
 pub(crate) struct Open<D: Driver> {
@@ -80,7 +88,9 @@ pub(crate) struct Open<D: Driver> {
     /// The handler is not called again. Unlike `is_flushed`, this stays set.
     has_all_records: bool,
     has_savepoint: bool,
-    deferrable: Option<Deferrable>,
+    checks: Checks,
+    /// The result of [`COUNT_READS`] that shows that the program has read nothing.
+    pub(crate) reads: Option<u64>,
     acquired_at: Instant,
     turn: OwnedMutexGuard<Option<LastCommit>>,
 }
@@ -90,10 +100,11 @@ impl<D: Driver> Open<D> {
     pub(crate) async fn begin(
         control: Arc<Control<D>>,
         scope: Scope,
+        checks: Checks,
         mut turn: OwnedMutexGuard<Option<LastCommit>>,
         expected: Option<Expected>,
     ) -> Result<Self, SinkError> {
-        let deferrable = turn.take().and_then(|last| last.deferrable);
+        *turn = None;
         let (mut sql, is_guarded) = match &expected {
             Some(expected) => D::Dialect::begin_if(&scope, expected),
             None => (D::Dialect::begin(&scope), false),
@@ -103,11 +114,17 @@ impl<D: Driver> Open<D> {
             sql += "; SAVEPOINT ratified_start";
         }
         let (mut connection, acquired_at) = begin_on_any_connection(&control, &sql).await?;
+        let mut reads = None;
         let restore_role = match expected {
             Some(expected) if is_guarded => expected.role,
             _ => {
-                let guard = format!("{}; {}; SAVEPOINT ratified_start", D::Dialect::guard(&scope), D::Dialect::ROLE);
+                let mut guard =
+                    format!("{}; {}; SAVEPOINT ratified_start", D::Dialect::guard(&scope), D::Dialect::ROLE);
+                if checks.isolates_records && !is_postgres::<D>() {
+                    guard += &format!("; {COUNT_READS}");
+                }
                 let mut found = connection.run(guard).await.map_err(|failure| control.failed(failure))?;
+                reads = take_reads(&mut found);
                 if found.has("locked") {
                     return Err(SinkError::determinate("another copy of the job has an open transaction"));
                 } else if found.has("escaped") {
@@ -126,7 +143,8 @@ impl<D: Driver> Open<D> {
             is_flushed: false,
             has_all_records: false,
             has_savepoint,
-            deferrable,
+            checks,
+            reads,
             acquired_at,
             turn,
         })
@@ -254,6 +272,7 @@ impl<D: Driver> Open<D> {
             Kind::Record => SinkError::invalid_record(failure.cause),
             Kind::Swallowed => SinkError::unusable(SWALLOWED),
             Kind::CopyDropped => SinkError::unusable(COPY_DROPPED),
+            Kind::SharedState => SinkError::shared_transaction(SHARED_STATE),
             Kind::CommitPrevented => SinkError::unusable(ENDED),
             Kind::Ended => match self.has_escaped().await {
                 Ok(false) => SinkError::unusable(ENDED),
@@ -284,9 +303,30 @@ impl<D: Driver> Open<D> {
 
     /// Returns `false` if the flush needs a request of its own. Otherwise the handler is not called again.
     pub(crate) fn leave_flush_to_commit(&mut self) -> bool {
-        let is_left = !self.has_savepoint && self.deferrable.is_some_and(|found| !found.may_exist);
+        let is_left = !self.has_savepoint && !self.checks.survey.may_defer;
         self.has_all_records |= is_left;
         is_left
+    }
+
+    /// The statement that finds what the records have shared. It is empty, or ends with a semicolon.
+    fn sharing_check(&mut self) -> String {
+        // A later flush follows only the function of the cursor row.
+        if !std::mem::take(&mut self.checks.isolates_records) || self.calls < 2 {
+            String::new()
+        } else if is_postgres::<D>() {
+            check_state(&self.restore_role, self.checks.survey.settings.as_deref()) + ";"
+        } else {
+            self.reads.map(|_| format!("{COUNT_READS};")).unwrap_or_default()
+        }
+    }
+
+    /// Whether an error that the handler has discarded can have been a serialization failure.
+    pub(crate) fn keeps_snapshot(&self) -> bool {
+        let is_kept = self
+            .scope
+            .isolation
+            .map_or(self.checks.survey.keeps_snapshots(), |level| level != Isolation::ReadCommitted);
+        is_postgres::<D>() && is_kept
     }
 
     pub(crate) async fn flush(&mut self, timeout: Duration) -> Result<(), SinkError> {
@@ -294,11 +334,15 @@ impl<D: Driver> Open<D> {
             return Ok(());
         }
         let release = if self.has_savepoint { "RELEASE SAVEPOINT ratified_start;" } else { "" };
-        let sql = format!("{release} {}; {}", D::Dialect::FLUSH, D::Dialect::ROLE);
-        let reply = match self.connection.run_within(timeout, &sql).await {
+        let sql = format!("{release} {} {}; {}", self.sharing_check(), D::Dialect::FLUSH, D::Dialect::ROLE);
+        let mut reply = match self.connection.run_within(timeout, &sql).await {
             Ok(reply) => reply,
             Err(failure) => return Err(self.explain(failure).await),
         };
+        if take_reads(&mut reply) > self.reads {
+            self.connection.close();
+            return Err(SinkError::shared_transaction(SHARED_SNAPSHOT));
+        }
         self.check_undone(&reply).await?;
         // A tenant's role may not write the control tables, and must not reach the pool.
         if reply.0.last() != Some(&self.restore_role) {
@@ -326,7 +370,7 @@ impl<D: Driver> Open<D> {
     ) -> Result<(), SinkError> {
         let mut sql = String::new();
         if !self.is_flushed {
-            sql = format!("{}; {};", D::Dialect::FLUSH, self.restore_role);
+            sql = format!("{} {}; {};", self.sharing_check(), D::Dialect::FLUSH, self.restore_role);
             // Attachments take requests of their own, and need the session's role too.
             if !objects.is_empty() {
                 self.execute_commit(&std::mem::take(&mut sql), marker).await?;
@@ -345,7 +389,7 @@ impl<D: Driver> Open<D> {
             sql += "; START TRANSACTION";
         }
         self.execute_commit(&sql, marker).await?;
-        *self.turn = Some(LastCommit { role: self.restore_role, deferrable: self.deferrable });
+        *self.turn = Some(LastCommit { role: self.restore_role });
         if D::TRACKS_TRANSACTIONS {
             self.control.lease.keep(self.connection, self.acquired_at);
         } else {

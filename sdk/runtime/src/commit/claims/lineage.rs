@@ -14,6 +14,7 @@ use crate::{
 };
 
 const MAX_ACTIONS: usize = 5;
+const MAX_TARGETS: usize = 64;
 const MAX_EFFECT_BYTES: usize = 300;
 pub(crate) const MAX_DESTINATION_BYTES: usize = 1000;
 
@@ -77,6 +78,9 @@ pub(crate) struct Lineage {
     pub(crate) places: Vec<u32>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) destination: String,
+    /// The checksums of the sink's targets, if a coordinator has the position. A head record has them otherwise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    targets: Vec<u32>,
     /// An operator has accepted all transactions in the destination up to this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted: Option<TxnId>,
@@ -143,6 +147,24 @@ impl Lineage {
         }
     }
 
+    pub(crate) fn note_targets(&mut self, targets: &[String]) {
+        // A part of a long list could be disjoint from a later part.
+        self.targets = if targets.len() > MAX_TARGETS { Vec::new() } else { targets.iter().map(checksum).collect() };
+    }
+
+    /// Says that the earlier output is in none of these targets. A job may gain or lose some.
+    pub(crate) fn other_targets(&self, targets: &[String]) -> Option<String> {
+        let is_known = self.previous.is_some() && !self.targets.is_empty() && !targets.is_empty();
+        let is_shared = targets.iter().any(|target| self.targets.contains(&checksum(target)));
+        (is_known && !is_shared).then(|| {
+            format!(
+                "a job of this name has written to {}, and this one writes to {}",
+                self.destination,
+                targets.join(", ")
+            )
+        })
+    }
+
     /// Any command of release 0.3.0 may have moved the position away from input that is gone.
     pub(crate) fn has_other_input(&self) -> bool {
         self.notes.has_other_input.unwrap_or(!self.actions.is_empty())
@@ -184,6 +206,10 @@ impl Lineage {
         let lineage = Self { is_engine: true, checkpoint: Some(checkpoint), ..self.clone() };
         lineage.payload(Envelope::new(slot, Some(handle), Some(Vec::new())))
     }
+}
+
+fn checksum(target: impl AsRef<[u8]>) -> u32 {
+    crc32fast::hash(target.as_ref())
 }
 
 /// Release 0.2.0 stored a commit without output with a reference in place of the handle: `0x00  txnId (16 bytes)  handle`.

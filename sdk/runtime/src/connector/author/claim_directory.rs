@@ -35,16 +35,13 @@ impl ClaimDirectory {
 #[async_trait]
 impl ClaimStore for ClaimDirectory {
     async fn list(&self) -> Result<Vec<String>, SinkError> {
-        let dir = self.0.clone();
-        on_disk(move || {
-            let mut keys = Vec::new();
-            for entry in if_found(fs::read_dir(&dir)).map_err(at("list", &dir))?.into_iter().flatten() {
-                let name = entry.map_err(at("list", &dir))?.file_name();
-                keys.extend(name.to_str().and_then(|name| name.strip_prefix(PREFIX)).map(str::to_owned));
-            }
-            Ok(keys)
-        })
-        .await
+        let names = names_in(self.0.clone()).await?;
+        Ok(names.iter().filter_map(|name| name.strip_prefix(PREFIX)).map(str::to_owned).collect())
+    }
+
+    async fn clients(&self) -> Result<Vec<ClientName>, SinkError> {
+        let Some(parent) = self.0.parent() else { return Ok(Vec::new()) };
+        Ok(names_in(parent.to_owned()).await?.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, SinkError> {
@@ -72,6 +69,17 @@ impl ClaimStore for ClaimDirectory {
         let path = self.file(key);
         on_disk(move || if_found(fs::remove_file(&path)).map(drop).map_err(at("remove", &path))).await
     }
+}
+
+async fn names_in(dir: PathBuf) -> Result<Vec<String>, SinkError> {
+    on_disk(move || {
+        let mut names = Vec::new();
+        for entry in if_found(fs::read_dir(&dir)).map_err(at("list", &dir))?.into_iter().flatten() {
+            names.extend(entry.map_err(at("list", &dir))?.file_name().into_string());
+        }
+        Ok(names)
+    })
+    .await
 }
 
 /// Replaces an existing record atomically, because other processes read heartbeats and flags while they change.

@@ -263,6 +263,7 @@ impl<S: DirectSink> TwoPhaseSink for Direct<S> {
         }
         let spool = self.write_ahead.as_ref().and_then(|ahead| ahead.spool.local_directory());
         capabilities.local_dirs.extend(spool.map(ToOwned::to_owned));
+        capabilities.services.need_position_for_output();
         let markers = self.markers.clone();
         capabilities
             .services

@@ -140,13 +140,22 @@ pub enum FileSourceError {
         /// The number of lines that had been read.
         lines: u64,
     },
-    /// A file of a directory was replaced by one with the same first records, which may or may not be new.
-    #[error("{}: the file was replaced after {lines} lines were read, by one that starts with the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it", path.display())]
+    /// A file of a directory was replaced by one with some of the same records, which may or may not be new.
+    #[error("{}: the file was replaced after {lines} lines were read, by one that has some of the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it", path.display())]
     #[non_exhaustive]
     Redelivered {
         /// The file.
         path: PathBuf,
         /// The number of lines that had been read.
+        lines: u64,
+    },
+    /// A file of a directory has the same content as one that was read.
+    #[error("{}: its {lines} lines are a copy of a file that was already read. Remove it, or set on_rewrite(OnRewrite::ReadAgain) if equal files are separate deliveries", path.display())]
+    #[non_exhaustive]
+    Copied {
+        /// The file.
+        path: PathBuf,
+        /// Its number of lines.
         lines: u64,
     },
     /// A partly read file of a directory is gone.

@@ -496,7 +496,15 @@ impl Input {
         };
         match has_grown.map_err(failed(&self.facts.path))? {
             true if !self.tail.is_revisited => Err(FileSourceError::StillWritten { path: self.path().to_owned() }),
-            has_grown => Ok(!has_grown),
+            true => Ok(false),
+            // A directory has checked that when it listed the file.
+            false if self.tail.is_revisited || self.download.is_some() => Ok(true),
+            false if fs::metadata(self.path()).is_ok_and(|file| super::writers::has_writer(&file)) => {
+                let path = self.path().display();
+                tracing::warn!(%path, "the last line has no line end, and a process has the file open; a later run reads it");
+                Ok(false)
+            }
+            false => Ok(true),
         }
     }
 

@@ -263,7 +263,7 @@ type NextText = (Result<Line, BadLine>, bool);
 
 fn next_text(reader: &mut LineReader, skip_blank: bool) -> Result<Option<NextText>, FileSourceError> {
     let limit = reader.max_line_bytes;
-    while let Some(taken) = reader.input.take_line(limit)? {
+    while let Some(taken) = reader.input.take_line(limit.max(MAX_BAD_BYTES))? {
         if taken.is_document {
             let (path, line) = (reader.input.path().to_owned(), reader.position().lines);
             return Err(FileSourceError::DocumentTooLong { path, line, limit });
@@ -282,7 +282,7 @@ fn as_text(line: RawLine, limit: usize) -> Result<Line, BadLine> {
         bytes.truncate(MAX_BAD_BYTES);
         BadLine { number, fault, bytes, length }
     };
-    if !is_whole {
+    if !is_whole || bytes.len() > limit {
         return Err(bad(LineFault::TooLong { limit }, bytes));
     }
     String::from_utf8(bytes).map(|text| Line { number, text }).map_err(|error| {

@@ -40,9 +40,11 @@ mod survey;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod text_columns;
 mod thread;
 mod typed;
 mod watched;
+mod writers;
 
 pub use self::{
     batches::{BatchError, BatchFormat},

@@ -21,9 +21,11 @@ use super::{
     relocate::Located,
     replaced::sample_records,
     survey::{PendingSurvey, Start},
+    text_columns::TextColumns,
     thread::FileThread,
 };
 use crate::{
+    connector::OwnFiles,
     connector::{BlockFormat, BlockRead, InputName, Replacement},
     error::Cause,
     job::{
@@ -188,6 +190,7 @@ pub struct FileSource<T> {
     pub(super) survey: PendingSurvey,
     /// As the format has set it. One growing file may turn out to have more lines than its first.
     pub(super) arrays: Arrays,
+    pub(super) text_columns: TextColumns,
     first_file: FirstFile,
     sample: LineSample,
 }
@@ -203,6 +206,7 @@ impl<T: 'static> FileSource<T> {
             format,
             batching: Batching::NONE,
             survey: PendingSurvey::default(),
+            text_columns: TextColumns::default(),
             first_file: FirstFile::default(),
             sample: LineSample::default(),
         }
@@ -301,6 +305,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     type Position = FilePosition;
 
     async fn seek(&mut self, position: Option<&FilePosition>) -> Result<(), Cause> {
+        self.text_columns.resolve().await?;
         self.cursor.tail.known_columns = position.and(self.sample.header);
         let (path, tail, to) = (self.cursor.path.clone(), self.cursor.tail, position.copied());
         let log = Log { path, tail, format: self.format.clone(), first_file: self.first_file.clone() };
@@ -370,7 +375,12 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Some(&mut self.sample)
     }
 
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.text_columns.join(own);
+    }
+
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        self.text_columns.resolve().await?;
         let path = self.cursor.path.clone();
         let proof = letter::Proof::Sample(self.sample.clone());
         let file = letter::LetterFile { path, encoding: self.cursor.tail.encoding, proof };

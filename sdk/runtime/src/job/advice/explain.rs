@@ -26,6 +26,9 @@ const RESUME: Line = Line::Plain(
     "Otherwise restart the job. It resumes from the last commit that remains, and writes the later input again if the source \
      still has it",
 );
+const NEW_TARGETS: Line =
+    Line::Plain("If the program changes its tables on purpose, as with dated names, call .allow_new_targets(true)");
+const NEW_JOB: Line = Line::WithoutCommands("If this is another job, call .require_position(false) for one run");
 const OTHER_JOB: Line = Line::Plain("If that is another job, give this one another name");
 
 /// What is wrong with the destination, with the ids of its transactions and without a remedy.
@@ -82,6 +85,7 @@ fn of_stop(error: &JobError, stop: Stop, facts: &Facts) -> Message {
     let may_be_restored = matches!(error, JobError::Runtime(RuntimeError::Coordinator(_)));
     let first = if may_be_restored { Some(ACCEPT_RESTORE) } else { first.map(Line::Plain) };
     let remedies = first.into_iter().chain(choose(stop, facts).lines());
+    let remedies = remedies.chain((stop == Stop::Renamed).then_some(NEW_JOB));
     Message::new(cause, remedies.chain(can_reload.then_some(Line::DeleteAll)))
 }
 
@@ -93,7 +97,7 @@ fn other_file(cause: &Cause, facts: &Facts) -> Option<String> {
 fn of_conflict(conflict: Conflict) -> Vec<Line> {
     match conflict {
         Conflict::OtherTargets => {
-            vec![OTHER_JOB, Line::command("To move that job's later output here", "accept --force")]
+            vec![OTHER_JOB, Line::command("To move that job's later output here", "accept --force"), NEW_TARGETS]
         }
         Conflict::CoordinatedWriter => vec![
             Line::Plain(
@@ -122,6 +126,20 @@ fn of_conflict(conflict: Conflict) -> Vec<Line> {
             ),
             Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
             Line::command("Only if this is its first deploy, or it was reset", "seek --to initial"),
+        ],
+        Conflict::HasRows => vec![
+            Line::Plain(
+                "If the job has run before, restore its name, its database address, or the tables or directory with its state. \
+                 A new start would apply all its earlier input a second time",
+            ),
+            Line::Commands("If the position is lost, or the job replaces another program, seek to the position of the first missing record".into()).moving(),
+            Line::command("Only if this is its first deploy", "seek --to initial"),
+            Line::WithoutCommands("If this is its first deploy, call .require_position(false) for one run"),
+        ],
+        Conflict::NewTargets => vec![
+            Line::Plain("If the table or topic was changed by mistake, change it back"),
+            Line::command("To write only later output to the new one", "accept --force"),
+            NEW_TARGETS,
         ],
         Conflict::InputGone => vec![
             Line::Plain("Restore those files if you can"),

@@ -21,6 +21,8 @@ pub(in crate::job) enum Line {
     Move(Box<Line>),
     /// A remedy at a shared coordinator.
     Shared(&'static str),
+    /// An option that replaces a command, for a program that has none.
+    WithoutCommands(&'static str),
     /// For a program without commands.
     DeleteAll,
     /// For a process that ends with the error. A parked job retries by itself.
@@ -40,7 +42,9 @@ impl Line {
     /// The text for a program with commands.
     pub(in crate::job) fn text(&self) -> String {
         match self {
-            Self::Plain(text) | Self::Shared(text) | Self::AfterExit(text) => (*text).to_owned(),
+            Self::Plain(text) | Self::WithoutCommands(text) | Self::Shared(text) | Self::AfterExit(text) => {
+                (*text).to_owned()
+            }
             Self::Command(purpose, command) => format!("{purpose} use `{command}`"),
             Self::Commands(text) => text.clone(),
             Self::Move(line) => line.text(),
@@ -60,6 +64,7 @@ impl Line {
                     dir.display()
                 )
             }),
+            Self::WithoutCommands(_) if usage.has_commands => None,
             Self::Shared(_) if usage.state_dir.is_some() => None,
             line => (usage.has_commands || !line.names_commands()).then(|| with_job_flag(&line.text(), usage.job.as_ref())),
         }

@@ -280,17 +280,25 @@ impl<J: JobSource, S: TwoPhaseSink> JobBuilder<J, S> {
         self.sink_options(move |options| options.first_start(is_first))
     }
 
-    /// Never starts without a stored position. Default: `false`.
+    /// Says whether the job may start without a stored position. A new name, a wrong database or dropped control tables look
+    /// like a first start, and the job would apply all its input again.
     ///
-    /// A new name, a wrong database or dropped control tables otherwise look like a first start, and the job applies all its
-    /// input again. With this call, it stops before it reads or writes anything.
+    /// | Call | A job without a position |
+    /// |---|---|
+    /// | None | Stops if its table has rows that a replay would change, or if another name has loaded its input there |
+    /// | `true` | Always stops, also after a `reset` |
+    /// | `false` | Starts. Use it in tests, and for the first run of a program without commands |
     ///
-    /// Run `seek --to initial`, or another `seek`, once before the first run and after a `reset`. Do not repeat it at each deploy,
-    /// because it would then also replace a lost position. A job that has already committed needs no command. A consumer group needs
-    /// a position for at least one partition.
+    /// After such a stop, run `seek --to initial` or another `seek` once. Do not repeat it at each deploy, because it would then
+    /// also replace a lost position. A consumer group needs a position for at least one partition.
     pub const fn require_position(mut self, is_required: bool) -> Self {
-        self.job.settings.requires_position = is_required;
+        self.job.settings.requires_position = Some(is_required);
         self
+    }
+
+    /// See [`SinkBuilder::allow_new_targets`](crate::SinkBuilder::allow_new_targets).
+    pub fn allow_new_targets(self, is_allowed: bool) -> Self {
+        self.sink_options(move |options| options.allow_new_targets(is_allowed))
     }
 
     /// See [`SinkBuilder::accept_unknown_data_through`](crate::SinkBuilder::accept_unknown_data_through).

@@ -107,7 +107,7 @@ impl DynJob {
             shows_progress: false,
             earlier_store: None,
             usage: Usage::default(),
-            requires_position: false,
+            requires_position: None,
             is_standby: false,
             standby_timing: Timing::DEFAULT,
             parks: false,

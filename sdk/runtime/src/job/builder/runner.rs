@@ -11,6 +11,7 @@ use ratified_protocol::{ClientName, ShortText};
 
 use crate::{
     api::CoordinatorApi,
+    connector::Rows,
     connector::{
         Notices, Source,
         erased::{DynSink, DynSource, Position, erase_source},
@@ -93,6 +94,11 @@ impl<Src> Runner<Src> {
     /// The sink is unreachable.
     pub async fn target_ids(&self) -> Result<Vec<String>, JobError> {
         self.inner.target_ids().await
+    }
+
+    /// Whether the destination is known to have no rows, so that a new job cannot repeat any.
+    pub async fn is_destination_empty(&self) -> bool {
+        self.inner.is_destination_empty().await
     }
 
     /// See [`Capabilities::threads_per_client`](crate::Capabilities::threads_per_client).
@@ -253,6 +259,17 @@ impl DynRunner {
 
     fn destination_id(&self) -> BoxFuture<'_, Result<Option<String>, JobError>> {
         Box::pin(async move { Ok(self.splits.job.sink_builder(None).destination_id().await?) })
+    }
+
+    fn is_destination_empty(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let builder = self.splits.job.sink_builder(None);
+            let has_probe = !builder.sink.capabilities().services.position_probes.is_empty();
+            match builder.rows().await {
+                Some(rows) => rows == Rows::None,
+                None => has_probe && matches!(builder.needs_position().await, Ok(false)),
+            }
+        })
     }
 
     fn target_ids(&self) -> BoxFuture<'_, Result<Vec<String>, JobError>> {

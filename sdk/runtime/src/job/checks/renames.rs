@@ -1,6 +1,7 @@
-//! Notices that a state directory holds this job under another name. The job would otherwise load its input again.
+//! Notices that this job has run under another name. It would otherwise load its input again.
 //!
-//! A shared coordinator is not searched, because its clients are different jobs that may well look alike.
+//! A state directory is searched at every start. A shared coordinator and the destination's records are searched only for a job
+//! without a position. A table's sink needs neither search, because any rows stop such a job.
 
 use ratified_protocol::ClientName;
 
@@ -16,7 +17,7 @@ use crate::{
     job::{
         JobError,
         advice::diagnosis::{described, is_same_text, position_in},
-        definition::Definition,
+        definition::{Definition, clients::is_partition_of},
     },
 };
 
@@ -31,10 +32,8 @@ pub(in crate::job) struct OtherName {
 impl OtherName {
     pub(in crate::job) fn error(&self, own: &ClientName) -> RuntimeError {
         let (position, destination) = (described(&self.found).unwrap_or_default(), &self.found.lineage.destination);
-        let fact = format!(
-            "the state directory shows that a job named {} has already loaded this input into {destination}, up to {position}",
-            self.client
-        );
+        let fact =
+            format!("a job named {} has already loaded this input into {destination}, up to {position}", self.client);
         Conflict::Renamed.error(own, fact)
     }
 }
@@ -44,8 +43,29 @@ pub(in crate::job) async fn other_name(
     source: &mut dyn DynSource,
 ) -> Result<Option<OtherName>, JobError> {
     let builder = job.sink_builder(None);
-    let is_searched = builder.authority.is_exclusive() && !builder.settings.first_start;
-    let Some(coordinator) = builder.authority.coordinator().filter(|_| is_searched) else { return Ok(None) };
+    if builder.settings.first_start {
+        return Ok(None);
+    }
+    if let Some(coordinator) = builder.authority.coordinator().filter(|_| builder.authority.is_exclusive())
+        && let Some(other) = boxed(in_state_directory(job, coordinator, source)).await?
+    {
+        return Ok(Some(other));
+    }
+    if builder.guards_rows() || job.settings.requires_position == Some(false) {
+        return Ok(None);
+    }
+    match boxed(elsewhere(job, source)).await {
+        // `open` explains a restored store, and a token need not see other clients.
+        Err(error) if !error.is_temporary() => Ok(None),
+        found => Ok(found?),
+    }
+}
+
+async fn in_state_directory(
+    job: &Definition,
+    coordinator: &CoordinatorApi,
+    source: &mut dyn DynSource,
+) -> Result<Option<OtherName>, JobError> {
     // `open` explains a restored store.
     let Ok((own, others)) = boxed(later_clients(coordinator.with_own_store_tracker(), &job.name)).await else {
         return Ok(None);
@@ -56,7 +76,7 @@ pub(in crate::job) async fn other_name(
             None => is_same_load(job, &other.found, source).await,
         };
         if is_same_job {
-            let inspector = boxed(Inspector::new(&builder)).await?;
+            let inspector = boxed(Inspector::new(&job.sink_builder(None))).await?;
             let found = inspector.inspect(&other.client).await?;
             let is_lost = found.problem.as_ref().is_some_and(RuntimeError::is_loss);
             let is_new = is_lost && own.last.is_none() && job.rows().await == Rows::None;
@@ -64,6 +84,50 @@ pub(in crate::job) async fn other_name(
         }
     }
     Ok(None)
+}
+
+/// For a job without a position: the name that has last loaded its input into its destination.
+async fn elsewhere(job: &Definition, source: &mut dyn DynSource) -> Result<Option<OtherName>, RuntimeError> {
+    let builder = job.sink_builder(None);
+    let builder = boxed(builder.before_switch(&job.name)).await?.unwrap_or(builder);
+    let inspector = boxed(Inspector::new(&builder)).await?.of_main_sink();
+    if inspector.glance(&job.name).await?.has_committed() {
+        return Ok(None);
+    }
+    let mut names = inspector.neighbours(&job.name).await?;
+    // Kafka and Pulsar cannot list their clients, but they know whether they have output.
+    let services = job.sinks.capabilities().services;
+    if let Some(coordinator) = builder.authority.coordinator().filter(|_| !builder.authority.is_exclusive())
+        && services.has_output().await.unwrap_or(false)
+    {
+        names.extend(clients_of(&coordinator.with_own_store_tracker()).await?);
+    }
+    let mut latest: Option<OtherName> = None;
+    for client in names.into_iter().filter(|client| *client != job.name && !is_partition_of(&job.name, client)) {
+        let found = match boxed(last_state(&inspector, &client)).await {
+            // An engine's client has no position.
+            Err(error) if !error.is_temporary() => continue,
+            found => found?,
+        };
+        let is_later = found.last_txn() > latest.as_ref().and_then(|latest| latest.found.last_txn());
+        if is_later && is_same_load(job, &found, source).await {
+            latest = Some(OtherName { client, found });
+        }
+    }
+    // The earlier output may have been removed for a new start.
+    Ok(if latest.is_some() && builder.rows().await == Some(Rows::None) { None } else { latest })
+}
+
+/// A client's state, or its last commit in the destination if that state is lost.
+async fn last_state(inspector: &Inspector, client: &ClientName) -> Result<Inspection, RuntimeError> {
+    let found = inspector.glance(client).await?;
+    if found.last.is_some() {
+        return Ok(found);
+    }
+    match inspector.published(client).await? {
+        Ok(Some(last)) => last.into_inspection(),
+        _ => Ok(found),
+    }
 }
 
 /// Whether a client has written records of this source to this destination.
@@ -87,19 +151,24 @@ async fn later_clients(
     name: &ClientName,
 ) -> Result<(Inspection, Vec<OtherName>), RuntimeError> {
     let own = Inspection::of(&coordinator, name).await?;
-    let mut query = ClientQuery { page_size: Some(PAGE_SIZE), ..ClientQuery::default() };
     let mut others = Vec::new();
-    loop {
-        let page = coordinator.clients(&query).await?;
-        for client in page.items.into_iter().map(|item| item.client_name).filter(|client| client != name) {
-            others.push(OtherName { found: Inspection::of(&coordinator, &client).await?, client });
-        }
-        query.page_token = page.next_page_token;
-        if query.page_token.is_none() {
-            break;
-        }
+    for client in clients_of(&coordinator).await?.into_iter().filter(|client| client != name) {
+        others.push(OtherName { found: Inspection::of(&coordinator, &client).await?, client });
     }
     others.retain(|other| other.found.last_txn() > own.last_txn());
     others.sort_by_key(|other| std::cmp::Reverse(other.found.last_txn()));
     Ok((own, others))
+}
+
+async fn clients_of(coordinator: &CoordinatorApi) -> Result<Vec<ClientName>, RuntimeError> {
+    let mut query = ClientQuery { page_size: Some(PAGE_SIZE), ..ClientQuery::default() };
+    let mut clients = Vec::new();
+    loop {
+        let page = coordinator.clients(&query).await?;
+        clients.extend(page.items.into_iter().map(|item| item.client_name));
+        query.page_token = page.next_page_token;
+        if query.page_token.is_none() {
+            return Ok(clients);
+        }
+    }
 }

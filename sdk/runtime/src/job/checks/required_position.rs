@@ -1,14 +1,22 @@
-//! The check of [`require_position`](crate::job::JobBuilder::require_position). It writes nothing.
+//! The checks of [`require_position`](crate::job::JobBuilder::require_position), and of its default. They write nothing.
+
+use std::time::Duration;
 
 use ratified_protocol::ClientName;
+use tokio::time::timeout;
 
 use crate::{
     api::ClientQuery,
     boxed::boxed,
-    commit::{Conflict, DynSinkBuilder, Inspection, Inspector, OtherSink, RuntimeError},
-    connector::erased::DynSink as _,
-    job::definition::{Definition, clients::is_partition_of},
+    commit::{Conflict, DynSinkBuilder, Inspection, Inspector, OtherSink, RuntimeError, rows_without_position},
+    connector::erased::{DynSink as _, DynSource},
+    job::{
+        JobError,
+        definition::{Definition, clients::is_partition_of},
+    },
 };
+
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `seek --to start` gives a job a position, and `reset` removes it.
 pub(in crate::job) fn has_position(found: &Inspection) -> bool {
@@ -20,7 +28,7 @@ pub(in crate::job) fn no_position(job: &ClientName) -> RuntimeError {
 }
 
 pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<(), RuntimeError> {
-    if !job.settings.requires_position {
+    if job.settings.requires_position != Some(true) {
         return Ok(());
     }
     let builder = job.sink_builder(None);
@@ -45,6 +53,39 @@ pub(in crate::job) async fn check_required_position(job: &Definition) -> Result<
     // So has that of a lost state directory, whose position is still in the destination.
     let problem = inspector.inspect(&job.name).await?.problem;
     Err(problem.unwrap_or_else(|| no_position(&job.name)))
+}
+
+/// The default: stops a job without a position whose table has rows. `client` is the job or one of its partitions.
+pub(in crate::job) async fn check_rows(
+    job: &Definition,
+    source: &mut dyn DynSource,
+    client: &ClientName,
+) -> Result<(), JobError> {
+    let builder = job.sink_builder(None);
+    if job.settings.requires_position.is_some() || !builder.starts_on_rows(client).await? {
+        return Ok(());
+    }
+    // The rows may be those of another partition, or from a time when the source had no partitions, or had some.
+    let mut relatives = match partitions(job, &builder).await {
+        // Only a job with partitions needs the permission to list clients.
+        Err(error) if !error.is_temporary() => Vec::new(),
+        listed => listed?,
+    };
+    relatives.push(job.name.clone());
+    let inspector = boxed(Inspector::new(&builder)).await?;
+    for relative in relatives {
+        if inspector.glance(&relative).await?.has_committed() {
+            return Ok(());
+        }
+    }
+    // A source that knows where another program has stopped names the exact command. An outage must not hide this stop.
+    if *client == job.name
+        && let Ok(Err(cause)) = timeout(SOURCE_TIMEOUT, source.check_position(None)).await
+        && !cause.is_temporary()
+    {
+        return Err(JobError::Source(cause));
+    }
+    Err(rows_without_position(&job.name).into())
 }
 
 async fn partitions(job: &Definition, builder: &DynSinkBuilder) -> Result<Vec<ClientName>, RuntimeError> {

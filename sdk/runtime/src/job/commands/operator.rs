@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    commit::{Action, DynSinkBuilder, Inspection, Inspector, Liveness, Repair, RuntimeError, lacks_state},
+    commit::{
+        Action, DynSinkBuilder, Inspection, Inspector, Liveness, Repair, RuntimeError, lacks_state,
+        rows_without_position,
+    },
     connector::{
         erased::{DynSink, DynSource, Position, PositionDecoder},
         position::Checkpoint,
@@ -54,7 +57,7 @@ pub(super) struct Part {
     pub(super) is_lead: bool,
     /// The job keeps its state in the destination, which has output and no state.
     pub(super) lacks_state: bool,
-    /// The state directory has the job's latest position under this other name.
+    /// The job's latest position is stored under this other name.
     pub(super) other_name: Option<OtherName>,
     /// The part's state in another kind of sink, with which it has run since.
     pub(super) other_sink: Option<Inspection>,
@@ -258,7 +261,7 @@ impl Operator {
             self.check_other_sink(part, command).await?;
             self.check_state(part, command).await?;
         }
-        self.check_required_position(parts, command)?;
+        self.check_required_position(parts, command).await?;
         if matches!(command, Command::Redrive(_)) {
             return Ok(());
         }
@@ -267,16 +270,28 @@ impl Operator {
         self.resolve_shared(parts).or_else(|error| if *command == Command::Reset { Ok(()) } else { Err(error) })
     }
 
-    pub(super) fn lacks_required_position(&self, parts: &[Part]) -> bool {
-        let mut own = parts.iter().filter(|part| part.source.is_some());
-        self.job.settings.requires_position && !own.any(|part| has_position(&part.found))
+    /// The error with which the job would stop for lack of a position.
+    pub(super) async fn missing_position(&mut self, parts: &mut [Part]) -> Result<Option<RuntimeError>, JobError> {
+        let mut has_any_position = false;
+        let mut has_traces = false;
+        for Part { found, .. } in parts.iter().filter(|part| part.source.is_some()) {
+            has_any_position |= has_position(found);
+            has_traces |= found.has_committed() || found.problem.is_some() || found.has_other_store;
+        }
+        let builder = self.job.sink_builder(None);
+        let name = &self.job.name;
+        Ok(match self.job.settings.requires_position {
+            Some(true) if !has_any_position => Some(no_position(name)),
+            None if !has_traces && builder.guards_rows() && builder.needs_position().await? => {
+                Some(rows_without_position(name))
+            }
+            _ => None,
+        })
     }
 
     /// Only a command that says where to continue may give a job its required position.
-    fn check_required_position(&self, parts: &mut [Part], command: &Command) -> Result<(), JobError> {
-        if !self.lacks_required_position(parts) {
-            return Ok(());
-        }
+    async fn check_required_position(&mut self, parts: &mut [Part], command: &Command) -> Result<(), JobError> {
+        let Some(error) = self.missing_position(parts).await? else { return Ok(()) };
         for part in parts.iter_mut().filter(|part| part.source.is_some()) {
             part.lacks_state = true;
         }
@@ -284,7 +299,7 @@ impl Operator {
         match command {
             Command::Accept if parts.iter().any(is_elsewhere) => Ok(()),
             Command::Accept | Command::Skip | Command::Redrive(_) | Command::Seek(SeekTarget::Next) => {
-                Err(no_position(&self.job.name).into())
+                Err(error.into())
             }
             Command::Seek(_) | Command::Reset | Command::Status | Command::Pause | Command::Resume => Ok(()),
         }
@@ -311,7 +326,9 @@ impl Operator {
         let may_repeat = part.source.as_ref().is_some_and(|source| !source.capabilities().states_its_start());
         // A failover can lose all head records, but leave that of a direct commit.
         let is_known = part.found.item.is_some() || part.found.last.is_some() || part.lacks_state;
-        if self.job.has_coordinator() || settings.first_start || is_known || !may_repeat {
+        // A table has a rule of its own, which the program can waive.
+        let has_rule = self.job.sink_builder(None).guards_rows() || self.job.settings.requires_position == Some(false);
+        if self.job.has_coordinator() || settings.first_start || has_rule || is_known || !may_repeat {
             return Ok(());
         }
         let capabilities = self.job.sinks.capabilities();

@@ -23,6 +23,10 @@ impl Operator {
         part: &mut Part,
         OtherName { client, mut found }: OtherName,
     ) -> Result<Option<Move>, JobError> {
+        // The lock of a state directory already excludes the other name.
+        if !self.job.options.authority.is_exclusive() {
+            self.reject_if_running(&client, &found)?;
+        }
         // The position depends on the outcome of pending commits.
         if found.pending > 0 && !self.is_preview() {
             let mut builder = self.job.sink_builder(None);

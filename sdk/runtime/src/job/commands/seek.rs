@@ -22,11 +22,15 @@ impl Operator {
         // Output or state that the job has left elsewhere shows that this is no first deploy.
         self.check_problem(part).await?;
         let is_of_other_source = part.position().is_err();
-        if has_started || !(part.lacks_state || is_of_other_source) {
+        // The table may get rows before the job's first run, so a new job always stores its start.
+        if has_started || !(part.lacks_state || is_of_other_source || part.found.last.is_none()) {
             return Ok(None);
         }
         let relocation = Relocation::back(None, "starts where the program says, like a new job");
-        let planned = self.plan_move(part, "seek", Some(relocation), true).await?;
+        let mut planned = self.plan_move(part, "seek", Some(relocation), true).await?;
+        if let Some(planned) = planned.as_mut().filter(|_| part.lacks_state) {
+            planned.effect += "; if the job has run before, its earlier input is applied a second time";
+        }
         Ok(resolving(part, planned, true))
     }
 
@@ -53,7 +57,7 @@ impl Operator {
         if is_start && relocation.is_none() && (committed.is_none() || is_stopped) {
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }
-        if relocation.is_none() && part.lacks_state && self.job.settings.requires_position {
+        if relocation.is_none() && part.lacks_state && request != Relocate::Next {
             // The target is the start, as is the end of an empty input. It must be stored all the same.
             relocation = Some(Relocation::back(None, "starts from the beginning"));
         }

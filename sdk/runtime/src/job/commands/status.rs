@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     boxed::boxed,
-    commit::{Inspection, Inspector, LACKS_CLAIMS, Liveness, RuntimeError},
+    commit::{Conflict, Inspection, Inspector, LACKS_CLAIMS, Liveness, RuntimeError},
     connector::erased::DynSink as _,
     job::{
         JobError, SourceProgress,
@@ -17,7 +17,7 @@ use crate::{
             self,
             diagnosis::{described, diagnose},
         },
-        checks::{renames::other_name, required_position::no_position},
+        checks::renames::other_name,
     },
 };
 
@@ -43,10 +43,12 @@ impl Operator {
                 (inspected, _) => inspected?,
             };
         }
-        if self.lacks_required_position(&parts)
+        // The default depends on the table, and `status` must not wait for a destination that is down.
+        if (inspector.is_ok() || self.job.settings.requires_position.is_some())
+            && let Ok(Some(error)) = self.missing_position(&mut parts).await
             && let Some(first) = parts.first_mut()
         {
-            first.found.problem.get_or_insert_with(|| no_position(&self.job.name));
+            first.found.problem.get_or_insert(error);
         }
         if parts.iter().any(|part| part.found.lacks_claims) {
             self.report.notes.push(LACKS_CLAIMS.to_owned());
@@ -105,7 +107,8 @@ impl Operator {
             problem = None;
         }
         if let Some(inspector) = inspector.filter(|_| problem.is_some() && source.is_some())
-            && !self.job.settings.requires_position
+            && self.job.settings.requires_position != Some(true)
+            && problem.as_ref().and_then(Conflict::of) != Some(Conflict::HasRows)
         {
             let builder = self.job.sink_builder(None);
             let starts_over = boxed(builder.starts_over(inspector, client, found)).await;

@@ -69,6 +69,7 @@ impl Definition {
         let clients: Vec<_> = redrive_client(&self.name).into_iter().chain([self.name.clone()]).collect();
         let capabilities = self.sinks.capabilities();
         let mut own = OwnFiles::new(&clients, &capabilities, self.state_dir.as_deref());
+        own.has_steps = (self.steps)().properties.is_chain;
         let storage = |store| IndexStorage {
             store,
             prefix: state::prefix(self.name.as_str()),

@@ -24,7 +24,8 @@ pub(in crate::job) struct Settings {
     /// The snapshots in the state directory of a job that now keeps them in its destination.
     pub(in crate::job) earlier_store: Option<Arc<dyn StateStore>>,
     pub(in crate::job) usage: Usage,
-    pub(in crate::job) requires_position: bool,
+    /// `None` requires one if the table has rows.
+    pub(in crate::job) requires_position: Option<bool>,
     pub(in crate::job) is_standby: bool,
     pub(in crate::job) standby_timing: Timing,
     pub(in crate::job) parks: bool,

@@ -32,8 +32,6 @@ pub(in crate::job) struct Attempt<'d> {
     /// The end of the last batch received.
     pub(super) mark: Mark,
     pub(super) has_input_ended: bool,
-    /// A sink that needs a transaction per input has got several inputs in one.
-    pub(super) has_shared_transaction: bool,
     /// The outputs that the sink has not seen yet.
     pub(super) unsent: Batch,
     pub(super) rejects: Rejects,

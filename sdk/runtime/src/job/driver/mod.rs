@@ -67,7 +67,7 @@ pub(super) struct Driver {
     pub(super) is_whole_job: bool,
     /// Set for a supervised job.
     pub(super) retry: Option<RetryPolicy>,
-    config: JobConfig,
+    pub(super) config: JobConfig,
     /// The newest position whose output is visible.
     published: watch::Sender<Option<Position>>,
     lag_probe: Option<Arc<dyn LagProbe<Position>>>,

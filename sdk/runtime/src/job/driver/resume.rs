@@ -144,7 +144,6 @@ impl<'d> Attempt<'d> {
             feed: None,
             mark,
             has_input_ended: false,
-            has_shared_transaction: false,
             unsent: Batch::default(),
             rejects,
             policy,

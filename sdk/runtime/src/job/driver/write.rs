@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::{attempt::Attempt, policy::Arrival};
 use crate::{
     connector::erased::Batch,
+    error::Cause,
     job::{
         JobError,
         batch::ReadInfo,
@@ -19,7 +20,7 @@ use crate::{
 impl Attempt<'_> {
     pub(super) async fn write(&mut self, mut read: ReadInfo, emitted: EmittedBatch) -> Result<(), JobError> {
         let open = self.checkpoints.open;
-        self.warn_of_shared_transaction(read.count);
+        self.check_single_input(read.count)?;
         let (written, reported_bytes) =
             measure(self.checkpoints.sink().sink(), self.plan.traits.find_letters, &emitted.records);
         let rejected = self.rejects.receive(&mut read, &emitted, open.records_in, written.records_out)?;
@@ -61,16 +62,16 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// The job asks for one input at a time, but a page arrives whole.
-    fn warn_of_shared_transaction(&mut self, inputs: usize) {
+    /// The job asks for one input at a time, but a source may return more.
+    fn check_single_input(&mut self, inputs: usize) -> Result<(), JobError> {
         let is_page = self.plan.config.is_per_input && inputs > 1 && !self.plan.source.has_boundaries;
-        if is_page && !mem::replace(&mut self.has_shared_transaction, true) {
-            tracing::warn!(
-                inputs,
-                "the sink asks for a transaction per input, but the records of a page commit together; return pages of \
-                 one record if they must not share a transaction"
-            );
+        if is_page && self.checkpoints.sink().sink().capabilities().checkpoint_hint.splits_pages {
+            return Err(JobError::Source(Cause::new(format!(
+                "the sink needs a transaction per input, but the source has returned {inputs} records for a request of one. \
+                 Make the source honor max_records, or call transaction_per_page(true) on the sink instead"
+            ))));
         }
+        Ok(())
     }
 
     async fn send(&mut self, records: Batch, has_sizes: bool) -> Result<(), JobError> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use ratified_protocol::Escaped;
 use tokio::time::Instant;
 
-use super::RejectsConfig;
+use super::{RejectsConfig, kinds::kind_of};
 use crate::{
     commit::RuntimeError,
     job::rejection::reason,
@@ -55,7 +55,8 @@ impl DeadLetterLog {
             let (job, total, error) = (&config.client, self.total, causes.most_common());
             let destination = config.letter_destination.as_deref().unwrap_or("the dead-letter handler");
             let last = (!last.is_empty()).then_some(tracing::field::display(Escaped(last)));
-            tracing::warn!(%job, total, last, %error, "rejected records were passed to {destination}");
+            tracing::warn!(%job, total, last, kind = kind_of(&error), "rejected records were passed to {destination}");
+            tracing::debug!(%job, %error, "the most frequent reason");
         }
     }
 }

@@ -11,6 +11,7 @@ mod config;
 mod enforcement;
 mod inputs;
 mod items;
+mod kinds;
 mod outputs;
 mod search;
 mod siblings;
@@ -467,7 +468,11 @@ impl Rejects {
 
     fn warn_of_replay(&mut self, error: &RuntimeError) {
         if !self.traits.step.is_repeatable && !mem::replace(&mut self.has_replayed, true) {
-            tracing::warn!(%error, "running the transform again on uncommitted records; its output must not depend on earlier calls");
+            let kind = kinds::kind_of(&error.to_string());
+            tracing::warn!(
+                kind,
+                "running the transform again on uncommitted records; its output must not depend on earlier calls"
+            );
         }
     }
 }

@@ -169,8 +169,17 @@ impl Transformation {
     async fn transform(&mut self, records: Batch, inputs: &mut Inputs, first: usize) -> Result<EmittedBatch, JobError> {
         let mut emitted = self.run_steps(records, inputs, first).await?;
         let Some(items) = self.letters else { return Ok(emitted) };
-        let letters = (items.find_letters)(&emitted.records).into_iter();
-        let unplaced: Vec<_> = letters.filter(|(_, letter)| letter.position.is_empty()).map(|(at, _)| at).collect();
+        let mut unplaced = Vec::new();
+        let mut cut = None;
+        for (output, letter) in (items.find_letters)(&emitted.records) {
+            unplaced.extend(letter.position.is_empty().then_some(output));
+            cut = cut.or_else(|| letter.details.shortened.then(|| (output, letter.reason.clone())));
+        }
+        if let Some((output, reason)) = cut {
+            let input = first + emitted.counts.ends().partition_point(|end| *end <= output);
+            let cause = Cause::new(format!("{reason}. A dead letter can keep only the start of this record"));
+            return Err(self.failed(inputs, input, cause).await);
+        }
         let ends = if unplaced.is_empty() { Vec::new() } else { emitted.counts.ends() };
         for output in unplaced {
             let position = inputs.position_of(first + ends.partition_point(|end| *end <= output)).await;

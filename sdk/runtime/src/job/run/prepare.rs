@@ -9,7 +9,9 @@ use crate::{
     connector::erased::DynSource,
     job::{
         JobError,
-        checks::{deploy::check_beside_owner, renames::other_name, restores::check_restore},
+        checks::{
+            deploy::check_beside_owner, renames::other_name, required_position::check_rows, restores::check_restore,
+        },
         definition::Definition,
     },
 };
@@ -28,6 +30,7 @@ pub(super) async fn prepare(
         return Err(other.error(client).into());
     }
     if earlier.is_none() {
+        boxed(check_rows(job, source, client)).await?;
         check_restore(job, source, client).await?;
     }
     match earlier {

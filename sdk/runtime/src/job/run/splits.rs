@@ -228,7 +228,8 @@ impl Splits {
 
     fn supervisor(&self, source: Box<dyn DynSource>, split: Option<Split>) -> Supervisor {
         let mut sink = self.job.sink_builder(split.as_ref());
-        sink.settings.has_stated_start = source.capabilities().states_its_start();
+        sink.settings.has_stated_start =
+            source.capabilities().states_its_start() || self.job.settings.requires_position == Some(false);
         let is_whole_job = split.is_none();
         let split = split.unwrap_or_else(|| Split::new(self.job.name.clone(), self.stop.clone()));
         let mut reporter = Reporter::default();

@@ -18,6 +18,8 @@ use crate::{
     boxed::boxed,
     commit::{EarlierDestination, Ownership, RuntimeError},
     connector::erased::Position,
+    error::SharedTransaction,
+    job::repeat::Repeatability,
     job::{
         JobError, JobReport, Readiness, RetryPolicy,
         driver::{Attempt, Driver},
@@ -134,6 +136,9 @@ impl Supervisor {
             if let Ok(mut source) = timeout(RELEASE_WAIT, self.driver.source().lock_owned()).await {
                 source.disconnect();
             }
+            if self.separate_inputs(&error).await {
+                continue;
+            }
             let delay = if error.is_temporary() && self.has_opened.load(Relaxed) && !stop.is_stopped() {
                 let reporter = &self.driver.reporter;
                 if reporter.checkpoints > commits || reporter.caught_up_at >= Some(started + STABLE_AFTER) {
@@ -161,6 +166,21 @@ impl Supervisor {
             };
             let _ = timeout(delay, stop.stopped()).await;
         }
+    }
+
+    /// Follows [`SinkError::shared_transaction`](crate::SinkError::shared_transaction). Returns whether the job can try again.
+    async fn separate_inputs(&mut self, error: &JobError) -> bool {
+        let is_shared = matches!(error, JobError::Runtime(error) if error.is_marked::<SharedTransaction>());
+        if !is_shared || self.driver.config.is_per_input {
+            return false;
+        }
+        let source = self.driver.source().lock_owned().await.capabilities();
+        if !Repeatability::of(source).after_restart() {
+            return false;
+        }
+        tracing::warn!(client = %self.driver.client, "committing each input alone from now on, which is slower: {error}");
+        self.driver.config.commit_each_input();
+        true
     }
 
     async fn open(&mut self) -> Result<Attempt<'_>, JobError> {

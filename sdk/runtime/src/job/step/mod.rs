@@ -93,10 +93,13 @@ pub(super) struct Properties {
     pub(super) is_fallible: bool,
     /// `None` for a synchronous step.
     pub(super) concurrency: Option<usize>,
+    /// It consists of several steps. The first of a named job only decodes the source's records.
+    pub(super) is_chain: bool,
 }
 
 impl Properties {
-    const STATEFUL: Self = Self { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None };
+    const STATEFUL: Self =
+        Self { is_repeatable: true, is_stateful: true, is_fallible: true, concurrency: None, is_chain: false };
 
     /// A stateful step counts as repeatable without any declaration.
     pub(super) const fn is_pure(self) -> bool {
@@ -189,6 +192,7 @@ impl<I: Send + 'static, O: Send + 'static> Step<I, O> {
     pub fn then<P: Send + 'static>(self, next: Step<O, P>) -> Step<I, P> {
         let (first, second) = (self.properties, next.properties);
         let properties = Properties {
+            is_chain: true,
             is_repeatable: first.is_repeatable && second.is_repeatable,
             is_stateful: first.is_stateful || second.is_stateful,
             is_fallible: first.is_fallible || second.is_fallible,

@@ -32,6 +32,7 @@ pub(crate) use self::{commands::operate_source, handover::Handover, member::Grou
 use self::{identity::Identity, roster::Roster, slots::Slots, unit::Instance};
 use crate::{
     Brokers, JsonMessage, KafkaError, KafkaJson, KafkaMessage, KafkaPosition, KafkaSource, StartAt,
+    source::LACKS_HEADERS,
     source::{Settings, cluster::Cluster, offsets::Partition},
 };
 
@@ -224,7 +225,6 @@ impl KafkaGroup {
         let predecessors = self.predecessors.iter().map(|name| parse_client(name)).collect::<Result<_, _>>()?;
         let mut settings = self.template.settings.clone();
         settings.group = job.name().as_str().into();
-        settings.notices = job.notices();
         Ok((settings, predecessors))
     }
 
@@ -353,11 +353,11 @@ impl JobSource for KafkaGroup {
     type Value = KafkaMessage;
 
     fn value(record: KafkaMessage) -> Result<KafkaMessage, DeadLetter> {
-        Ok(record)
+        if record.lacks_headers { Err(Self::dead_letter(&record, LACKS_HEADERS.to_owned())) } else { Ok(record) }
     }
 
     fn value_ref(record: &KafkaMessage) -> Option<&KafkaMessage> {
-        Some(record)
+        (!record.lacks_headers).then_some(record)
     }
 
     fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use ratified_runtime::{
     Cause, ClientName, CoordinatorApi,
     job::{JobError, PublishedPosition, Runner, SplitPositions},
@@ -40,16 +41,31 @@ pub(crate) struct GroupCheck {
     coordinator: Option<CoordinatorApi>,
     /// A function, so that a waiting standby keeps no connection for this.
     positions: Arc<dyn Fn() -> SplitPositions + Send + Sync>,
+    is_destination_empty: Arc<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
 impl GroupCheck {
     pub(crate) fn new<S: 'static>(job: &Runner<S>) -> Self {
         let runner = job.clone();
+        let probed = job.clone();
         Self {
             job: job.name().clone(),
             coordinator: job.has_coordinator().then(|| job.coordinator().clone()),
             positions: Arc::new(move || runner.positions(worker::owner())),
+            is_destination_empty: Arc::new(move || {
+                let job = probed.clone();
+                Box::pin(async move { job.is_destination_empty().await })
+            }),
         }
+    }
+
+    pub(crate) async fn is_destination_empty(&self) -> bool {
+        (self.is_destination_empty)().await
+    }
+
+    /// A commit without a position is the operator's decision to start where the program says.
+    pub(crate) async fn has_committed(&self) -> Result<bool, Cause> {
+        (self.positions)().has_committed(&self.job).await.map_err(as_cause)
     }
 
     pub(crate) async fn check(&self, settings: &Settings, position: Option<&KafkaPosition>) -> Result<(), Cause> {
@@ -62,9 +78,7 @@ impl GroupCheck {
         match self.ignores_output(settings).await {
             Ok(false) => Ok(()),
             Ok(true) => Err(Cause::new(newer_group(group_of(&self.job)))),
-            Err(JobError::Source(cause)) => Err(cause),
-            Err(error) if error.is_temporary() => Err(Cause::temporary(error)),
-            Err(error) => Err(Cause::new(error)),
+            Err(error) => Err(as_cause(error)),
         }
     }
 
@@ -76,6 +90,14 @@ impl GroupCheck {
         }
         // A commit without a position is the operator's decision to start over.
         Ok(!positions.has_committed(&self.job).await?)
+    }
+}
+
+fn as_cause(error: JobError) -> Cause {
+    match error {
+        JobError::Source(cause) => cause,
+        error if error.is_temporary() => Cause::temporary(error),
+        error => Cause::new(error),
     }
 }
 

@@ -39,6 +39,7 @@ use super::{
     plain::SharedPlain,
     proof::Marker,
     publish::{ORIGINAL_TIMESTAMP_HEADER, Timestamps},
+    read_back,
     reader::Stop,
     spool::{self, SpoolFile},
     sweep::Sweeper,
@@ -213,7 +214,7 @@ impl SinkCommitter for KafkaCommitter {
         Ok(Some(self.catch_up(client).await?.log.state.committed_ids()))
     }
 
-    /// Checks that the marker topic still proves the commit, and that no output topic was recreated or truncated.
+    /// Checks that the marker topic still proves the commit, and that no output topic has lost its rows.
     async fn verify_committed(&self, txn: &TxnContext, handle: Option<&KafkaHandle>) -> Result<(), SinkError> {
         if handle.is_some_and(|handle| handle.sink != *self.settings.name) {
             return Ok(());
@@ -239,7 +240,9 @@ impl SinkCommitter for KafkaCommitter {
         let settings = self.settings.clone();
         blocking(move || {
             let reader = settings.readers.uncommitted.for_queries()?;
-            link.verified = link.log.state.outputs().clone().verify(&reader, &settings.topics)?;
+            let verified = link.log.state.outputs().clone().verify(&reader, &settings.topics)?;
+            read_back::check_once(&settings, &link.owner, &verified)?;
+            link.verified = verified;
             Ok(())
         })
         .await

@@ -24,6 +24,7 @@ use super::{
     markers::{BegunHere, Owner},
     names::{self, DEFAULT_PREFIX, MAIN},
     owners::Owners,
+    read_back::ReadBack,
     readers::Readers,
     shared,
     slots::AllSlots,
@@ -101,6 +102,7 @@ pub(super) struct Settings {
     pub(super) min_retention: Duration,
     pub(super) throughput: Throughput,
     pub(super) begun_here: BegunHere,
+    pub(super) read_back: ReadBack,
     /// The known end offsets of the staging topic.
     pub(super) ends: Ends,
     pub(super) sweep_every: Duration,
@@ -215,6 +217,7 @@ impl KafkaSink {
             min_retention: DEFAULT_MIN_RETENTION,
             throughput: Throughput::default(),
             begun_here: BegunHere::default(),
+            read_back: ReadBack::default(),
             ends: Ends::default(),
             sweep_every: DEFAULT_SWEEP_EVERY,
             strict_timestamps: false,

@@ -36,6 +36,7 @@ mod partition;
 mod plain;
 mod proof;
 mod publish;
+mod read_back;
 mod reader;
 mod readers;
 mod record;
@@ -140,6 +141,12 @@ const PRODUCER_THREADS: usize = 5;
 /// its own old rows, and does not affect another producer's. Consumers of uncommitted data see the batch twice.
 ///
 /// For this, a direct commit keeps a copy of its first 8 MiB until every partition has been checked.
+///
+/// # Missed commits
+///
+/// Rows whose commit Kafka has missed stay open, and the producer's next commit there publishes them. An abort discards them
+/// instead. After a start or an abort, the sink therefore reads its last commit back. If rows were discarded, the job stops and
+/// names their offsets. This check needs the permission to read the output topics.
 ///
 /// # Markers
 ///

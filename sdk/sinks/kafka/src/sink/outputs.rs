@@ -50,6 +50,16 @@ impl Outputs {
         Some((output.starts.get(partition).copied(), *output.ends.get(partition)?))
     }
 
+    /// The same for each partition that has a start.
+    pub(super) fn all_last_rows(&self) -> impl Iterator<Item = (Partition, Range<i64>)> {
+        self.0.iter().flat_map(|(topic, output)| {
+            let rows = |(partition, start): (&i32, &i64)| {
+                Some(((topic.clone(), *partition), *start..*output.ends.get(partition)?))
+            };
+            output.starts.iter().filter_map(rows)
+        })
+    }
+
     /// Adds rows that the brokers have acknowledged. Blocks if a topic is new.
     ///
     /// The inner error is for rows that were stored below an earlier end. That end is kept, so `verify` fails too.

@@ -95,7 +95,7 @@ impl<'a> Publication<'a> {
         let is_first_attempt = |txn_id: &_| self.settings.begun_here.contains(owner, *txn_id);
         let is_checked = earlier.is_some() || !state.open_ids().iter().chain([&self.txn.txn_id]).all(is_first_attempt);
         if is_checked {
-            self.send_checked_rows(producer, &note_key, state.outputs())?;
+            self.send_checked_rows(producer, &note_key, [state.outputs(), earlier.unwrap_or(&Outputs::default())])?;
         } else {
             self.send_rows(producer, &note_key)?;
         }
@@ -115,7 +115,12 @@ impl<'a> Publication<'a> {
     }
 
     /// Sends and flushes the rows, until no partition can have open rows of an aborted transaction.
-    fn send_checked_rows(&mut self, producer: &mut Transactional, key: &str, committed: &Outputs) -> Result<(), Stop> {
+    fn send_checked_rows(
+        &mut self,
+        producer: &mut Transactional,
+        key: &str,
+        committed: [&Outputs; 2],
+    ) -> Result<(), Stop> {
         for _ in 0..repair::MAX_CHECKS {
             self.send_rows(producer, key)?;
             producer.flush().map_err(|error| self.failed(producer, error))?;

@@ -2,7 +2,7 @@
 //! and metadata. All calls block.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::{ControlFlow, Range},
     sync::Arc,
     time::{Duration, Instant},
@@ -168,6 +168,47 @@ impl Reader {
         let consumer = self.consumer()?;
         let id = self.topic_id(topic)?.or_else(|| consumer.client().fetch_cluster_id(self.timeout));
         id.ok_or_else(|| SinkError::determinate("the Kafka brokers did not report their cluster id"))
+    }
+
+    /// The partitions in which this reader gets a record at exactly the given offset. It must not be used afterwards.
+    pub(super) fn has_records_at(
+        self,
+        topic: &str,
+        mut offsets: BTreeMap<i32, i64>,
+    ) -> Result<BTreeSet<i32>, SinkError> {
+        let consumer = self.consumer()?;
+        let failed = |error| determinate_error(&format!("read {topic} back"), &error);
+        let oldest =
+            list_offsets(consumer, topic, offsets.keys().copied(), Offset::Beginning, self.timeout).map_err(failed)?;
+        offsets.retain(|partition, offset| oldest.get(partition).is_some_and(|oldest| oldest <= offset));
+        let mut assignment = TopicPartitionList::new();
+        for (partition, offset) in &offsets {
+            assignment.add_partition_offset(topic, *partition, Offset::Offset(*offset)).map_err(failed)?;
+        }
+        consumer.assign(&assignment).map_err(failed)?;
+        let mut found = BTreeSet::new();
+        let mut progress_at = Instant::now();
+        while !offsets.is_empty() {
+            let (partition, offset) = match consumer.poll(POLL) {
+                _ if progress_at.elapsed() > self.timeout => {
+                    return Err(SinkError::determinate(format!("timed out reading {topic} back")));
+                }
+                Some(Ok(message)) => (message.partition(), Some(message.offset())),
+                Some(Err(DriverError::PartitionEOF(partition))) => (partition, None),
+                // Either the role may only write this topic, or the rows have just expired.
+                Some(Err(error)) if matches!(kind_of(&error), FailureKind::Permanent(_) | FailureKind::OutOfRange) => {
+                    break;
+                }
+                Some(Err(_)) | None => continue,
+            };
+            let Some(wanted) = offsets.remove(&partition) else { continue };
+            found.extend((offset == Some(wanted)).then_some(partition));
+            progress_at = Instant::now();
+            let mut finished = TopicPartitionList::new();
+            finished.add_partition(topic, partition);
+            consumer.pause(&finished).map_err(failed)?;
+        }
+        Ok(found)
     }
 
     /// Gives `each` the records in a range of offsets, and possibly the next one. No open transaction may hide any.

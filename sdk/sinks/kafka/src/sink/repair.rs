@@ -15,6 +15,7 @@ use super::{
     delivered::{Partition, Spans},
     leftovers::Finding,
     outputs::Outputs,
+    read_back,
     record::{KafkaRecord, Row},
     transactional::Transactional,
 };
@@ -27,12 +28,17 @@ pub(super) const MAX_COPY_BYTES: usize = 8 << 20;
 pub(super) const MAX_CHECKS: u32 = 4;
 
 /// Aborts the flushed transaction if its commit could publish aborted rows. After `true`, the caller begins again.
+///
+/// `guarded` is the part of the committed output whose loss stops the job.
 pub(super) fn abort_if_needed(
     producer: &mut Transactional,
     settings: &Settings,
-    committed: &Outputs,
+    [committed, guarded]: [&Outputs; 2],
     grace: Duration,
 ) -> Result<bool, SinkError> {
+    // The brokers have taken this transaction's rows, so any abort before it has reached these partitions.
+    let unchecked = producer.leftovers.unchecked(producer.written());
+    read_back::check(settings, guarded, |partition| unchecked.contains_key(partition))?;
     let deadline = Instant::now() + grace.min(producer.limits().transaction_timeout / 4);
     let (topic, partition) = loop {
         let unchecked = producer.leftovers.unchecked(producer.written());

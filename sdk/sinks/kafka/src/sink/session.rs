@@ -27,6 +27,7 @@ use super::{
     markers::Owner,
     outputs::Outputs,
     proof::Marker,
+    read_back,
     reader::Reader,
     record::KafkaRecord,
     repair::{self, RowCopy},
@@ -182,7 +183,7 @@ impl Session {
             let flushed = self.begin().and_then(|chain| chain.producer.flush());
             flushed.map_err(|error| self.failure(error))?;
             let (chain, open) = self.chain.as_mut().zip(self.open.as_mut()).ok_or_else(closed)?;
-            if !repair::abort_if_needed(&mut chain.producer, &self.settings, &chain.marker.outputs, grace)? {
+            if !repair::abort_if_needed(&mut chain.producer, &self.settings, [&chain.marker.outputs; 2], grace)? {
                 return Ok(());
             }
             let Some(copy) = &copy else {
@@ -367,7 +368,9 @@ impl Chain {
     ) -> Result<Self, SinkError> {
         let mut marker = link.log.state.marker().clone();
         // A loss that an operator has accepted must not return in the next marker.
-        marker.outputs = match mem::take(&mut marker.outputs).verify(reader, &settings.topics) {
+        let verified = mem::take(&mut marker.outputs).verify(reader, &settings.topics);
+        let read_back = |outputs| read_back::check(settings, &outputs, |_| true).map(|()| outputs);
+        marker.outputs = match verified.and_then(read_back) {
             Err(error) if error.is_lost() && !needs_outputs => Outputs::default(),
             verified => verified?,
         };

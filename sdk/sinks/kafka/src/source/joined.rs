@@ -22,6 +22,14 @@ pub(crate) async fn join(
             (own.origin.split, own.ends) = (Split::only(*number), [(*number, *ends)].into());
             let resolved = KafkaPosition::begin(from, &own).map_err(Cause::new)?;
             let position = accept(settings, resolved, from.map(KafkaPosition::name).as_deref())?;
+            if !position.anchors.is_empty() {
+                joined.caught_up = if joined.anchors.is_empty() {
+                    position.caught_up
+                } else {
+                    joined.caught_up.earlier(position.caught_up)
+                };
+            }
+            joined.overridden.extend(position.overridden);
             joined.partitions.extend(position.partitions);
             joined.anchors.extend(position.anchors);
         }

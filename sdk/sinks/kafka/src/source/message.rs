@@ -11,6 +11,9 @@ use serde::Deserialize;
 
 use crate::sink::KafkaRecord;
 
+pub(crate) const LACKS_HEADERS: &str =
+    "the name of a header is not UTF-8; redrive this letter to send it without that header";
+
 /// A record read from a topic, with its key and value as raw bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaMessage {
@@ -28,17 +31,13 @@ pub struct KafkaMessage {
     pub value: Option<Bytes>,
     /// The names and values of the headers.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// Whether the headers were omitted because one of their names is not UTF-8.
+    /// Whether a header was omitted because its name is not UTF-8. A job that reads headers makes such a record a dead letter.
     pub lacks_headers: bool,
 }
 
 impl KafkaMessage {
     pub(super) fn read(message: &BorrowedMessage<'_>, topic: &Arc<str>, arena: &mut Arena) -> Self {
-        let headers = headers_of(message);
-        if headers.is_none() {
-            let (partition, offset) = (message.partition(), message.offset());
-            tracing::warn!(%topic, partition, offset, "dropping a record's headers because a header name is not UTF-8; see KafkaMessage::lacks_headers");
-        }
+        let (headers, lacks_headers) = headers_of(message);
         Self {
             topic: topic.clone(),
             partition: message.partition(),
@@ -46,8 +45,8 @@ impl KafkaMessage {
             timestamp_ms: message.timestamp().to_millis(),
             key: message.key().map(|key| arena.copy(key)),
             value: message.payload().map(|value| arena.copy(value)),
-            lacks_headers: headers.is_none(),
-            headers: headers.unwrap_or_default(),
+            headers,
+            lacks_headers,
         }
     }
 
@@ -100,11 +99,16 @@ impl Arena {
     }
 }
 
-/// Copies the headers. Returns `None` if a name is not UTF-8, which makes `rdkafka` panic.
-fn headers_of(message: &BorrowedMessage<'_>) -> Option<Vec<(String, Option<Bytes>)>> {
-    let Some(headers) = message.headers() else { return Some(Vec::new()) };
-    let read = || headers.iter().map(|header| (header.key.to_owned(), header.value.map(Bytes::copy_from_slice)));
-    catch_unwind(AssertUnwindSafe(|| read().collect())).ok()
+/// Copies the headers, and returns whether it has omitted any. A name that is not UTF-8 makes `rdkafka` panic.
+fn headers_of(message: &BorrowedMessage<'_>) -> (Vec<(String, Option<Bytes>)>, bool) {
+    let Some(headers) = message.headers() else { return (Vec::new(), false) };
+    let read = |index| {
+        let header = catch_unwind(AssertUnwindSafe(|| headers.get(index))).ok()?;
+        Some((header.key.to_owned(), header.value.map(Bytes::copy_from_slice)))
+    };
+    let readable: Vec<_> = (0..headers.count()).filter_map(read).collect();
+    let lacks_some = readable.len() < headers.count();
+    (readable, lacks_some)
 }
 
 #[cfg(test)]

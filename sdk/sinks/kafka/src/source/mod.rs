@@ -38,7 +38,6 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
-    author::Notices,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, PartitionRun, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
@@ -50,14 +49,14 @@ use self::{
     cluster::Cluster,
     lag::{LastTimestamp, SharedOffsets},
     letters::Originals,
-    offsets::Partition,
+    offsets::{Disagreement, Partition},
     position::{Split, TopicInfo},
     sharing::Sharing,
     start::Start,
     tombstones::Retentions,
     topic::TopicReader,
 };
-pub(crate) use self::{joined::join, relocate::COMMITTED};
+pub(crate) use self::{joined::join, message::LACKS_HEADERS, relocate::COMMITTED};
 pub use self::{
     json::{JsonMessage, KafkaJson},
     message::KafkaMessage,
@@ -134,8 +133,11 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 /// The source verifies batch checksums. At startup, it compares each partition's last processed record and leader epoch
 /// with the log. Records that expire unread stop the job even in a partition that was empty at the first start.
 ///
-/// A job that resumes a compacted topic after more than `delete.retention.ms` may have missed deletes. It continues,
-/// and reports that in the log and the summary if it has `DescribeConfigs` on the topic.
+/// A job that resumes a compacted topic after more than `delete.retention.ms` stops at a gap in the old offsets, because a
+/// tombstone may have expired there. This check needs `DescribeConfigs` on the topic.
+///
+/// A job without a position stops if its group has offsets, unless its destination is known to be empty. Any job stops if
+/// another consumer has moved the group beyond it. Both errors have the `seek` commands to continue.
 ///
 /// # Dead letters
 ///
@@ -159,8 +161,8 @@ const SMALL_BUFFERS: [(&str, &str); 3] =
 ///   them from the topic, and reports a record that has expired.
 /// - `reset` also deletes the group's offsets. Without that permission, it marks them as obsolete.
 ///
-/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Before the job overwrites such offsets, it logs a
-/// warning with the `seek` command that applies them.
+/// `kafka-consumer-groups.sh --reset-offsets` does not move a job. Later offsets stop it. It overwrites earlier ones, and
+/// logs a warning with the `seek` command that applies them.
 ///
 /// # Lag
 ///
@@ -207,6 +209,8 @@ pub(crate) struct Settings {
     is_bounded: bool,
     /// See [`KafkaSource::adopt_group`].
     adopts_group: bool,
+    /// Unset for a sample of records, which is no start of the job.
+    checks_group: bool,
     /// Whether a seek repeats the order of the partitions. That is slow, and needed only if `copy_record` is not used.
     repeats_order: bool,
     pub(crate) start: Start,
@@ -216,7 +220,6 @@ pub(crate) struct Settings {
     pub(crate) group_offsets: Option<GroupOffsets>,
     shared_offsets: SharedOffsets,
     retentions: Retentions,
-    pub(crate) notices: Notices,
 }
 
 impl Settings {
@@ -297,6 +300,7 @@ impl KafkaSource {
             discovery: DEFAULT_DISCOVERY,
             is_bounded: false,
             adopts_group: false,
+            checks_group: true,
             repeats_order: true,
             start: Start::Earliest,
             accepts_loss: false,
@@ -304,7 +308,6 @@ impl KafkaSource {
             group_offsets: None,
             shared_offsets: SharedOffsets::default(),
             retentions: Retentions::default(),
-            notices: Notices::default(),
         };
         Ok(Self::with_settings(settings))
     }
@@ -356,7 +359,8 @@ impl KafkaSource {
         self
     }
 
-    /// Reads only the partitions where `partition % splits == split`. Never change `splits` for an existing job.
+    /// Reads only the partitions where `partition % splits == split`. After a change of `splits`, each job stops
+    /// and names the `seek` command that continues at the earlier offsets.
     ///
     /// A split has at most 1,000 partitions. Run each split under its own client name.
     ///
@@ -398,10 +402,8 @@ impl KafkaSource {
         self
     }
 
-    /// Like [`continue_group`](Self::continue_group), with two checks at each start. A new job stops if the group has
-    /// no offset for a topic that has records. Any job stops if another consumer has moved the group beyond it, as
-    /// after a rollback. That error has the `seek` command to continue. Neither check notices a consumer that is still
-    /// running.
+    /// Like [`continue_group`](Self::continue_group), but a new job stops if the group has no offset for a topic that has
+    /// records. That catches a mistyped group.
     #[must_use]
     pub fn adopt_group(mut self) -> Self {
         self.settings.adopts_group = true;
@@ -443,10 +445,27 @@ impl KafkaSource {
         Ok(if self.readers.iter().all(TopicReader::is_over) { Read::End } else { Read::Idle })
     }
 
+    /// Fails if the group's offsets show that another consumer has processed records which this job would read, or the reverse.
+    async fn check_disagreement(&mut self, disagreement: &Disagreement, has_position: bool) -> Result<(), Cause> {
+        let group = &self.settings.group;
+        if disagreement.is_empty() {
+            return Ok(());
+        } else if has_position {
+            return Err(Cause::new(disagreement.with_position(group)));
+        }
+        // Without a job, the program keeps the position and chooses the start.
+        let Some(job) = &self.unchecked_job else { return Ok(()) };
+        let states_start = self.settings.start != Start::Earliest;
+        if job.is_destination_empty().await || (states_start && job.has_committed().await?) {
+            return Ok(());
+        }
+        let command = if states_start { "seek --to initial" } else { "seek --to start" };
+        Err(Cause::new(disagreement.at_first_start(group, command)))
+    }
+
     /// Prepares the source for a job of the builder.
     fn for_job<S: 'static>(mut self, job: &Runner<S>) -> Self {
         self.settings.repeats_order = false;
-        self.settings.notices = job.notices();
         self.unchecked_job = Some(GroupCheck::new(job));
         self
     }
@@ -476,10 +495,20 @@ impl Source for KafkaSource {
         self.sharing = position.and_then(|stored| stored.sharing.clone());
         let removed = position.map(|stored| stored.other_topics(&self.settings.topics));
         self.removed = removed.transpose().map_err(Cause::new)?.unwrap_or_default();
+        let mut disagreement = Disagreement::default();
         for reader in &mut self.readers {
             let stored = position.and_then(|stored| stored.topic(&reader.topic));
-            reader.seek(&self.settings, stored, may_follow_group).await?;
+            let mut offsets = reader.seek(&self.settings, stored, may_follow_group).await?;
+            if stored.is_none() && self.settings.start == Start::Earliest {
+                // Offsets before the oldest record hide nothing.
+                offsets.retain(|partition, next| reader.position().offset(*partition) < Some(*next));
+            } else if stored.is_none() && position.is_some() {
+                // The program says where an added topic starts.
+                offsets.clear();
+            }
+            disagreement.add(&reader.topic, &offsets, reader.position());
         }
+        self.check_disagreement(&disagreement, position.is_some()).await?;
         self.unchecked_job = None;
         self.position().check_size().map_err(Cause::new)
     }
@@ -500,6 +529,8 @@ impl Source for KafkaSource {
             start: Start::Earliest,
             is_bounded: true,
             adopts_group: false,
+            checks_group: false,
+            accepts_loss: true,
             ..self.settings.clone()
         });
         let read = async {
@@ -571,11 +602,11 @@ impl Source for KafkaSource {
         position.to_string()
     }
 
-    /// Commits the offsets to the group for lag monitoring. A failure is only logged.
+    /// Commits the offsets to the group for lag monitoring. Fails only if another consumer has moved them ahead.
     async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         for reader in &mut self.readers {
             if let Some(position) = position.topic(&reader.topic) {
-                reader.acknowledge(position).await;
+                reader.acknowledge(position).await?;
             }
         }
         Ok(())
@@ -645,11 +676,11 @@ impl JobSource for KafkaSource {
     type Value = KafkaMessage;
 
     fn value(record: KafkaMessage) -> Result<KafkaMessage, DeadLetter> {
-        Ok(record)
+        if record.lacks_headers { Err(Self::dead_letter(&record, LACKS_HEADERS.to_owned())) } else { Ok(record) }
     }
 
     fn value_ref(record: &KafkaMessage) -> Option<&KafkaMessage> {
-        Some(record)
+        (!record.lacks_headers).then_some(record)
     }
 
     fn dead_letter(record: &KafkaMessage, reason: String) -> DeadLetter {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::KafkaPosition;
+use super::{KafkaPosition, position::TopicInfo};
 
 /// The stamp of a `KafkaSource`. That of a `KafkaGroup` continues with its store and destination.
 pub(crate) const STAMP: &str = "ratified";
@@ -59,37 +59,94 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
     text.split(',').map(|entry| parse(entry).ok_or_else(|| invalid(entry))).collect()
 }
 
-/// The checks of [`adopt_group`](super::KafkaSource::adopt_group).
-pub(super) fn check_adopted(
-    group: &str,
-    topic: &str,
-    offsets: &BTreeMap<i32, GroupOffset>,
-    stored: Option<&KafkaPosition>,
-) -> Result<(), String> {
-    let Some(stored) = stored else {
-        let remedy = "correct its name, or use continue_group to read that topic from its beginning";
-        return if offsets.is_empty() {
-            Err(format!("consumer group {group} has no offsets for {topic}; {remedy}"))
-        } else {
-            Ok(())
-        };
+/// The offsets of other consumers that are ahead of the job, unless the operator has overridden them.
+pub(super) fn foreign_ahead(offsets: &BTreeMap<i32, GroupOffset>, position: &KafkaPosition) -> BTreeMap<i32, i64> {
+    let is_ahead = |partition: &i32, offset: &GroupOffset| {
+        offset.is_foreign()
+            && position.offset(*partition).is_some_and(|next| next < offset.next)
+            && position.overridden.get(partition) != Some(&offset.next)
     };
-    let ahead =
-        offsets.iter().filter(|(partition, at)| at.is_foreign() && at.next > stored.offset(**partition).unwrap_or(0));
-    let ahead = Vec::from_iter(ahead.map(|(partition, at)| (topic, *partition, at.next)));
-    if ahead.is_empty() {
-        return Ok(());
+    offsets
+        .iter()
+        .filter(|(partition, offset)| is_ahead(partition, offset))
+        .map(|(number, at)| (*number, at.next))
+        .collect()
+}
+
+/// The offsets that differ from a new job's start, whoever wrote them.
+pub(super) fn other_start(offsets: &BTreeMap<i32, GroupOffset>, start: &KafkaPosition) -> BTreeMap<i32, i64> {
+    let current = offsets.iter().filter(|(_, offset)| offset.stamp != RELEASED);
+    let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
+    offsets.retain(|partition, next| start.offset(*partition) != Some(*next));
+    offsets
+}
+
+/// Offsets in the group that contradict where a source would start.
+#[derive(Debug, Default)]
+pub(super) struct Disagreement {
+    group: BTreeMap<Partition, i64>,
+    own: BTreeMap<Partition, i64>,
+}
+
+impl Disagreement {
+    pub(super) fn add(&mut self, topic: &Arc<str>, offsets: &BTreeMap<i32, i64>, position: &KafkaPosition) {
+        for (partition, next) in offsets {
+            self.group.insert((topic.clone(), *partition), *next);
+            self.own.insert((topic.clone(), *partition), position.offset(*partition).unwrap_or_default());
+        }
     }
-    Err(format!(
-        "another consumer has moved group {group} beyond the job's position. Stop it, and continue after its records with {}. To read \
-         them again instead, replace adopt_group with continue_group",
-        seek_command(ahead)
-    ))
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.group.is_empty()
+    }
+
+    /// The error of a job that has no position. `command` starts it where its program says.
+    pub(super) fn at_first_start(&self, group: &str, command: &str) -> String {
+        format!(
+            "consumer group {group} has offsets, but the job has no position, and its destination may have the output of \
+             the records before them. If their consumer was stopped gracefully, continue after it with {}, or call \
+             adopt_group(). To ignore them, use `{command}`, or give the source another group",
+            command_for(&self.group)
+        )
+    }
+
+    pub(super) fn with_position(&self, group: &str) -> String {
+        format!(
+            "another consumer has moved group {group} beyond the job's position. Stop it, and continue after its records \
+             with {}. To read those records too, use {}, or give the source another group",
+            command_for(&self.group),
+            command_for(&self.own)
+        )
+    }
+}
+
+fn command_for(offsets: &BTreeMap<Partition, i64>) -> String {
+    seek_command(offsets.iter().map(|((topic, partition), next)| (&**topic, *partition, *next)))
+}
+
+/// The error of a job whose number of splits has changed. Its own offsets are exact, and the group has those of the other splits.
+pub(super) fn other_split(stored: &KafkaPosition, info: &TopicInfo, group: &BTreeMap<i32, GroupOffset>) -> String {
+    let current = group.iter().filter(|(_, offset)| offset.stamp != RELEASED);
+    let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
+    offsets.extend(stored.offsets());
+    let was = stored.origin.split;
+    let is = info.origin.split;
+    let fact = format!(
+        "the stored position belongs to split {} of {}, and this is split {} of {}: restore the setting, or stop all the \
+         earlier splits gracefully and",
+        was.number, was.of, is.number, is.of
+    );
+    let command = seek_command(offsets.iter().map(|(partition, next)| (&*info.origin.topic, *partition, *next)));
+    if info.ends.keys().all(|partition| offsets.contains_key(partition)) {
+        format!("{fact} continue after them with {command}. Each other split names its own command")
+    } else {
+        format!("{fact} seek to the offsets that their `status` shows")
+    }
 }
 
 pub(crate) fn report_reset<'a>(group: &str, offsets: impl IntoIterator<Item = (&'a str, i32, i64)>) {
     tracing::warn!(
-        "the offsets of consumer group {group} were reset, or written by another consumer or an earlier release. The \
+        "the offsets of consumer group {group} were moved back, or written by an earlier release. The \
          job ignores and overwrites them, and continues from its last commit. To apply them, stop the job and use {}",
         seek_command(offsets)
     );

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use ratified_runtime::author::VersionUpTo;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing};
+use super::{MAX_SPLIT_PARTITIONS, anchor::Anchor, readers::ReaderIds, sharing::Sharing, tombstones::CaughtUp};
 
 /// The most losses that an error message lists one by one.
 const MAX_LISTED_LOSSES: usize = 5;
@@ -75,6 +75,11 @@ pub struct KafkaPosition {
     pub(crate) partitions: BTreeMap<i32, i64>,
     #[serde(default)]
     pub(crate) anchors: BTreeMap<i32, Anchor>,
+    /// Offsets of other consumers in the group, after which the operator has chosen not to continue.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) overridden: BTreeMap<i32, i64>,
+    #[serde(default, skip_serializing_if = "CaughtUp::is_unknown")]
+    pub(super) caught_up: CaughtUp,
     /// The positions of several topics. `origin.topic` is then not a valid name, so that older releases reject it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) topics: Vec<Self>,
@@ -187,6 +192,8 @@ impl KafkaPosition {
             return position.checked(losses);
         }
         position.anchors.clone_from(&stored.anchors);
+        position.overridden.clone_from(&stored.overridden);
+        position.caught_up = stored.caught_up;
         for (partition, ends) in &info.ends {
             position.begin_partition(*partition, stored.offset(*partition), *ends, &mut losses);
         }
@@ -233,6 +240,8 @@ impl KafkaPosition {
             origin: Origin { split: Split::only(partition), ..self.origin.clone() },
             partitions: [(partition, self.offset(partition).unwrap_or(0))].into(),
             anchors: self.anchors.get(&partition).map(|anchor| (partition, *anchor)).into_iter().collect(),
+            overridden: self.overridden.get(&partition).map(|next| (partition, *next)).into_iter().collect(),
+            caught_up: self.caught_up,
             schemas: self.schemas.clone(),
             ..Self::default()
         }
@@ -294,6 +303,13 @@ impl Origin {
     pub(crate) fn is_same_log(&self, other: &Self) -> bool {
         !is_another(self.cluster_id.as_ref(), other.cluster_id.as_ref())
             && !is_another(self.topic_id.as_ref(), other.topic_id.as_ref())
+    }
+
+    /// Whether only the program's `split` differs.
+    pub(super) fn is_other_fixed_split(&self, other: &Self) -> bool {
+        let is_fixed = |split: Split| split != Split::SHARED && !split.is_one_partition();
+        let is_same_topic = self.topic == other.topic && self.is_same_log(other);
+        is_same_topic && self.split != other.split && is_fixed(self.split) && is_fixed(other.split)
     }
 
     /// Fails if `found` is another topic, cluster or split.

@@ -9,6 +9,7 @@ use super::{
     KafkaPosition,
     anchor::Anchor,
     position::TopicInfo,
+    tombstones::CaughtUp,
     trail::{Run, Trail},
 };
 
@@ -142,6 +143,11 @@ impl Progress {
     /// Forgets the order of the records before this position, because the job never seeks back to them.
     pub(super) fn forget(&mut self, position: &KafkaPosition) {
         self.trail.forget(position);
+        self.position.overridden.retain(|partition, next| position.offset(*partition) < Some(*next));
+    }
+
+    pub(super) fn note_caught_up(&mut self) {
+        self.position.caught_up = CaughtUp::now();
     }
 
     /// Returns whether a bounded source has reached the end of every partition.

@@ -10,9 +10,10 @@ use ratified_runtime::{
 use super::{
     KafkaPosition, KafkaSource, Settings, StartAt,
     cluster::Cluster,
-    offsets::{Partition, parse_offsets},
+    offsets::{Partition, foreign_ahead, parse_offsets},
     position::{Ends, Resolved, TopicInfo, summarize_losses},
     start::Start,
+    tombstones::{CaughtUp, OldOffsets},
     topic::{TopicReader, resolve},
 };
 
@@ -110,7 +111,15 @@ impl KafkaSource {
             Some(position) if is_kept => {
                 Ok(Some(Moved { position, effect: format!("keeps the committed offsets of {topic}"), repeats: false }))
             }
-            from => seek(from, &info, &offsets).map(Some).map_err(Cause::new),
+            from => {
+                let mut moved = seek(from, &info, &offsets).map_err(Cause::new)?;
+                // A job that cannot read its group does not stop at these offsets either.
+                let found =
+                    cluster.committed(offsets.keys().copied().filter(|number| info.ends.contains_key(number))).await;
+                let ahead = foreign_ahead(&found.unwrap_or_default(), &moved.position);
+                moved.position.overridden.extend(ahead);
+                Ok(Some(moved))
+            }
         }
     }
 
@@ -130,7 +139,12 @@ async fn past_loss(
     topic: &Arc<str>,
     from: Option<&KafkaPosition>,
 ) -> Result<Option<Moved>, Cause> {
-    let (_, info, Resolved { mut position, losses }) = resolve(settings, topic, from).await?;
+    let (cluster, info, Resolved { mut position, mut losses }) = resolve(settings, topic, from).await?;
+    let old_offsets = OldOffsets::find(settings, &cluster, &info, &position).await;
+    if !old_offsets.is_empty() {
+        losses.push(old_offsets.describe(topic));
+        position.caught_up = CaughtUp::ACCEPTED;
+    }
     let truncated = from.map(|from| keep_truncated(from, &mut position, &info)).unwrap_or_default();
     let mut from = from.cloned();
     // Offsets that no longer exist are not repeated.

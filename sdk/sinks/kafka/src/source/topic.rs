@@ -17,12 +17,12 @@ use super::{
     batch::Batch,
     cluster::{Cluster, LogLimiter, cannot, missing},
     message::Arena,
-    offsets::{GroupOffset, check_adopted, report_reset, seek_command},
+    offsets::{GroupOffset, foreign_ahead, other_split, other_start, report_reset, seek_command},
     position::{Resolved, Split, TopicInfo, summarize_losses},
     probe,
     progress::Progress,
     start::Start,
-    tombstones,
+    tombstones::{CaughtUp, OldOffsets},
 };
 use crate::{
     failure::{FailureKind, error_text, kind_of},
@@ -59,6 +59,7 @@ pub(super) struct TopicReader {
     /// The group's offsets when the job resumed, until they are checked.
     first_offsets: Option<BTreeMap<i32, GroupOffset>>,
     checks_offsets_at: Instant,
+    old_offsets: OldOffsets,
     /// The position that was last committed to the group, and when.
     committed: Option<(KafkaPosition, Instant)>,
 }
@@ -99,16 +100,18 @@ impl TopicReader {
             owns_offsets: false,
             first_offsets: None,
             checks_offsets_at: Instant::now(),
+            old_offsets: OldOffsets::default(),
             committed: None,
         }
     }
 
+    /// Returns the group's offsets that contradict the position, or the start if there is none.
     pub(super) async fn seek(
         &mut self,
         settings: &Settings,
         stored: Option<&KafkaPosition>,
         may_follow_group: bool,
-    ) -> Result<(), Cause> {
+    ) -> Result<BTreeMap<i32, i64>, Cause> {
         // A new consumer has nothing that was read ahead.
         (self.open, self.settings) = (None, settings.clone());
         if stored.is_none() {
@@ -116,26 +119,37 @@ impl TopicReader {
         }
         let (cluster, info, resolved) = resolve(settings, &self.topic, stored.or(self.pinned.as_ref())).await?;
         settings.check_known(&info)?;
-        if settings.adopts_group && info.ends.values().any(|ends| ends.high > 0) {
-            let offsets = cluster.committed(info.ends.keys().copied()).await?;
-            check_adopted(&settings.group, &self.topic, &offsets, stored).map_err(Cause::new)?;
+        let is_adopting = stored.is_none() && settings.adopts_group && info.ends.values().any(|ends| ends.high > 0);
+        if is_adopting && cluster.committed(info.ends.keys().copied()).await?.is_empty() {
+            return Err(Cause::new(format!(
+                "consumer group {} has no offsets for {}; correct its name, or use continue_group to read that topic from its \
+                 beginning",
+                settings.group, self.topic
+            )));
         }
-        if stored.is_some() {
-            tombstones::report_expired(settings, &cluster, &info, &resolved.position).await;
+        let offsets = self.offsets_to_check(&cluster, &info, stored).await?;
+        if stored.is_none() && may_follow_group {
+            reject_group(settings, &self.topic, &offsets)?;
         }
-        match stored {
-            Some(stored) if !mem::replace(&mut self.owns_offsets, true) && self.may_be_reset(stored) => {
-                self.first_offsets = Some(group_offsets(&cluster, &info, settings).await);
-            }
-            None if may_follow_group => {
-                reject_group(settings, &self.topic, &group_offsets(&cluster, &info, settings).await)?
-            }
-            _ => {}
-        }
+        self.old_offsets = OldOffsets::find(settings, &cluster, &info, &resolved.position).await;
         let from = stored.or(self.pinned.as_ref());
         let has_losses = !resolved.losses.is_empty();
         let name = from.map_or_else(|| info.start().name(), |from| loss_name(settings, from, &resolved.position));
-        let position = accept(settings, resolved, Some(&name))?;
+        let mut position = accept(settings, resolved, Some(&name))?;
+        if !self.old_offsets.is_empty()
+            && (settings.accepts_loss || settings.accepted_losses.contains(&self.old_offsets.name))
+        {
+            self.old_offsets = OldOffsets::default();
+            position.caught_up = CaughtUp::ACCEPTED;
+        }
+        CaughtUp::start(&mut position);
+        let ahead = foreign_ahead(&offsets, &position);
+        let contradicting = if stored.is_some() { ahead.clone() } else { other_start(&offsets, &position) };
+        // The caller either stops, or has a reason to ignore them.
+        position.overridden.extend(ahead);
+        if stored.is_some() && !mem::replace(&mut self.owns_offsets, true) {
+            self.first_offsets = Some(offsets);
+        }
         if stored.is_none() && matches!(settings.start, Start::Latest | Start::Timestamp(_)) {
             self.pinned = Some(position.clone());
         }
@@ -156,7 +170,32 @@ impl TopicReader {
             started: BTreeSet::new(),
             lagging: BTreeMap::new(),
         });
-        Ok(())
+        Ok(contradicting)
+    }
+
+    /// A job runs without access to its group. Only a first start waits for an outage of the group's coordinator to end.
+    async fn offsets_to_check(
+        &self,
+        cluster: &Cluster,
+        info: &TopicInfo,
+        stored: Option<&KafkaPosition>,
+    ) -> Result<BTreeMap<i32, GroupOffset>, Cause> {
+        let is_checked = match stored {
+            Some(stored) => self.may_be_reset(stored),
+            // A `KafkaGroup` checks its offsets when it chooses its start.
+            None => self.settings.group_offsets.is_none() && self.settings.start != Start::GroupOffsets,
+        };
+        if !is_checked || !self.settings.checks_group {
+            return Ok(BTreeMap::new());
+        }
+        match cluster.committed(info.ends.keys().copied()).await {
+            Err(_) if cluster.is_group_denied() => Ok(BTreeMap::new()),
+            Err(error) if stored.is_some() => {
+                warn_unchecked(&self.settings.group, &error);
+                Ok(BTreeMap::new())
+            }
+            found => found,
+        }
     }
 
     /// Returns the records that have been fetched, if any.
@@ -164,7 +203,7 @@ impl TopicReader {
         if self.is_over() {
             return Ok(Vec::new());
         }
-        self.recommit_offsets().await;
+        self.recommit_offsets().await?;
         if !self.settings.is_bounded {
             self.discover().await?;
         }
@@ -185,6 +224,8 @@ impl TopicReader {
         }
         if records.is_empty() {
             self.check_lagging()?;
+        } else if !self.settings.is_bounded && self.lag() == 0 {
+            self.progress.note_caught_up();
         }
         Ok(records)
     }
@@ -225,33 +266,35 @@ impl TopicReader {
         self.position().offsets().filter_map(lag).sum()
     }
 
-    pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) {
-        self.progress.forget(position);
+    pub(super) async fn acknowledge(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
         if mem::replace(&mut self.owns_offsets, true) {
-            self.report_reset(position).await;
+            self.check_offsets(position).await?;
         }
+        self.progress.forget(position);
         if let Some(offsets) = &self.settings.group_offsets {
             position.offsets().for_each(|(partition, next)| offsets.set(&self.topic, partition, next));
         } else if let Some(open) = &self.open {
             open.cluster.commit_offsets(position);
             self.committed = Some((position.clone(), Instant::now()));
         }
+        Ok(())
     }
 
     /// The group has no members, so the brokers delete an offset `offsets.retention.minutes` after its last commit.
-    async fn recommit_offsets(&mut self) {
+    async fn recommit_offsets(&mut self) -> Result<(), Cause> {
         let interval = (self.settings.discovery * RECOMMIT_DISCOVERIES).min(MAX_RECOMMIT_INTERVAL);
-        let Some((position, committed_at)) = &mut self.committed else { return };
+        let Some((position, committed_at)) = &mut self.committed else { return Ok(()) };
         if committed_at.elapsed() < interval {
-            return;
+            return Ok(());
         }
         // Before the request, so that a read that is cancelled does not repeat it at once.
         *committed_at = Instant::now();
         let position = position.clone();
-        self.report_reset(&position).await;
+        self.check_offsets(&position).await?;
         if let Some(open) = self.open.as_ref().filter(|open| !open.cluster.is_group_denied()) {
             open.cluster.commit_offsets(&position);
         }
+        Ok(())
     }
 
     /// Kafka's tool cannot reset a group that has members, so such a job checks only the offsets found at its start.
@@ -260,27 +303,34 @@ impl TopicReader {
         position.offsets().any(|(partition, next)| found.was_reset(&self.topic, partition, next))
     }
 
-    /// Warns if the offsets that `position` is about to overwrite were changed by someone else.
-    async fn report_reset(&mut self, position: &KafkaPosition) {
-        let Some(Open { cluster, .. }) = &self.open else { return };
+    /// Checks the offsets that `position` is about to overwrite. Fails if someone else has moved them ahead, and warns if back.
+    async fn check_offsets(&mut self, position: &KafkaPosition) -> Result<(), Cause> {
+        let Some(Open { cluster, .. }) = &self.open else { return Ok(()) };
         let (topic, group) = (&self.topic, &self.settings.group);
         let mut offsets = match self.first_offsets.take() {
             Some(offsets) => offsets,
-            None if !self.may_be_reset(position) || cluster.is_group_denied() => return,
-            None if Instant::now() < self.checks_offsets_at => return,
+            None if !self.may_be_reset(position) || cluster.is_group_denied() => return Ok(()),
+            None if Instant::now() < self.checks_offsets_at => return Ok(()),
             None => cluster.committed_now(position.partitions.keys().copied()).await.unwrap_or_else(|error| {
                 warn_unchecked(group, &error);
                 self.checks_offsets_at = Instant::now() + OFFSETS_PAUSE;
                 BTreeMap::new()
             }),
         };
-        offsets.retain(|_, offset| offset.is_foreign());
+        if !foreign_ahead(&offsets, position).is_empty() {
+            // The next seek knows the job's final position, and so the exact command.
+            return Err(Cause::temporary(format!(
+                "another consumer has moved group {group} beyond the job's position"
+            )));
+        }
+        offsets.retain(|partition, offset| offset.is_foreign() && position.offset(*partition) >= Some(offset.next));
         if offsets.iter().any(|(partition, offset)| position.offset(*partition) != Some(offset.next)) {
             match &self.settings.group_offsets {
                 Some(found) => found.report_reset(group),
                 None => report_reset(group, offsets.iter().map(|(number, at)| (&**topic, *number, at.next))),
             }
         }
+        Ok(())
     }
 
     /// Applies the result of the last check for new partitions, and starts the next check when it is due.
@@ -379,6 +429,9 @@ impl TopicReader {
                     let (partition, epoch) = (message.partition(), ffi::leader_epoch(&message));
                     lagging.remove(&partition);
                     let next = self.progress.position().offset(partition).unwrap_or_default();
+                    if self.old_offsets.has_gap(partition, next, message.offset()) {
+                        return Err(loss(&self.old_offsets.describe(&self.topic), Some(&self.old_offsets.name)));
+                    }
                     let is_first = self.progress.take(partition, message.offset())
                         && batch.push(KafkaMessage::read(&message, &self.topic, &mut self.arena), epoch);
                     if is_first
@@ -460,22 +513,16 @@ pub(super) async fn resolve(
     if from.is_none() {
         info.first = settings.start.offsets(&cluster, &info).await?;
     }
+    if let Some(stored) = from.filter(|stored| stored.origin.is_other_fixed_split(&info.origin)) {
+        let offsets = cluster.committed(info.ends.keys().copied()).await.unwrap_or_default();
+        return Err(Cause::new(other_split(stored, &info, &offsets)));
+    }
     let mut resolved = KafkaPosition::begin(from, &info).map_err(Cause::new)?;
     for partition in probe::truncated(settings, topic, &resolved.position).await? {
         resolved.losses.push(resolved.position.truncation(partition));
         resolved.position.restart(partition, info.ends.get(&partition).map_or(0, |ends| ends.low));
     }
     Ok((cluster, info, resolved))
-}
-
-/// A job runs without access to its group, so a failure only skips the checks of these offsets.
-async fn group_offsets(cluster: &Cluster, info: &TopicInfo, settings: &Settings) -> BTreeMap<i32, GroupOffset> {
-    cluster.committed(info.ends.keys().copied()).await.unwrap_or_else(|error| {
-        if !cluster.is_group_denied() {
-            warn_unchecked(&settings.group, &error);
-        }
-        BTreeMap::new()
-    })
 }
 
 fn warn_unchecked(group: &str, error: &Cause) {

@@ -202,6 +202,9 @@ impl<T: 'static, S> KafkaTyped<T, S> {
     pub fn with_metadata(self) -> KafkaTyped<KafkaEvent<T>, S> {
         let decode = self.decoder.decode.clone();
         let event = move |message: &KafkaMessage, schemas: &Schemas, may_defer| {
+            if message.lacks_headers {
+                return Err(Undecoded::Invalid(super::LACKS_HEADERS.to_owned()));
+            }
             Ok(KafkaEvent::new(decode(message, schemas, may_defer)?, message.key.clone(), message))
         };
         KafkaTyped::new(self.source, self.decoder.schemas.clone(), Arc::new(event))

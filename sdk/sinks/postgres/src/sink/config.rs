@@ -364,7 +364,8 @@ impl<R> PostgresSinkBuilder<R> {
     /// key's versions start again after a delete, as an ORM's row counter does. The sink then needs no table of deleted keys.
     ///
     /// The job records the choice in the control schema, and `status` shows it. Without this call, a job continues as it last
-    /// ran. That is `false` for a job of 0.3.0 or earlier, and `true` for a job of 0.4.0 or a new one.
+    /// ran. That is `false` for a job of 0.3.0 or earlier. A new job must make this call if its version is a number, and
+    /// otherwise remembers deletes.
     ///
     /// The sink logs dropped upserts at most once a minute, and counts them in `ratified_postgres_dropped_upserts_total`. A
     /// checkpoint that is written again counts again.

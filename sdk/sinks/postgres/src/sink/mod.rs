@@ -217,8 +217,10 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
         let (sink, staging, settings) = (self.clone(), self.clone(), self.settings.clone());
         let keyed = self.settings.clone();
         let typed = self.clone();
+        let for_text = self.settings.clone();
         let renamed = self.settings.clone();
         let described = self.settings.clone();
+        let has_rows = move || services::has_rows(settings.clone(), false);
         let overwrites = self.settings.tables.iter().any(Table::changes_rows);
         let mut capabilities = Capabilities::default()
             .start_check(move |client| sink.for_check(client).check_start())
@@ -226,7 +228,10 @@ impl<R: Send + 'static> TwoPhaseSink for PostgresSink<R> {
             .record_check(move |client, sample| typed.for_check(client).check_type(sample))
             .on_rename(move |from, to| keyed::remembering::carry(renamed.clone(), from, to))
             .recorded_choices(move |client| keyed::remembering::describe(described.clone(), client))
-            .has_output(move || services::has_rows(settings.clone(), false))
+            .has_output(has_rows.clone())
+            .needs_position(has_rows)
+            .idempotent(self.settings.tables.iter().all(Table::is_keyed))
+            .text_columns(move || services::text_columns(for_text.clone()))
             .has_keyed_output(move || services::has_rows(keyed.clone(), true))
             .record_content(self.mapping.content)
             .overwrites(move || std::future::ready(Ok(overwrites)))

@@ -87,3 +87,15 @@ pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<
     }
     Ok(false)
 }
+
+pub(super) async fn text_columns(settings: Arc<Settings>) -> Result<Vec<String>, SinkError> {
+    const DOING: &str = "list the text columns";
+    const QUERY: &str = "SELECT attname::text FROM unnest($1) AS name JOIN pg_attribute ON attrelid = to_regclass(name) \
+        JOIN pg_type t ON t.oid = atttypid WHERE attnum > 0 AND typcategory = 'S'";
+    let tables: Vec<_> = settings.tables.iter().map(Table::quoted).collect();
+    let pool = Pool::of(&settings.database);
+    let connected = pool.take(&settings, COMMITTER).await?;
+    let rows = connected.session.query_typed(DOING, QUERY, &[(&tables, Type::TEXT_ARRAY)]).await?;
+    pool.put(connected);
+    rows.iter().map(|row| Ok(row.try_get(0).map_err(|error| Failure::new(DOING, error))?)).collect()
+}

@@ -233,8 +233,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
     ) -> Result<Self, SinkError> {
         control::ensure(&connected.session, &settings).await?;
         if let Some(job) = &settings.job {
-            settings =
-                remembering::choose(&connected.session, &settings, job).await.map_err(Failure::into_determinate)?;
+            settings = remembering::choose(&connected.session, &settings, job).await?;
         }
         let (encoder, targets) = Encoder::open(&connected.session, &settings, mapping).await?;
         let names: Vec<_> = targets.tables.iter().map(|target| target.table.clone()).collect();
@@ -266,8 +265,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
     /// Plans the targets again, now that the client shows whether it remembers deletes.
     async fn learn_job(&mut self, txn: &TxnContext) -> Result<(), SinkError> {
         let line = self.lines.take(txn).await?;
-        let chosen = remembering::choose(line.session(), &self.settings, &txn.client).await;
-        let settings = chosen.map_err(Failure::into_determinate)?;
+        let settings = remembering::choose(line.session(), &self.settings, &txn.client).await?;
         if settings.tables.iter().any(|table| table.version.is_some()) {
             (self.encoder, self.targets) =
                 Encoder::open(line.session(), &settings, self.encoder.mapping.clone()).await?;

@@ -101,8 +101,7 @@ impl Scope<'_> {
                 shown(&position.values()),
                 self.query.names()
             );
-            let repair =
-                "prevent this with wait_for_writers(true) or a longer allowed_lateness. Give these rows new positions";
+            let repair = "prevent this with a longer allowed_lateness, and do not turn wait_for_writers off. Give these rows new positions";
             return Err(lost(fact, repair));
         }
         Ok(())

@@ -211,6 +211,8 @@ impl<R: Send + Sync + 'static> DirectSink for PulsarSink<R> {
         let has_keys = self.settings.has_keys;
         Capabilities::default()
             .overwrites(move || std::future::ready(Ok(has_keys)))
+            // Many producers share a topic.
+            .needs_position(|| std::future::ready(Ok(false)))
             .has_output(move || has_output(session.client.clone(), topic.clone()))
             .checkpoint_hint(hint.max_interval(self.settings.transaction_timeout / TIMEOUT_DIVISOR))
             .target(self.settings.topic.to_string())

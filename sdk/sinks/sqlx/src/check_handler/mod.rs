@@ -4,6 +4,7 @@
 //! 2. Each further run of the [plan](plan::runs) starts from a reset database, and groups or undoes records differently.
 //! 3. After each of its transactions, the rows and dead letters must be those of the first run at that record.
 
+mod placeholder;
 mod plan;
 mod replica;
 mod report;
@@ -13,6 +14,7 @@ use std::{fmt, time::Duration};
 use ratified_runtime::BoxError;
 use tokio::time::{Instant, sleep_until};
 
+pub(crate) use self::placeholder::Placeholder;
 pub use self::report::HandlerMistake;
 use self::{
     plan::{Ending, Run, Step, Writer},
@@ -57,7 +59,7 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// another [`timeout`](SqlSink::timeout) than the default.
 ///
 /// The records have no positions. So [`on_begin`](SqlSink::on_begin) gets `None` and its verdict is ignored, and
-/// neither `cursor_row` nor `after_commit` runs. The check creates the sink's control tables, and moves no job.
+/// `cursor_row` does not run. `after_commit` gets a placeholder, in which each number is 1 and each option `None`. The check creates the sink's control tables, and moves no job.
 pub fn check_handler<D, R, S>(records: impl IntoIterator<Item = R>, sink: S) -> HandlerCheck<R, S>
 where
     D: Driver,
@@ -129,7 +131,7 @@ where
         let sink = (self.sink)();
         let is_batch = matches!(sink.handler.function, Function::Batch(..));
         let mut result = Ok(());
-        for run in plan::runs(count, is_batch, sink.declared.checkpoint_hint.is_per_input) {
+        for run in plan::runs(count, is_batch, sink.declared.checkpoint_hint.splits_pages) {
             match self.run(&run, &mut expected, &mut read).await {
                 Ok(()) => {}
                 Err(finding) if finding.suspect.is_certain() => return Err(finding.in_run(&run)),

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     Driver, DriverError, SqlSink, SqlTransaction,
     dialect::Postgres,
+    failure::KEPT_STATEMENT,
     on_begin::OnBegin,
     sink::DEFAULT_TIMEOUT,
     statements::{NOT_UNDONE, Statements as _},
@@ -74,7 +75,8 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
             sink.timeout = CALL_TIMEOUT;
         }
         sink.on_begin = std::mem::take(&mut sink.on_begin).into_iter().map(without_verdict::<D>).collect();
-        Self(sink)
+        // The runs show such a write more precisely.
+        Self(sink.allow_pool_reads(true))
     }
 
     pub(super) async fn remove(&self, marker: &TestMarker) -> Result<(), Finding> {
@@ -90,7 +92,9 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
                 Ok(rejected) => letters.extend(rejected),
                 Err(Interruption::Found(finding)) => return Err(finding),
                 Err(Interruption::Sink(error)) if error.scope() != ErrorScope::Record => {
-                    return Err(Finding::new(format!("{} failed: {error}", name_of(&step.records)), step.suspect));
+                    let what = format!("{} failed: {error}", name_of(&step.records));
+                    let suspect = if what.contains(KEPT_STATEMENT) { Suspect::KeptStatement } else { step.suspect };
+                    return Err(Finding::new(what, suspect));
                 }
                 Err(Interruption::Sink(error)) if step.records.len() == 1 => {
                     letters.insert(step.records.start, error.to_string());
@@ -162,6 +166,7 @@ impl<D: Driver, R: Send + Sync + 'static> Replica<D, R> {
             let value = Uuid::new_v4().to_string();
             self.0.commit(transaction, Marker::new(&marker.key, marker.value.as_deref(), &value)).await?;
             marker.value = Some(value);
+            self.0.after_commit.rehearse();
         }
         Ok(letters)
     }

@@ -34,6 +34,7 @@ pub(super) enum Suspect {
     Reset,
     Error,
     OwnLock,
+    KeptStatement,
     Unrepeatable,
     Memory,
     OutsideWrite,
@@ -46,7 +47,7 @@ pub(super) enum Suspect {
 impl Suspect {
     /// Whether a clock or chance cannot be the cause instead.
     pub(super) const fn is_certain(self) -> bool {
-        matches!(self, Self::Test | Self::Reset | Self::OwnLock)
+        matches!(self, Self::Test | Self::Reset | Self::OwnLock | Self::KeptStatement)
     }
 
     const fn mistake_and_remedy(self) -> [&'static str; 2] {
@@ -74,6 +75,10 @@ impl Suspect {
                 "pass `db` to every function that the handler calls, and take only locks that end with the \
                  transaction. If the handler is merely slow, set the sink's timeout",
             ],
+            Self::KeptStatement => [
+                "the handler keeps a prepared Statement, which works only on the connection that has prepared it",
+                "pass the SQL text to `db`, or prepare it there in each call, as with deadpool's prepare_cached",
+            ],
             Self::Unrepeatable => [
                 "the handler or `read` depends on time, a sequence, chance, or state that outlives a run",
                 "take times and ids from the record or omit them from `read`, and sort its rows. Create caches with \
@@ -99,7 +104,7 @@ impl Suspect {
                 "the handler reads through the pool and misses earlier records, or SET LOCAL, now() or a temporary \
                  table reaches later records",
                 "pass `db` to every function that the handler calls. If a record needs a transaction of its own, call \
-                 transaction_per_input(true). The records of one Page still share a transaction",
+                 transaction_per_input(true)",
             ],
             Self::Batch => [
                 "the handler treats a batch differently from its single records, as when a key repeats in it",

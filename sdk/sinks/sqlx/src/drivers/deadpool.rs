@@ -40,6 +40,11 @@ impl Driver for Pool {
         self.status().max_size
     }
 
+    fn busy_connections(&self) -> usize {
+        let status = self.status();
+        status.size.saturating_sub(status.available)
+    }
+
     async fn acquire(&self) -> Result<Client, BoxError> {
         Ok(self.get().await?)
     }

@@ -72,6 +72,10 @@ macro_rules! driver {
                 self.options().get_max_connections() as usize
             }
 
+            fn busy_connections(&self) -> usize {
+                (self.size() as usize).saturating_sub(self.num_idle())
+            }
+
             async fn acquire(&self) -> Result<PoolConnection<DB>, BoxError> {
                 Pool::acquire(self).await.map_err(|error| match error {
                     // sqlx also retries a refused connection until then.

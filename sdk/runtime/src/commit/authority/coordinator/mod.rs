@@ -216,7 +216,8 @@ impl Authority for Coordinator {
         client: &ClientName,
     ) -> Result<(Inspection, Vec<Txn>), RuntimeError> {
         let api = self.api.with_retry_limit(limit);
-        let found = Inspection::read(&api, client, session.inspects_engine).await?;
+        let mut found = Inspection::read(&api, client, session.inspects_engine).await?;
+        found.other_job = session.new_targets(&found.lineage);
         let query = TxnQuery { client: Some(client.clone()), ..TxnQuery::default() };
         let unfinished = if found.item.is_some() { list_transactions(&api, query).await? } else { Vec::new() };
         Ok((found, unfinished))

@@ -188,7 +188,7 @@ impl Authority for HeadRecords {
             item
         });
         let mut found = Inspection::with(item, recorded.last.clone(), false)?;
-        found.other_job = other_job(&recorded, &session.targets);
+        found.other_job = other_job(&recorded, session);
         Ok((found, recorded.unfinished(client)?))
     }
 

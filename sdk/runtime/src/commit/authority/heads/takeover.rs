@@ -39,11 +39,12 @@ pub(crate) struct Imported {
 }
 
 /// Says that the records are those of a job with other targets.
-pub(crate) fn other_job(found: &Recorded, own: &[String]) -> Option<String> {
+pub(crate) fn other_job(found: &Recorded, session: &Session) -> Option<String> {
+    let own = &session.targets;
     let payload = found.last.as_ref()?.payload.as_ref()?;
     let position = describe_position(payload.as_bytes()).map(|text| format!(" up to {text}")).unwrap_or_default();
     let (stored, wanted) = (found.targets.join(", "), own.join(", "));
-    are_disjoint(&found.targets, own)
+    (are_disjoint(&found.targets, own) && !session.allows_new_targets)
         .then(|| format!("a job of this name has written to {stored}{position}, and this one writes to {wanted}"))
 }
 
@@ -141,7 +142,7 @@ impl<'a> Takeover<'a> {
         let found = HeadLog::new(self.session, reader).read(Outcomes::Observe).await?;
         let client = reader.client();
         other.check(client, heads_in(&found.lists).epoch())?;
-        Err(match other_job(&found, &self.session.targets) {
+        Err(match other_job(&found, self.session) {
             Some(fact) => Conflict::OtherTargets.error(client, fact),
             None if self.has_coordinated_writer(reader, &found).await? => {
                 let fact =

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::{Settings, shape::Shape};
-use crate::beginning::beginning;
+use crate::{beginning::beginning, files::source::text_columns::Spelling};
 
 /// How much of a header or value an error quotes.
 const MAX_QUOTED_BYTES: usize = 200;
@@ -19,6 +19,13 @@ pub(super) struct Column {
     pub(super) field: Option<String>,
     /// The discovered type of a field in an enum or a flattened struct.
     pub(super) scalar: Option<Scalar>,
+    pub(super) spelling: Spelling,
+}
+
+impl Column {
+    pub(super) fn is_undecided(&self) -> bool {
+        self.spelling == Spelling::Undecided
+    }
 }
 
 /// A type whose values have several spellings.
@@ -85,7 +92,9 @@ impl<'a> Expected<'a> {
         let mut columns = Vec::with_capacity(header.len());
         for name in header {
             let field = is_used(name).then(|| self.field_for(self.renamed(name), &exact)).transpose()?;
-            columns.push(Column { name: name.clone(), field, scalar: None });
+            let wanted = normalize(field.as_deref().unwrap_or_default());
+            let spelling = self.settings.text_columns.spelling(|column| normalize(column) == wanted);
+            columns.push(Column { name: name.clone(), field, scalar: None, spelling });
         }
         self.check_duplicates(&columns)?;
         self.check_absent(header, &columns)?;

@@ -31,6 +31,7 @@ use super::{
     cursor::{Cursor, cursor_methods},
     path_columns::PathColumns,
     record::file_record_methods,
+    text_columns::TextColumns,
 };
 use crate::{
     error::Cause,
@@ -180,6 +181,7 @@ struct Settings {
     ignored: Vec<String>,
     reported: hidden::ReportedColumns,
     path_columns: PathColumns,
+    text_columns: TextColumns,
 }
 
 impl<T> CsvSource<T> {
@@ -322,6 +324,17 @@ impl<T> CsvSource<T> {
         self
     }
 
+    /// Names the columns in which a `serde_json::Value` keeps a cell such as `1.10` or `12E3` as text, because its number would
+    /// be printed differently. In all other columns, such a cell is a number.
+    ///
+    /// By default, these are the text columns of a `PostgresSink`. If the job has a transform, which may expect a number, it stops
+    /// at such a cell until you call this.
+    #[must_use]
+    pub fn text_columns(mut self, columns: &[&str]) -> Self {
+        self.settings.text_columns = TextColumns::declared(columns.iter().map(|name| (*name).to_owned()).collect());
+        self
+    }
+
     /// Sets the record size limit, excluding the final line end; at least 1. Default: [`DEFAULT_MAX_RECORD_BYTES`].
     ///
     /// A longer line without quotes is a bad row. Any other oversize record stops the source.
@@ -408,8 +421,11 @@ impl<T: DeserializeOwned + Send + 'static> Source for CsvSource<T> {
 
 impl<T: DeserializeOwned + 'static> From<CsvSource<T>> for FileSource<T> {
     fn from(CsvSource { cursor, settings, .. }: CsvSource<T>) -> Self {
+        let text_columns = matches!(Shape::of::<T>(), Shape::Map).then(|| settings.text_columns.for_any_sink());
         let open = move |input| RowReader::open(input, settings.clone(), Shape::of::<T>());
-        Self::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?))))
+        let mut source = Self::new(cursor.path, cursor.tail, Arc::new(move |input| Ok(Box::new(open(input)?))));
+        source.text_columns = text_columns.unwrap_or_default();
+        source
     }
 }
 

@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     beginning::beginning,
+    files::source::text_columns::Spelling,
     value::{Digits, LongNumbers, is_decimal, is_float, parse_float, visit_text, with_long_numbers},
 };
 
@@ -119,6 +120,10 @@ impl RowType {
         let inferred =
             |scope, corrected: &[usize]| with_long_numbers(|numbers| attempt(scope, Some(numbers), corrected));
         let result = match inferred(scope, &[]) {
+            // The second attempt would make every cell text.
+            Err(error @ RowError::Header(Mismatch::Ambiguous(_))) if columns.iter().any(Column::is_undecided) => {
+                Err(error)
+            }
             Err(error) if has_inferred.get() => {
                 let mut result = attempt(scope, None, &[]);
                 // An untagged enum of numbers and text can be the type of a single column.
@@ -235,6 +240,11 @@ fn is_changed_as_number(text: &str, number: f64) -> bool {
     matches!(text.as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
         || !number.is_finite()
         || !(text.parse::<u64>().is_ok() || text.parse::<i64>().is_ok() || is_float(text))
+}
+
+/// Whether a sink that prints this number gives its text back.
+fn is_printed_as(text: &str, number: f64) -> bool {
+    text.parse::<i128>().map_or_else(|_| number.to_string(), |integer| integer.to_string()) == text
 }
 
 struct Cells<'de> {
@@ -438,6 +448,20 @@ impl<'de> Deserializer<'de> for &mut Cells<'de> {
             // A decimal type needs the point.
             let is_long = Digits::of(&number).is_some() && !is_float(&number);
             return visitor.visit_str(if is_long { &number } else { text });
+        }
+        let column = self.columns.get(self.next - 1).filter(|_| scalar.is_none());
+        match column.map(|column| (column.spelling, &column.name)) {
+            None | Some((Spelling::Irrelevant, _)) => {}
+            Some(_) if is_printed_as(text, float) => {}
+            Some((Spelling::Kept, _)) => return visitor.visit_str(text),
+            Some((Spelling::Undecided, name)) => {
+                return Err(RowError::Header(Mismatch::Ambiguous(format!(
+                    "column {0} has a number whose spelling would change, as 1.10 would to 1.1, and the sink stores that column \
+                     as text. To keep such cells as text, call text_columns(&[{0}]). If the transform needs numbers, call \
+                     text_columns(&[])",
+                    quote(name)
+                ))));
+            }
         }
         let integer = if scalar == Some(Scalar::Integer) { without_zero_fraction(&number) } else { text };
         macro_rules! first_that_parses {

@@ -12,7 +12,9 @@ use super::{
     bucket::Objects,
     finished::{Finished, Found, identity, incomplete, tag},
     listing::Selection,
+    position::Current,
     position::{DirectoryPosition, Entry, State, hash},
+    rewrite::{Content, OnRewrite},
 };
 use crate::files::source::{
     FilePosition, FileRecord, FileSourceError,
@@ -195,8 +197,56 @@ impl<T: Send + 'static> Files<T> {
         Ok((decoder.input().length(), first_record(name, decoder.input())))
     }
 
+    /// Compares a file, which has this [outline](Self::outline), with the one that had its name.
+    pub(super) fn content(
+        &self,
+        file: &Found,
+        (length, first): (u64, u32),
+        old: &Entry,
+    ) -> Result<Content, FileSourceError> {
+        let starts_as_read = self.holds(file, &old.end)?;
+        let is_harmless = starts_as_read || self.settings.own.is_sink_idempotent();
+        let would_repeat = !is_harmless
+            && match self.has_records_of(file, first, old) {
+                // The visit reports a bad file.
+                Err(error) if error.is_moved() || error.is_of_one_file() => false,
+                found => found?,
+            };
+        Ok(Content { starts_as_read, length, first, would_repeat })
+    }
+
+    /// Whether a file has records of the one that had its name. The lines of a log recur, so only its first one counts.
+    fn has_records_of(&self, file: &Found, first: u32, old: &Entry) -> Result<bool, FileSourceError> {
+        if (first != 0 && first == old.traits.first) || self.widens(file, old.traits.first) {
+            return Ok(true);
+        } else if rotated::has_log_extension(&file.name) {
+            return Ok(false);
+        }
+        old.traits.sample.is_in(self.open(&file.name, file.is_fresh, false)?.input())
+    }
+
+    /// Fails if a file that is about to be read in full is a copy of a larger one that was read.
+    pub(super) fn check_not_copied(
+        &self,
+        file: &Found,
+        start: &Current,
+        finished: &Finished,
+    ) -> Result<(), FileSourceError> {
+        let is_harmless = self.settings.on_rewrite == OnRewrite::ReadAgain || self.settings.own.is_sink_idempotent();
+        let mut checksums = finished.checksums(start.length, start.traits.sample).peekable();
+        if is_harmless || start.at.offset > 0 || checksums.peek().is_none() {
+            return Ok(());
+        }
+        match self.end(file) {
+            Some(end) if checksums.any(|checksum| checksum == end.crc32) => {
+                Err(FileSourceError::Copied { path: self.path(&file.name), lines: end.lines })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether the file's first record is the one of this tag with more columns.
-    pub(super) fn widens(&self, file: &Found, first: u32) -> bool {
+    fn widens(&self, file: &Found, first: u32) -> bool {
         let Ok(mut decoder) = self.open(&file.name, file.is_fresh, false) else { return false };
         decoder.input().narrower_first_lines().into_iter().any(|line| record_tag(&file.name, Some(line)) == first)
     }

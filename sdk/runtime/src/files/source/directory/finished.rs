@@ -11,11 +11,13 @@ use super::{
     BucketObject,
     listing::Relative,
     position::{Entry, State, Traits, hash},
+    sample::Sample,
 };
 use crate::files::source::{
     FilePosition,
     rotated::{self, Kinship},
     watched::Stamp,
+    writers::has_writer,
 };
 
 pub(super) struct Finished {
@@ -23,6 +25,15 @@ pub(super) struct Finished {
     by_identity: BTreeSet<(u32, u128)>,
     /// The names whose files are not known to be gone.
     present: HashSet<u128>,
+    /// The length, sample and checksum of each larger file that was read, also if it is gone.
+    contents: BTreeSet<(u64, Sample, u32)>,
+}
+
+/// Two deliveries of fewer records can be equal by chance.
+const MIN_COPIED_LINES: u64 = 100;
+
+fn content_of(entry: &Entry) -> Option<(u64, Sample, u32)> {
+    (entry.end.lines >= MIN_COPIED_LINES).then_some((entry.end.offset, entry.traits.sample, entry.end.crc32))
 }
 
 impl Finished {
@@ -30,8 +41,15 @@ impl Finished {
         Self {
             by_identity: by_name.values().map(|entry| (identity(entry.stamp), entry.name)).collect(),
             present: by_name.values().filter(|entry| entry.state != State::Gone).map(|entry| entry.name).collect(),
+            contents: by_name.values().filter_map(content_of).collect(),
             by_name,
         }
+    }
+
+    /// The checksums of the larger files that had this length, and this sample or none.
+    pub(super) fn checksums(&self, length: u64, sample: Sample) -> impl Iterator<Item = u32> {
+        let with = move |sample| self.contents.range((length, sample, 0)..=(length, sample, u32::MAX));
+        with(sample).chain(with(Sample::default())).map(|(.., checksum)| *checksum)
     }
 
     /// The file that was last seen under this name, unless it is gone.
@@ -60,8 +78,12 @@ impl Finished {
     pub(super) fn insert(&mut self, entry: Entry) {
         if let Some(replaced) = self.by_name.insert(entry.name, entry) {
             self.by_identity.remove(&(identity(replaced.stamp), entry.name));
+            if let Some(content) = content_of(&replaced) {
+                self.contents.remove(&content);
+            }
         }
         self.by_identity.insert((identity(entry.stamp), entry.name));
+        self.contents.extend(content_of(&entry));
         if entry.state == State::Gone {
             self.present.remove(&entry.name)
         } else {
@@ -89,7 +111,7 @@ pub(super) struct Found {
     /// Without the first record, which a listing does not read.
     pub(super) traits: Traits,
     pub(super) created: Option<SystemTime>,
-    /// It was modified recently, so its end may be incomplete.
+    /// It was modified recently or is open for writing, so its end may be incomplete.
     pub(super) is_fresh: bool,
     /// Other files are read only if they are rotated parts of selected ones.
     pub(super) is_selected: bool,
@@ -101,9 +123,13 @@ pub(super) struct Found {
 impl Found {
     pub(super) fn new(name: String, metadata: &Metadata, settle_time: Duration, is_selected: bool) -> Self {
         let stamp = Stamp::of(metadata);
-        let traits =
-            Traits { inode: tag(stamp.inode().to_le_bytes()), modified: nanos(metadata.modified().ok()), first: 0 };
-        let (size, created, is_fresh) = (metadata.len(), metadata.created().ok(), stamp.age() < settle_time);
+        let traits = Traits {
+            inode: tag(stamp.inode().to_le_bytes()),
+            modified: nanos(metadata.modified().ok()),
+            ..Traits::default()
+        };
+        let (size, created) = (metadata.len(), metadata.created().ok());
+        let is_fresh = stamp.age() < settle_time || has_writer(metadata);
         Self {
             name,
             size,

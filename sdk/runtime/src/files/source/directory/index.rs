@@ -27,7 +27,7 @@ use crate::{
     job::FileSourceError,
 };
 
-/// Keeps a position below 8 KiB.
+/// Keeps a position below 12 KiB.
 const PAGE_FILES: usize = 96;
 /// The largest page has about 700 kB.
 const MERGED_FILES: [usize; 2] = [8 * PAGE_FILES, MAX_PAGE_FILES];

@@ -15,6 +15,7 @@ mod reader;
 mod relocate;
 mod replay;
 mod rewrite;
+mod sample;
 mod successors;
 
 use std::{
@@ -41,6 +42,7 @@ use super::{
     letter,
     record::{describe, file_record_methods},
     survey::{PendingSurvey, Start},
+    text_columns::TextColumns,
     thread::FileThread,
     typed::{Format, unless_unfit},
 };
@@ -104,6 +106,7 @@ pub struct DirectorySource<T> {
     /// The program has not set `index_dir`.
     has_default_index: bool,
     survey: PendingSurvey,
+    text_columns: TextColumns,
 }
 
 #[derive(Debug, Clone)]
@@ -191,7 +194,7 @@ impl<T> DirectorySource<T> {
     /// Takes a file source whose path is a directory or a glob, and applies its options to each file. With
     /// `follow(true)`, the job waits for more files.
     pub fn new(files: impl Into<FileSource<T>>) -> Self {
-        let FileSource { cursor, format, batching, survey, arrays, .. } = files.into();
+        let FileSource { cursor, format, batching, survey, arrays, text_columns, .. } = files.into();
         let settings = Settings {
             path: cursor.path,
             tail: Tail { arrays, ..cursor.tail },
@@ -210,6 +213,7 @@ impl<T> DirectorySource<T> {
             notices: Notices::default(),
         };
         Self {
+            text_columns,
             settings,
             format,
             batching,
@@ -429,6 +433,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     type Position = DirectoryPosition;
 
     async fn seek(&mut self, position: Option<&DirectoryPosition>) -> Result<(), Cause> {
+        self.text_columns.resolve().await?;
         self.position = position.cloned().unwrap_or_default();
         self.survey.is_first = position.is_none();
         let (settings, format, to) = (self.settings.clone(), self.format.clone(), self.position.clone());
@@ -506,6 +511,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
 
     fn exclude(&mut self, own: &OwnFiles) {
         self.settings.own = own.clone();
+        self.text_columns.join(own);
         // A bucket has no directory for the index beside it.
         let lacks_dir = self.settings.bucket.is_some() && self.settings.index_dir.is_none();
         self.settings.pages =
@@ -555,6 +561,7 @@ impl<T: Send + 'static> Source for DirectorySource<T> {
     }
 
     async fn parse_letter(&mut self, letter: &DeadLetter) -> Result<FileRecord<T>, Cause> {
+        self.text_columns.resolve().await?;
         let (file, line) = letter.position.rsplit_once(" line ").unwrap_or((&letter.position, ""));
         let encoding = self.settings.tail.encoding;
         let file =

@@ -6,6 +6,7 @@ use super::{
     journal::Visit,
     position::{Current, Traits, hash},
     rewrite::OnRewrite,
+    sample::Sample,
     successors::is_compressed,
 };
 use crate::files::source::{
@@ -65,6 +66,7 @@ impl<T: Send + 'static> Files<T> {
         }
         let mut decoder = self.open(&file.name, file.is_fresh, start.at.offset == 0)?;
         (start.length, start.traits.first) = (decoder.input().length(), first_record(&file.name, decoder.input()));
+        start.traits.sample = Sample::of(decoder.input());
         let is_as_noted = |noted: Traits| {
             noted.first == start.traits.first && (noted.first != 0 || noted.modified == file.traits.modified)
         };
@@ -74,6 +76,7 @@ impl<T: Send + 'static> Files<T> {
         if start.length < start.at.offset && !self.holds(&file, &start.at)? {
             return Err(FileSourceError::Changed { path: self.path(&file.name), at: start.at });
         }
+        self.check_not_copied(&file, &start, finished)?;
         if start.at.offset > 0 {
             decoder.resume(&start.at)?;
         }
@@ -162,7 +165,7 @@ impl<T: Send + 'static> Files<T> {
             visit.stamp = removed(current.identity.unwrap_or(0));
         } else if is_first {
             (visit.stamp, visit.start.identity) = (file.stamp, Some(identity(file.stamp)));
-            visit.start.traits = Traits { first: current.traits.first, ..file.traits };
+            visit.start.traits = Traits { first: current.traits.first, sample: current.traits.sample, ..file.traits };
         }
         Ok(Some(decoder))
     }

@@ -11,7 +11,7 @@ use super::{
     files::{Files, Survey},
     finished::{Finished, Found, former_name, identity},
     position::{Entry, State, hash},
-    rewrite::{Content, OnRewrite, Verdict},
+    rewrite::{OnRewrite, Verdict},
     successors::{Arrivals, Departed, is_compressed},
 };
 use crate::files::source::{
@@ -313,9 +313,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
         }
         let error = match self.files.outline(file, &file.name) {
             Ok((length, first)) => {
-                let earlier = old.entry.traits.first;
-                let first = if first != earlier && self.files.widens(file, earlier) { earlier } else { first };
-                let content = Content { starts_as_read: self.files.holds(file, &old.entry.end)?, length, first };
+                let content = self.files.content(file, (length, first), &old.entry)?;
                 match rule.classify(&old.entry, file, content) {
                     Verdict::Continue => return Ok(false),
                     Verdict::New => {

@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher13;
 
+use super::sample::Sample;
 use crate::{connector::author::VersionUpTo, job::FilePosition};
 
 /// The position of a [`DirectorySource`](super::DirectorySource): the files that were read, and the place in the current
@@ -67,6 +68,8 @@ pub(super) struct Traits {
     pub(super) modified: u64,
     /// A hash of the first record.
     pub(super) first: u32,
+    #[serde(default, skip_serializing_if = "Sample::is_empty")]
+    pub(super) sample: Sample,
 }
 
 impl Traits {
@@ -93,7 +96,7 @@ pub(super) enum State {
 /// The latest finished files. A full page moves to the index directory, under the hash of its content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Page {
-    pub(super) version: VersionUpTo<2>,
+    pub(super) version: VersionUpTo<3>,
     pub(super) previous: Option<u128>,
     pub(super) files: Entries,
 }
@@ -101,7 +104,7 @@ pub(super) struct Page {
 /// A [`Page`] as the index has it. A merged one has thousands of files, the newest first.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoredPage {
-    pub(super) version: VersionUpTo<2>,
+    pub(super) version: VersionUpTo<3>,
     pub(super) previous: Option<u128>,
     pub(super) files: Vec<Entry>,
 }
@@ -147,7 +150,7 @@ pub(super) struct Entry {
     pub(super) state: State,
 }
 
-/// Version 1 has the first five values.
+/// Version 1 has the first five values, and version 2 the first nine.
 #[derive(Serialize, Deserialize)]
 struct StoredEntry(
     u128,
@@ -159,17 +162,20 @@ struct StoredEntry(
     #[serde(default)] u64,
     #[serde(default)] u32,
     #[serde(default)] u8,
+    #[serde(default, skip_serializing_if = "Sample::is_empty")] Sample,
 );
 
 impl From<StoredEntry> for Entry {
-    fn from(StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state): StoredEntry) -> Self {
+    fn from(
+        StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state, sample): StoredEntry,
+    ) -> Self {
         let state =
             [State::Incomplete, State::Gone].into_iter().find(|known| *known as u8 == state).unwrap_or(State::Read);
         Self {
             name,
             stamp,
             end: FilePosition { offset, lines, crc32 },
-            traits: Traits { inode, modified, first },
+            traits: Traits { inode, modified, first, sample },
             state,
         }
     }
@@ -177,7 +183,8 @@ impl From<StoredEntry> for Entry {
 
 impl From<Entry> for StoredEntry {
     fn from(Entry { name, stamp, end, traits, state }: Entry) -> Self {
-        Self(name, stamp, end.offset, end.lines, end.crc32, traits.inode, traits.modified, traits.first, state as u8)
+        let Traits { inode, modified, first, sample } = traits;
+        Self(name, stamp, end.offset, end.lines, end.crc32, inode, modified, first, state as u8, sample)
     }
 }
 

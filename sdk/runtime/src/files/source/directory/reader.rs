@@ -293,7 +293,9 @@ impl<T: Send + 'static> DirectoryReader<T> {
         if let Some(present) = self.files.stat(&file.name)?.filter(|_| !is_lost && line_end.is_none()) {
             let settings = &self.files.settings;
             stamp = error.map_or(present.stamp, |error| settings.stamp_after(error, present.stamp, file.at.lines));
-            traits = present.traits;
+            // The next delivery under this name is compared with the records that were read.
+            let read = self.finished.last(&file.name).map_or(file.traits, |old| old.traits);
+            traits = Traits { first: read.first, sample: read.sample, ..present.traits };
         }
         self.position.current.take_if(|current| current.name == file.name);
         self.pass(Entry { name: hash(&file.name), stamp, end: line_end.unwrap_or(file.at), traits, state: State::Read })

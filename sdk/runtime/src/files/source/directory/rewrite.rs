@@ -15,8 +15,11 @@ use super::{
 /// | A new file with other records | Read in full | Read in full | Stops |
 /// | The same content | Nothing is added | Read in full | Nothing is added |
 /// | A longer file with the same start | Continued. Stops if it has the old file's inode number | Read in full | Continued |
-/// | A new file with the same first record, but other changes | Stops, since it may be an edit | Read in full | Stops |
+/// | A new file with the same first record, or with most of a sample of the old records | Stops, since it may be an edit | Read in full | Stops |
 /// | The same file, overwritten with other records | Stops | Read in full | Stops |
+///
+/// Except with `ReadAgain`, the source also stops at a copy of any finished file with 100 lines or more, whatever its name. If the
+/// sink [duplicates nothing](crate::Capabilities::idempotent), it reads such a copy, and `Detect` also reads an edited file.
 ///
 /// In a bucket, every upload is a new file, and a key stays known after its object is removed. The same content adds nothing
 /// with any setting.
@@ -40,6 +43,8 @@ pub(super) struct Content {
     pub(super) starts_as_read: bool,
     pub(super) length: u64,
     pub(super) first: u32,
+    /// It has records that were read, and the sink would duplicate them.
+    pub(super) would_repeat: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +65,7 @@ impl OnRewrite {
             Self::ReadAgain if content.length > old.end.offset => Verdict::New,
             _ if content.starts_as_read => Verdict::Continue,
             Self::Resume => Verdict::Overwritten,
-            Self::Detect if content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
+            Self::Detect if content.would_repeat => Verdict::Ambiguous,
             _ => Verdict::New,
         }
     }
@@ -80,7 +85,7 @@ impl OnRewrite {
             _ if file.is_fresh && content.length < old.end.offset && may_start_alike => Verdict::Wait,
             _ if is_in_place || self == Self::Resume => Verdict::Overwritten,
             // An editor writes the new version beside the old one. A second edit may get the first inode back.
-            _ if content.first != 0 && content.first == old.traits.first => Verdict::Ambiguous,
+            _ if content.would_repeat => Verdict::Ambiguous,
             _ => Verdict::New,
         }
     }

@@ -535,7 +535,8 @@ impl<'a, C: Checkpoints> Search<'a, C> {
         if self.reported_at.elapsed() >= PROGRESS_PERIOD {
             self.reported_at = Instant::now();
             let (checked, records) = (self.reached.max(self.piece.passing), self.groups.len());
-            tracing::info!(checked, records, error = %self.last_error, "searching a checkpoint for rejected records");
+            let kind = super::kinds::kind_of(&self.last_error.to_string());
+            tracing::info!(checked, records, kind, "searching a checkpoint for rejected records");
         }
     }
 }

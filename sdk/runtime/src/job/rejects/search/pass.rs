@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{Failure, Interrupt, Search, stride::Stride};
 use crate::{
     commit::{RuntimeError, WriterCall},
+    error::MayBeStale,
     error::{ErrorScope, SinkError},
     job::{
         JobError,
@@ -115,10 +116,21 @@ impl<C: Checkpoints> Search<'_, C> {
                 self.stage_outputs(input, usize::MAX).await?;
                 queue.pop_front();
             } else {
+                self.check_freshness(input, &error).await?;
                 self.reject(input, error).await?;
             }
         }
         Ok(postponed)
+    }
+
+    /// Shortens the piece if the sink's verdict may be due to an old snapshot, so that this input begins the next transaction.
+    async fn check_freshness(&mut self, input: usize, error: &RuntimeError) -> Result<(), Interrupt> {
+        if !error.is_marked::<MayBeStale>() || self.piece.stop.is_some() || !self.can_shorten() {
+            return Ok(());
+        }
+        let Some((end, _)) = self.find_cut(input).await? else { return Ok(()) };
+        let error = WriterCall::Write.error(SinkError::capacity("a rejected input needs a new snapshot"));
+        Err(Interrupt::Failed(Failure { error, end: self.reached, suspect: Some(end) }))
     }
 
     /// Rejections slow a checkpoint that was sized without them. It is then shortened once, so that it releases its locks.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, hash::Hasher as _};
 
+use serde::Serialize;
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
@@ -13,6 +14,10 @@ pub(super) type Identify<'a, R> = &'a dyn Fn(&R) -> Value;
 
 /// The names that lead to a field. It applies to every element of an array on the way.
 type Field<'a> = Vec<&'a str>;
+
+pub(super) fn to_value<R: Serialize>(record: &R) -> Value {
+    serde_json::to_value(record).unwrap_or_default()
+}
 
 pub(super) fn digest<R>(records: &[R], identify: Identify<'_, R>) -> u64 {
     let mut hasher = SipHasher13::new();

@@ -4,6 +4,7 @@ mod cursor;
 mod digest;
 mod kept;
 mod page;
+mod parts;
 mod record;
 mod relocate;
 mod seen;
@@ -16,10 +17,14 @@ use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use self::{kept::Kept, page::Outcome};
+use self::{
+    kept::Kept,
+    page::{Outcome, Repeats},
+    parts::Parts,
+};
 use crate::{
     error::Cause,
-    job::{DeadLetter, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    job::{DeadLetter, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
 pub use self::{
@@ -62,7 +67,7 @@ type Fetch<R, C> = Box<dyn Fn(Option<C>) -> BoxFuture<'static, Result<Page<R, C>
 /// ```
 ///
 /// A cursor must lead to exactly the records after the page that returned it, also after a restart. A page is fetched once,
-/// and kept until it is committed. Checkpoints end only between pages. Dead letters hold their record as JSON.
+/// and kept until it is committed. Checkpoints end only between pages, unless the sink needs a transaction per input. Dead letters hold their record as JSON.
 ///
 /// | The function returns | The job |
 /// |---|---|
@@ -82,6 +87,8 @@ pub struct PagedSource<R, C = String> {
     fetch: Fetch<R, C>,
     identify: Id<R>,
     seen_id: Option<Id<R>>,
+    has_id: bool,
+    allows_repeats: bool,
     start: Option<C>,
     /// The last seek has chosen `start`.
     commits_start: bool,
@@ -89,7 +96,9 @@ pub struct PagedSource<R, C = String> {
     poll_interval: Duration,
     timeout: Duration,
     max_page_bytes: usize,
+    /// After the last page that the job has begun to read.
     position: PagedPosition<C>,
+    parts: Parts<R, PagedPosition<C>>,
     kept: Kept<R, PagedPosition<C>>,
     /// The last page had nothing after it.
     is_at_end: bool,
@@ -108,8 +117,10 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
     {
         Self {
             fetch: Box::new(move |cursor| Box::pin(fetch(cursor))),
-            identify: Box::new(|record| serde_json::to_value(record).unwrap_or_default()),
+            identify: Box::new(digest::to_value),
             seen_id: None,
+            has_id: false,
+            allows_repeats: false,
             start: None,
             commits_start: false,
             follows: false,
@@ -117,6 +128,7 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
             timeout: DEFAULT_TIMEOUT,
             max_page_bytes: DEFAULT_PAGE_BYTES,
             position: PagedPosition::at(None),
+            parts: Parts::new(),
             kept: Kept::new(),
             is_at_end: false,
             used_cursors: VecDeque::new(),
@@ -164,9 +176,21 @@ impl<R: Serialize + 'static, C: PartialEq + 'static> PagedSource<R, C> {
 
     /// Identifies the records of a last page that has no next cursor. By default, the source compares whole records when it
     /// fetches that page again, so an edited record stops the job. The records may gain a few fields.
+    ///
+    /// It also shows that equal records are the same one. If a page has the last record of the page before it again, the source
+    /// drops that record and those before it. Without this call, the job stops there.
     #[must_use]
     pub fn id<I: Serialize>(mut self, id: impl Fn(&R) -> I + Send + Sync + 'static) -> Self {
         self.identify = Box::new(move |record| serde_json::to_value(id(record)).unwrap_or_default());
+        self.has_id = true;
+        self
+    }
+
+    /// Declares that pages never overlap, so a record that equals the last one of the page before is a new event.
+    /// Default: `false`.
+    #[must_use]
+    pub const fn allow_repeats(mut self, is_allowed: bool) -> Self {
+        self.allows_repeats = is_allowed;
         self
     }
 
@@ -203,9 +227,14 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
     }
 
     fn after(&self, start: &PagedPosition<C>, page: &Page<R, C>) -> Result<Outcome<C>, Cause> {
+        let repeats = match (self.allows_repeats, self.has_id) {
+            (true, _) => Repeats::AreNew,
+            (false, true) => Repeats::AreDropped,
+            (false, false) => Repeats::Stop,
+        };
         match &self.seen_id {
             Some(id) => start.after_unseen(page, self.follows, &*self.identify, &**id),
-            None => start.after(page, self.follows, &*self.identify),
+            None => start.after(page, self.follows, &*self.identify, repeats),
         }
     }
 
@@ -274,7 +303,10 @@ where
     type Position = PagedPosition<C>;
 
     async fn seek(&mut self, position: Option<&PagedPosition<C>>) -> Result<(), Cause> {
-        self.position = position.cloned().unwrap_or_else(|| PagedPosition::at(self.start.clone()));
+        let start = position.cloned().unwrap_or_else(|| PagedPosition::at(self.start.clone()));
+        let part = start.part;
+        self.position = start.with_part(None);
+        self.parts.seek(part.map(|part| (self.position.clone(), part)));
         self.commits_start = position.is_none() && self.start.is_some();
         self.kept.seek(&self.position);
         self.is_at_end = false;
@@ -282,8 +314,11 @@ where
         Ok(())
     }
 
-    /// Returns a whole page, whatever its size.
+    /// Returns a whole page, whatever its size, unless the sink splits pages.
     async fn read(&mut self, _: usize) -> Result<Read<PagedRecord<R>>, Cause> {
+        if let Some(record) = self.parts.next(&*self.identify) {
+            return Ok(Read::Records(vec![record]));
+        }
         if !self.is_at_end && !self.kept.has_unread() {
             let page = self.fetch_next().await.map_err(Cause::after_commit)?;
             self.check_for_cycle(&page).map_err(Cause::after_commit)?;
@@ -295,17 +330,25 @@ where
         if !self.is_at_end
             && let Some(page) = self.kept.next()
         {
+            let records = self.parts.begin(page.start.clone(), page.records.clone(), &*self.identify)?;
             self.position = page.end.clone();
             self.is_at_end = !page.has_more;
             self.bytes_read += page.bytes as u64;
-            return Ok(Read::Records(page.records.clone()));
+            return Ok(Read::Records(records));
         }
         self.is_at_end = !self.follows;
         Ok(if self.follows { Read::Idle } else { Read::End })
     }
 
     fn position(&self) -> PagedPosition<C> {
-        self.position.clone()
+        match self.parts.within() {
+            Some((start, part)) => start.clone().with_part(Some(*part)),
+            None => self.position.clone(),
+        }
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.parts.splits = own.splits_pages;
     }
 
     fn capabilities(&self) -> SourceCapabilities {
@@ -337,7 +380,7 @@ where
     }
 
     async fn acknowledge(&mut self, position: &PagedPosition<C>) -> Result<(), Cause> {
-        self.kept.acknowledge(position);
+        self.kept.acknowledge(&position.clone().with_part(None));
         Ok(())
     }
 

@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use super::{
     cursor::{PageName, json, shown},
-    digest::{Identify, digest, has_digest},
+    digest::{Identify, digest, has_digest, to_value},
+    parts::Part,
     seen::{MAX_IDS, Seen},
 };
-use crate::{connector::author::Version, error::Cause};
+use crate::{connector::author::VersionUpTo, error::Cause};
 
 /// One response for a [`PagedSource`](super::PagedSource), or one message for a [`StreamSource`](super::StreamSource).
 #[derive(Debug, Clone)]
@@ -46,7 +47,7 @@ impl<R, C> Page<R, C> {
 /// The position of a [`PagedSource`](super::PagedSource).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PagedPosition<C = String> {
-    version: Version<1>,
+    version: VersionUpTo<2>,
     pub(super) cursor: Option<C>,
     /// The records that were read of the page at `cursor`, which had no next cursor then.
     pub(super) read: usize,
@@ -55,6 +56,12 @@ pub struct PagedPosition<C = String> {
     /// Only with `skip_seen`. It then replaces the two fields above.
     #[serde(default, skip_serializing_if = "Seen::is_empty")]
     pub(super) seen: Seen,
+    /// Identifies the whole record before the cursor, if `digest` has only its id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    whole: Option<u64>,
+    /// Only for a sink that splits pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) part: Option<Part>,
 }
 
 impl<C: fmt::Debug> fmt::Debug for PagedPosition<C> {
@@ -64,8 +71,15 @@ impl<C: fmt::Debug> fmt::Debug for PagedPosition<C> {
 }
 
 impl<C> PagedPosition<C> {
-    pub(super) const fn at(cursor: Option<C>) -> Self {
-        Self { version: Version, cursor, read: 0, digest: 0, seen: Seen::new() }
+    pub(super) fn at(cursor: Option<C>) -> Self {
+        Self { version: VersionUpTo::default(), cursor, read: 0, digest: 0, seen: Seen::new(), whole: None, part: None }
+    }
+
+    /// An earlier release would read the whole page again, so a position inside one has version 2.
+    pub(super) fn with_part(mut self, part: Option<Part>) -> Self {
+        self.version = VersionUpTo::clamped(if part.is_some() { 2 } else { 1 });
+        self.part = part;
+        self
     }
 
     /// The cursor of the next request.
@@ -76,12 +90,21 @@ impl<C> PagedPosition<C> {
 
 impl<C: Serialize> fmt::Display for PagedPosition<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.read, &self.cursor) {
+        match (self.read + self.part.map_or(0, |part| part.records), &self.cursor) {
             (0, None) => f.write_str("the start"),
             (0, Some(cursor)) => write!(f, "cursor {}", shown(&json(cursor))),
             (read, _) => write!(f, "record {read} of {}", self.page()),
         }
     }
+}
+
+/// What it means if a page has the last record of the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeats {
+    /// Without ids, that is either an overlap or an equal event.
+    Stop,
+    AreDropped,
+    AreNew,
 }
 
 /// What reading a page leads to.
@@ -111,23 +134,47 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
         }
     }
 
-    pub(super) fn after<R>(
+    pub(super) fn after<R: Serialize>(
         &self,
         page: &Page<R, C>,
         follows: bool,
         identify: Identify<'_, R>,
+        repeats: Repeats,
     ) -> Result<Outcome<C>, Cause> {
         self.check_beginning(page, identify)?;
-        let last = digest_of_last(page, identify);
-        if page.next.is_some() && page.next == self.cursor && self.read == 0 && self.digest != 0 && last == self.digest
-        {
+        let overlap = if repeats == Repeats::AreNew { 0 } else { self.overlap(page) };
+        let has_same_end = self.read == 0 && self.digest != 0 && digest_of_last(page, identify) == self.digest;
+        // An API that includes its cursor returns only that record once it has no others.
+        let is_caught_up = repeats == Repeats::AreDropped && overlap == 1;
+        if page.next.is_some() && page.next == self.cursor && has_same_end && !is_caught_up {
             return Err(Cause::new(format!(
                 "{} ends with the same record and cursor as the page before it; check that the request passes the cursor. \
                  If pages overlap, set PagedSource::skip_seen",
                 self.page()
             )));
         }
-        self.outcome(page, follows, identify)
+        if overlap > 0 && repeats == Repeats::Stop {
+            return Err(Cause::new(format!(
+                "{} has the last record of the page before it again. If pages overlap, set PagedSource::skip_seen. If equal \
+                 records are separate events, set PagedSource::allow_repeats(true)",
+                self.page()
+            )));
+        }
+        let mut outcome = self.outcome(page, follows, identify)?;
+        outcome.is_new.iter_mut().take(overlap).for_each(|is_new| *is_new = false);
+        if outcome.end.cursor != self.cursor {
+            outcome.end.whole = Some(digest_of_last(page, &to_value)).filter(|whole| *whole != outcome.end.digest);
+        }
+        Ok(outcome)
+    }
+
+    /// The number of records up to the one that ended the page before. An equal id with other content is a later edit.
+    fn overlap<R: Serialize>(&self, page: &Page<R, C>) -> usize {
+        if self.read > 0 || self.digest == 0 {
+            return 0;
+        }
+        let last = self.whole.unwrap_or(self.digest);
+        page.records.chunks(1).position(|record| digest(record, &to_value) == last).map_or(0, |index| index + 1)
     }
 
     /// Like `after`, but recognizes the records that were read by their `id`, wherever they are in the page.
@@ -178,8 +225,9 @@ impl<C: Serialize + Clone + PartialEq> PagedPosition<C> {
             return self.read;
         }
         // Beyond this cursor, an equal id could be that of a later edit.
-        let whole = |record: &R| serde_json::to_value(record).unwrap_or_default();
-        let identify: Identify<'_, R> = if page.next == self.cursor { identify } else { &whole };
+        if page.next != self.cursor {
+            return self.overlap(page);
+        }
         page.records.chunks(1).position(|record| digest(record, identify) == self.digest).map_or(0, |last| last + 1)
     }
 
@@ -233,7 +281,8 @@ mod tests {
     use crate::connector::position::{decode_position, encode_position};
 
     fn after(from: &PagedPosition, page: &Page<u8>, follows: bool) -> Result<(String, bool), String> {
-        let outcome = from.after(page, follows, &|record| json!(record)).map_err(|error| error.to_string())?;
+        let outcome =
+            from.after(page, follows, &|record| json!(record), Repeats::Stop).map_err(|error| error.to_string())?;
         Ok((outcome.end.to_string(), outcome.has_more))
     }
 

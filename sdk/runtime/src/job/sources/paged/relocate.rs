@@ -3,6 +3,7 @@
 use super::{
     Cursor, Page, PagedPosition, PagedSource, Record,
     cursor::{EXPIRED, parse_cursor},
+    parts::Part,
 };
 use crate::{
     error::Cause,
@@ -12,6 +13,9 @@ use crate::{
 const PROGRESS_PAGES: u64 = 100;
 /// The cursor of `start_at` may be the present time, so it could skip records.
 pub(super) const IGNORES_START: &str = "reads without a cursor, and ignores start_at";
+
+pub(super) const ACCEPTS_PAGE: &str =
+    "takes as many records of the changed page as read, which skips one for each that was removed";
 
 #[allow(private_bounds, reason = "the traits only abbreviate bounds, and these methods are private")]
 impl<R: Record, C: Cursor> PagedSource<R, C> {
@@ -35,14 +39,15 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
                 (self.find_end(first).await?, "skips all present records")
             }
             Relocate::PastLoss if committed.is_none() && self.start.is_some() => return Ok(None),
+            Relocate::PastLoss if from.part.is_some() => {
+                (from.clone().with_part(from.part.map(Part::accepted)), ACCEPTS_PAGE)
+            }
             Relocate::PastLoss => {
                 let page = self.fetch_after_waits(&from).await.map_err(|error| match error.is_lost() {
                     true => Cause::new(format!("{error}. {EXPIRED}")),
                     false => error,
                 })?;
-                let effect =
-                    "takes as many records of the changed page as read, which skips one for each that was removed";
-                (from.within(&page.records, from.read, &*self.identify), effect)
+                (from.within(&page.records, from.read, &*self.identify), ACCEPTS_PAGE)
             }
             _ => {
                 return Err(Cause::new(
@@ -82,7 +87,7 @@ impl<R: Record, C: Cursor> PagedSource<R, C> {
 /// Cursors are opaque, so the direction is known only from the start, and within the committed page.
 fn to_cursor<C: Cursor>(from: &PagedPosition<C>, cursor: C) -> Option<Relocation<PagedPosition<C>>> {
     let to = PagedPosition::at(Some(cursor));
-    match (&from.cursor, from.read) {
+    match (&from.cursor, from.read + from.part.map_or(0, |part| part.records)) {
         _ if to == *from => None,
         _ if !from.seen.is_empty() => {
             // A replay must write the remembered records again, but the overlap after a later cursor must not.

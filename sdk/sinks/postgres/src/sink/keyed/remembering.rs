@@ -29,13 +29,42 @@ pub(in crate::sink) async fn choose(
     session: &Session,
     settings: &Settings,
     job: &ClientName,
-) -> Result<Arc<Settings>, Failure> {
-    let recorded = recorded(session, settings, job).await?;
-    let remembers = current(session, settings, job, recorded).await?;
+) -> Result<Arc<Settings>, SinkError> {
+    let recorded = recorded(session, settings, job).await.map_err(Failure::into_determinate)?;
+    if recorded.is_none()
+        && let Some(table) = needs_choice(session, settings, job).await.map_err(Failure::into_determinate)?
+    {
+        return Err(SinkError::unusable(format!(
+            "table {} has deletes and an integer version, so an upsert after a delete is ambiguous. If a key's versions start \
+             again after a delete, as a row counter does, call remember_deletes(false). If they only grow, as a time or a log \
+             offset does, call remember_deletes(true)",
+            table.quoted()
+        )));
+    }
+    let remembers = current(session, settings, job, recorded).await.map_err(Failure::into_determinate)?;
     if recorded != Some(remembers) && !settings.is_check {
-        record(session, settings, job, remembers).await?;
+        record(session, settings, job, remembers).await.map_err(Failure::into_determinate)?;
     }
     Ok(Arc::new(Settings { job: Some(job.clone()), remembers_deletes: Some(remembers), ..settings.clone() }))
+}
+
+/// A table for which a new job must choose. A time cannot start again, but an integer can.
+async fn needs_choice<'a>(
+    session: &Session,
+    settings: &'a Settings,
+    job: &ClientName,
+) -> Result<Option<&'a Table>, Failure> {
+    const IS_INTEGER: &str = "SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+        WHERE attrelid = to_regclass($1) AND attname::text = $2 AND typcategory = 'N'";
+    if settings.remembers_deletes.is_some() || !settings.has_deletes {
+        return Ok(None);
+    }
+    for table in versioned(settings) {
+        if session.query_opt(DOING, IS_INTEGER, &[&table.quoted(), &table.version]).await?.is_some() {
+            return Ok((!has_committed(session, settings, job).await?).then_some(table));
+        }
+    }
+    Ok(None)
 }
 
 /// Gives a renamed job the choice of its earlier name.

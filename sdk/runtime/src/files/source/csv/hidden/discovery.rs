@@ -87,7 +87,8 @@ impl Search<'_> {
 
     /// The errors for the partial row followed by two entries with this name.
     fn errors_with(&mut self, name: &str, filler: Filler) -> Vec<Event> {
-        let column = Column { name: String::new(), field: Some(name.to_owned()), scalar: None };
+        let column =
+            Column { name: String::new(), field: Some(name.to_owned()), scalar: None, spelling: Default::default() };
         self.row.columns.extend([column.clone(), column]);
         let errors = trace::capture(|| (self.probe)(&self.row, Some(filler)));
         self.row.columns.truncate(self.row.cells.len());

@@ -121,8 +121,12 @@ mod tests {
     }
 
     fn reported<T: DeserializeOwned>(rows: &[&str]) -> Vec<String> {
-        let header =
-            ["Kind", "N", "Note"].map(|name| Column { name: name.into(), field: Some(name.into()), scalar: None });
+        let header = ["Kind", "N", "Note"].map(|name| Column {
+            name: name.into(),
+            field: Some(name.into()),
+            scalar: None,
+            spelling: Default::default(),
+        });
         let settings = Settings::default();
         let mut fields = HiddenFields::new(probe::<T>, false);
         for row in rows {

@@ -24,7 +24,8 @@ use crate::files::source::{
         journal::Visit,
         opening::visit_of,
         position::{Current, State, Traits},
-        rewrite::{Content, Verdict},
+        rewrite::Verdict,
+        sample::Sample,
     },
     error,
     input::{Input, Tail},
@@ -169,16 +170,11 @@ impl Objects {
         let relative = self.relative(&listed.name);
         let synced = || finished.last(&relative).filter(|file| file.traits.inode != 0).map(|file| (&*relative, file));
         if let Some((name, old)) = finished.last(&listed.name).map(|old| (listed.name.as_str(), old)).or_else(synced) {
-            let (length, first) = files.outline(listed, name)?;
-            let first = if first != old.traits.first && files.widens(listed, old.traits.first) {
-                old.traits.first
-            } else {
-                first
-            };
-            let starts_as_read = files.holds(listed, &old.end)?;
-            // Blank lines may follow the last record.
-            let length = if starts_as_read { text_length(files, listed, &old.end).unwrap_or(length) } else { length };
-            let content = Content { starts_as_read, length, first };
+            let mut content = files.content(listed, files.outline(listed, name)?, &old)?;
+            if content.starts_as_read {
+                // Blank lines may follow the last record.
+                content.length = text_length(files, listed, &old.end).unwrap_or(content.length);
+            }
             let (path, lines) = (files.path(&listed.name), old.end.lines);
             match files.settings.on_rewrite.classify_object(&old, content) {
                 Verdict::Continue => at = old.end,
@@ -188,11 +184,13 @@ impl Objects {
             }
         }
         let mut decoder = files.open(&listed.name, false, at.offset == 0)?;
-        let traits = Traits { first: first_record(&listed.name, decoder.input()), ..listed.traits };
+        let first = first_record(&listed.name, decoder.input());
+        let traits = Traits { first, sample: Sample::of(decoder.input()), ..listed.traits };
         if at.offset > 0 {
             decoder.resume(&at)?;
         }
         let start = Current { name: listed.name.clone(), at, length: decoder.input().length(), identity: None, traits };
+        files.check_not_copied(listed, &start, finished)?;
         Ok(Some((Visit { stamp: listed.stamp, ..visit_of(&found, start) }, decoder)))
     }
 

@@ -14,7 +14,7 @@ use crate::{
     job::sources::paged::{
         DEFAULT_PAGE_BYTES, Page, PagedRecord,
         cursor::{PageName, json, shown},
-        digest::{digest, has_digest},
+        digest::{digest, has_digest, to_value},
         kept::Fetched,
         record::json_bytes,
     },
@@ -255,12 +255,10 @@ fn unread_page(why: String) -> Cause {
     Cause::new(why).with_remedy(remedy).after_commit()
 }
 
-pub(super) fn to_value<R: Serialize>(record: &R) -> Value {
-    serde_json::to_value(record).unwrap_or_default()
-}
-
 /// A page can be large, so only its size and its ends identify it.
-fn ends<'a, R: Serialize + 'a>(mut records: impl DoubleEndedIterator<Item = &'a R> + ExactSizeIterator) -> Value {
+pub(super) fn ends<'a, R: Serialize + 'a>(
+    mut records: impl DoubleEndedIterator<Item = &'a R> + ExactSizeIterator,
+) -> Value {
     to_value(&(records.len(), records.next(), records.next_back()))
 }
 

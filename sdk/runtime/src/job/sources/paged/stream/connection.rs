@@ -5,9 +5,10 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::BoxStream};
 use tokio::time::{Instant, sleep_until};
 
+use super::overlap::without_overlap;
 use crate::{
     error::Cause,
-    job::sources::paged::{DEFAULT_TIMEOUT, Page},
+    job::sources::paged::{Cursor, DEFAULT_TIMEOUT, Page, Record},
 };
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -39,6 +40,8 @@ pub(super) enum Ending {
 pub(super) struct Connection<R, C> {
     open: Open<R, C>,
     pub(super) timeout: Duration,
+    /// The digest of the page at whose cursor the next connection starts, if the feed may send that page again.
+    pub(super) last_page: Option<u64>,
     state: State<R, C>,
     heard_at: Instant,
     /// The connections since the last progress.
@@ -51,11 +54,12 @@ pub(super) struct Connection<R, C> {
     empty_ends: u32,
 }
 
-impl<R, C: Clone> Connection<R, C> {
+impl<R, C> Connection<R, C> {
     pub(super) fn new(open: Open<R, C>) -> Self {
         Self {
             open,
             timeout: DEFAULT_TIMEOUT,
+            last_page: None,
             state: State::Closed { until: None },
             heard_at: Instant::now(),
             attempts: 0,
@@ -66,7 +70,11 @@ impl<R, C: Clone> Connection<R, C> {
     }
 
     /// Cancelling this loses nothing.
-    pub(super) async fn next(&mut self, cursor: Option<&C>) -> Result<Page<R, C>, Ending> {
+    pub(super) async fn next(&mut self, cursor: Option<&C>) -> Result<Page<R, C>, Ending>
+    where
+        R: Record,
+        C: Cursor,
+    {
         loop {
             match &mut self.state {
                 State::Closed { until } => {
@@ -76,7 +84,10 @@ impl<R, C: Clone> Connection<R, C> {
                     self.state = State::Opening((self.open)(cursor.cloned()));
                 }
                 State::Opening(opening) => {
-                    let pages = opening.await.map_err(Ending::Failed)?;
+                    let mut pages = opening.await.map_err(Ending::Failed)?;
+                    if let Some((cursor, digest)) = cursor.zip(self.last_page) {
+                        pages = without_overlap(pages, cursor.clone(), digest, self.timeout);
+                    }
                     self.state = State::Open { pages, since: Instant::now() };
                     self.has_page = false;
                 }

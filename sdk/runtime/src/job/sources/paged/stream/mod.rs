@@ -4,6 +4,7 @@ mod assembler;
 mod connection;
 mod lag;
 mod order;
+mod overlap;
 mod position;
 mod relocate;
 
@@ -27,11 +28,13 @@ use self::{
 use super::{
     Cursor, Page, PagedRecord, Record,
     cursor::{explain, unshortened},
+    digest::to_value,
     kept::Kept,
+    parts::Parts,
 };
 use crate::{
     error::{BoxError, Cause},
-    job::{DeadLetter, LagProbe, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
+    job::{DeadLetter, LagProbe, OwnFiles, Read, Relocate, Relocation, Source, SourceCapabilities, SourceProgress},
 };
 
 /// A read waits no longer, because it holds the source.
@@ -62,14 +65,16 @@ const SEEK_TO_CURSOR: &str = "To continue from another cursor, use `seek --to cu
 /// # Pages
 ///
 /// * Records and cursors implement `Clone`, `Serialize` and `Deserialize`.
-/// * A page commits whole, and a rejected record is one dead letter. An empty page moves the cursor.
+/// * A page commits whole, unless the sink needs a transaction per input. A rejected record is one dead letter. An empty page moves the cursor.
 /// * A page without a cursor commits together with the next page that has one.
 /// * A cursor may return to an earlier value, as when a chain undoes a block.
-/// * **If cursors are numbers or times, call [`increasing`](Self::increasing).** The feed may then resume before its cursor, and pages
-///   may share a cursor. The next two rules apply without that call.
+/// * If cursors are numbers or times, call [`increasing`](Self::increasing). The feed may then resume any distance before its cursor,
+///   and pages may share a cursor. The next three rules apply without that call.
 /// * Some feeds start at their cursor instead of after it. The source skips a connection's first page if it repeats the last page, or
-///   has the cursor of `start_at` or `seek`. Any earlier page is duplicated. The records may have gained a few fields since the
+///   has the cursor of `start_at` or `seek`. The records may have gained a few fields since the
 ///   last page was read. After another change of their type, the job stops until `accept`.
+/// * Some start earlier. The source reads up to a second ahead on each connection. If the last page comes again in that time, it
+///   drops all pages up to it. If that page comes later, the job stops and names the repeats.
 /// * Any other page with records and an unchanged cursor stops the job. Give no cursor to a server-sent event that has no id of its own.
 /// * A cursor above 16 KiB as JSON stops the job. Cursors are shown like those of a [`PagedSource`](super::PagedSource).
 ///
@@ -100,8 +105,9 @@ pub struct StreamSource<R, C = String> {
     assembler: Assembler<R, C>,
     start: Option<C>,
     kept: Kept<R, StreamPosition<C>>,
-    /// After the last page that the job has read.
+    /// After the last page that the job has begun to read.
     position: StreamPosition<C>,
+    parts: Parts<R, StreamPosition<C>>,
     /// After the last page that the stream has sent. It is ahead of `position` while a restarted job reads kept pages.
     received: StreamPosition<C>,
     /// Follows the kept pages.
@@ -134,6 +140,7 @@ impl<R: Serialize + 'static, C: Clone + PartialEq + 'static> StreamSource<R, C> 
             start: None,
             kept: Kept::new(),
             position: StreamPosition::at(None),
+            parts: Parts::new(),
             received: StreamPosition::at(None),
             error: None,
             has_ended: false,
@@ -235,6 +242,8 @@ impl<R: Record, C: Cursor> StreamSource<R, C> {
     /// Waits briefly for a page, and keeps all that are ready. Returns whether the feed has no more.
     async fn receive(&mut self, max_records: usize) -> bool {
         let started = Instant::now();
+        // `increasing` has an exact rule for repeated pages.
+        self.connection.last_page = self.received.digest.filter(|_| self.assembler.order.is_none());
         let first = timeout(READ_WAIT, self.connection.next(self.assembler.resume_cursor(&self.received))).await;
         let waited = started.elapsed();
         let first = first.ok().or_else(|| self.connection.check_silence().err().map(Err));
@@ -345,7 +354,10 @@ where
     type Position = StreamPosition<C>;
 
     async fn seek(&mut self, position: Option<&StreamPosition<C>>) -> Result<(), Cause> {
-        self.position = position.cloned().unwrap_or_else(|| StreamPosition::at(self.start.clone()));
+        let start = position.cloned().unwrap_or_else(|| StreamPosition::at(self.start.clone()));
+        let part = start.part;
+        self.position = start.with_part(None);
+        self.parts.seek(part.map(|part| (self.position.clone(), part)));
         self.commits_start = position.is_none() && self.start.is_some();
         self.kept.seek(&self.position);
         if !self.kept.has_unread() && self.received != self.position {
@@ -362,8 +374,11 @@ where
         Ok(())
     }
 
-    /// Returns whole pages, whatever their size.
+    /// Returns whole pages, whatever their size, unless the sink splits pages.
     async fn read(&mut self, max_records: usize) -> Result<Read<PagedRecord<R>>, Cause> {
+        if let Some(record) = self.parts.next(&to_value) {
+            return Ok(Read::Records(vec![record]));
+        }
         if self.position.is_shared {
             return Err(self.error.take().unwrap_or_else(|| self.assembler.shared_cursor(&self.position)));
         }
@@ -372,9 +387,9 @@ where
         self.lag.note_read(is_caught_up || self.has_ended, self.connection.outage());
         let mut records = Vec::new();
         if let Some(batch) = self.kept.next() {
+            records = self.parts.begin(batch.start.clone(), batch.records.clone(), &to_value)?;
             self.position = batch.end.clone();
             self.bytes_read += batch.bytes as u64;
-            records.clone_from(&batch.records);
         } else if let Some(error) = self.error.take() {
             return Err(error);
         } else if self.has_ended {
@@ -385,7 +400,14 @@ where
     }
 
     fn position(&self) -> StreamPosition<C> {
-        self.position.clone()
+        match self.parts.within() {
+            Some((start, part)) => start.clone().with_part(Some(*part)),
+            None => self.position.clone(),
+        }
+    }
+
+    fn exclude(&mut self, own: &OwnFiles) {
+        self.parts.splits = own.splits_pages;
     }
 
     fn capabilities(&self) -> SourceCapabilities {
@@ -430,7 +452,7 @@ where
     }
 
     async fn acknowledge(&mut self, position: &StreamPosition<C>) -> Result<(), Cause> {
-        self.kept.acknowledge(position);
+        self.kept.acknowledge(&position.clone().with_part(None));
         Ok(())
     }
 

@@ -14,10 +14,10 @@ use serde::Serialize;
 use siphasher::sip::SipHasher13;
 
 use super::{
-    assembler::{page_digest, to_value},
+    assembler::page_digest,
     position::{Group, StreamPosition},
 };
-use crate::job::sources::paged::digest::{digest, has_digest};
+use crate::job::sources::paged::digest::{digest, has_digest, to_value};
 
 /// A stream that goes back within one connection is recognized up to this many pages.
 const REMEMBERED_CURSORS: usize = 1 << 16;

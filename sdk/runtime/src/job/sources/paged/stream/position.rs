@@ -5,14 +5,17 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    connector::author::Version,
-    job::sources::paged::cursor::{json, shown},
+    connector::author::VersionUpTo,
+    job::sources::paged::{
+        cursor::{json, shown},
+        parts::Part,
+    },
 };
 
 /// The position of a [`StreamSource`](super::StreamSource).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamPosition<C = String> {
-    pub(super) version: Version<1>,
+    pub(super) version: VersionUpTo<2>,
     pub(super) cursor: Option<C>,
     /// Counts the pages with records, because a cursor returns when a chain undoes a block.
     pub(super) pages: u64,
@@ -26,6 +29,9 @@ pub struct StreamPosition<C = String> {
     /// Only with `increasing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) group: Option<Group<C>>,
+    /// Only for a sink that splits pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) part: Option<Part>,
 }
 
 /// The records that were read at the position's cursor. More may follow.
@@ -45,16 +51,24 @@ impl<C> Group<C> {
 }
 
 impl<C> StreamPosition<C> {
-    pub(super) const fn at(cursor: Option<C>) -> Self {
+    pub(super) fn at(cursor: Option<C>) -> Self {
         Self {
-            version: Version,
+            version: VersionUpTo::default(),
             cursor,
             pages: 0,
             digest: None,
             is_shared: false,
             has_other_records: false,
             group: None,
+            part: None,
         }
+    }
+
+    /// An earlier release would read the whole page again, so a position inside one has version 2.
+    pub(super) fn with_part(mut self, part: Option<Part>) -> Self {
+        self.version = VersionUpTo::clamped(if part.is_some() { 2 } else { 1 });
+        self.part = part;
+        self
     }
 
     /// The cursor after the last page.
@@ -65,6 +79,9 @@ impl<C> StreamPosition<C> {
 
 impl<C: Serialize> fmt::Display for StreamPosition<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(part) = self.part {
+            write!(f, "record {} after ", part.records)?;
+        }
         match &self.cursor {
             Some(cursor) => write!(f, "cursor {}", shown(&json(cursor))),
             None => f.write_str("the start"),
@@ -98,14 +115,20 @@ mod tests {
     fn the_previous_release_ignores_the_optional_fields() {
         #[derive(Debug, PartialEq, Deserialize)]
         struct Released {
-            version: Version<1>,
+            version: crate::connector::author::Version<1>,
             cursor: Option<u8>,
             pages: u64,
             digest: Option<u64>,
             is_shared: bool,
         }
         let position = StreamPosition { has_other_records: true, ..StreamPosition::at(Some(5_u8)) };
-        let expected = Released { version: Version, cursor: Some(5), pages: 0, digest: None, is_shared: false };
+        let expected = Released {
+            version: crate::connector::author::Version,
+            cursor: Some(5),
+            pages: 0,
+            digest: None,
+            is_shared: false,
+        };
         assert_eq!(decode_position(&encode_position(&position).unwrap()), Ok(expected));
     }
 }

@@ -10,7 +10,8 @@ use crate::{
         sources::paged::{
             Cursor,
             cursor::parse_cursor,
-            relocate::{IGNORES_START, unordered},
+            parts::Part,
+            relocate::{ACCEPTS_PAGE, IGNORES_START, unordered},
         },
     },
 };
@@ -47,6 +48,9 @@ impl<R, C: Cursor> StreamSource<R, C> {
         match direction {
             Some(Ordering::Greater) => Some(Relocation::forward(to, SKIPS)),
             Some(Ordering::Less) => Some(Relocation::back(to, format!("repeats input up to {from}"))),
+            Some(Ordering::Equal) if from.part.is_some() => {
+                Some(Relocation::back(to, format!("repeats input up to {from}")))
+            }
             Some(Ordering::Equal) if from.group.is_some() || from.is_shared || from.has_other_records => {
                 Some(Relocation::forward(to, "skips any unread records that have this cursor"))
             }
@@ -70,6 +74,7 @@ fn past_stop<C: Clone>(from: &StreamPosition<C>) -> Move<C> {
         to.digest = None;
         Some(Relocation::forward(to, "skips the page with which the feed repeats this cursor"))
     } else {
-        None
+        let to = to.with_part(from.part.map(Part::accepted));
+        (to.part != from.part).then(|| Relocation::forward(to, ACCEPTS_PAGE))
     }
 }
