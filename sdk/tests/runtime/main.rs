@@ -22,6 +22,7 @@ mod commands;
 mod confirmations;
 mod continuity;
 mod dead_letters;
+mod defaults;
 mod deliveries;
 mod deploys;
 mod development;

@@ -124,6 +124,11 @@ impl JobError {
         }
     }
 
+    /// See [`SinkError::shared_transaction`](crate::SinkError::shared_transaction).
+    pub(super) fn is_shared_transaction(&self) -> bool {
+        matches!(self, Self::Runtime(error) if error.is_marked::<crate::error::SharedTransaction>())
+    }
+
     /// See [`RuntimeError::blockage`].
     pub(super) fn blockage(&self) -> Option<&Cause> {
         if let Self::Runtime(error) = self { error.blockage() } else { None }

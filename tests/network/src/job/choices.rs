@@ -119,6 +119,12 @@ pub enum Choice {
     CheckedCommits,
     /// Publishing takes longer than staging, so the next commit is staged meanwhile.
     SlowPublishing,
+    /// A copy is deployed under another name.
+    Rename,
+    /// The sink finds that the inputs of a transaction have affected each other.
+    LeavesState,
+    /// The sink needs a transaction for each record of a page.
+    SplitsPages,
 }
 
 /// A seed has one value of each row.
@@ -158,6 +164,7 @@ pub const EVENTS: &[Choice] = &[
     Pause,
     DryRun,
     SlowPrompt,
+    Rename,
 ];
 
 /// A seed has about half of these.
@@ -174,6 +181,8 @@ const OPTIONS: &[Choice] = &[
     TwoTables,
     CheckedCommits,
     SlowPublishing,
+    LeavesState,
+    SplitsPages,
 ];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
 pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd];
@@ -199,6 +208,11 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (SlowPublishing, &[ShortDeadlines]),
     // A one-trait sink keeps its records in its marker, which it writes atomically.
     (TornRecord, &[Direct, Savepoints, WriteAhead]),
+    // Only a table's rows stop a renamed job, and an upsert would repeat nothing.
+    (Rename, &[Staged, Consuming, Overwrites, OwnLoop]),
+    // A job can divide only input that it can read again, and only before the decision.
+    (LeavesState, &[Staged, Consuming, WriteAhead, Paged, Boundaries, Channel, OwnLoop, TwoTables]),
+    (SplitsPages, &[Replayable, Boundaries, Channel]),
     (Redrive, &[NoDeadLetters]),
     (Channel, &[Pause, Parks, HandsOver]),
     (Pause, &[OneCopy, RollingDeploy]),
@@ -250,6 +264,8 @@ impl Choice {
         match self {
             // These replace the ordinary way to publish a commit.
             TwoTables | CheckedCommits => 4,
+            // These replace the ordinary sizes of checkpoints.
+            LeavesState | SplitsPages => 6,
             _ => 2,
         }
     }

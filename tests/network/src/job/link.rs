@@ -50,6 +50,7 @@ pub(super) struct Life {
     /// It has died by itself, in the middle of a write.
     pub(super) has_crashed: bool,
     pub(super) is_skipping: bool,
+    pub(super) is_renamed: bool,
     /// `reset` publishes the pending commits whatever the destination has lost.
     pub(super) is_resetting: bool,
     /// The process is a command that must only show its preview.

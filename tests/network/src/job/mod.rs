@@ -16,6 +16,7 @@ mod direct_sink;
 mod executor;
 mod failover;
 mod faults;
+mod first_start;
 mod fleet;
 mod health;
 mod input;

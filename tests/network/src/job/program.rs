@@ -139,7 +139,7 @@ struct Totals {
 
 fn add_steps<J: JobSource<Value = Record>>(link: &Link, source: J, state: State<Totals>) -> Box<dyn Program> {
     let sim = &link.sim;
-    let job = Job::named("job").source(source);
+    let job = Job::named(if link.life().is_renamed { "renamed" } else { "job" }).source(source);
     if sim.has(Choice::NoSteps) {
         return add_sinks(link, job);
     }
@@ -239,6 +239,9 @@ fn configure<J: JobSource, S: TwoPhaseSink>(
         job = job.dead_letter_budget(DeadLetterBudget::default().max_percent(25).min_records(SMALL_BUDGET_RECORDS));
     }
     job = job.sink_options(sink_options(link));
+    if link.life().is_renamed {
+        return Box::new(job.stop_on_signals(false).with_commands());
+    }
     job = job.standby(sim.has(Choice::Standbys)).standby_timeout(STANDBY_TIMEOUT);
     if sim.has(Choice::HandsOver) {
         job = job.hand_over_after(STANDBY_TIMEOUT / 2);

@@ -2,7 +2,7 @@
 
 use super::{
     choices::{Choice, EVENTS},
-    failover, faults,
+    failover, faults, first_start,
     fleet::{Fleet, POLL_MS, Process},
     health,
     input::TRANSACTION_INPUTS,
@@ -31,6 +31,7 @@ pub(super) async fn run(sim: &Sim, seed: u64) -> Checked {
     let events = weighted_events(sim);
     // With their own generator, a seed keeps its events when the job's requests change.
     let mut rng = Rng::new(!seed);
+    first_start::deploy(sim).await?;
     let mut fleet = Fleet::new(sim);
     fleet.start_missing_copies();
     if sim.has(Choice::LargeState) && sim.has(Choice::Coordinator) {
@@ -78,6 +79,7 @@ async fn inject(fleet: &mut Fleet, event: Choice) -> Checked {
     match event {
         // These count as covered only if they meet their preconditions.
         Choice::BadDeploy => return bad_deploy(fleet).await,
+        Choice::Rename => return first_start::rename(sim).await,
         Choice::Race => return race::run(fleet).await,
         Choice::SlowPrompt => return previews::leave_unconfirmed(fleet).await,
         Choice::Deploy if sim.has(Choice::OneCopy) => fleet.stop_all().await?,
@@ -148,7 +150,9 @@ async fn finish(fleet: &mut Fleet) -> Checked {
         input.has_ended = sim.is_finite();
     });
     // A `seek` can leave all input to be written again.
-    let backlog_ms = if sim.has(Choice::TinySizes) { end * TINY_CHECKPOINT_MS_PER_INPUT } else { 0 };
+    let is_per_input = sim.has(Choice::LeavesState) || sim.has(Choice::SplitsPages);
+    let slowness = if is_per_input { 2 } else { u64::from(sim.has(Choice::TinySizes)) };
+    let backlog_ms = end * slowness * TINY_CHECKPOINT_MS_PER_INPUT;
     let mut deadline = sim.world.now_ms() + CATCH_UP_MS + backlog_ms;
     // No command follows the repair of a sink, and the delay of the retry doubles with each parking.
     if sim.has(Choice::BrokenSink) && sim.has(Choice::Parks) {

@@ -30,6 +30,12 @@ pub enum Situation {
     OvertakenInDestination,
     /// Standbys have kept running through a `reset` that no pause preceded.
     ResetBesideStandbys,
+    /// A job without a position has stopped, and `seek --to initial` has started it.
+    FirstDeploy,
+    /// A sink has made the job commit each input alone.
+    SeparatedInputs,
+    /// A feed whose cursors have no known order has resumed before its cursor.
+    UnorderedOverlap,
 }
 
 /// Every situation, with choices that make it likely.
@@ -45,4 +51,7 @@ pub const SITUATIONS: &[(Situation, &[Choice])] = &[
     (OvertakenAtCoordinator, &[Race, Standbys, Replayable, NoRejections, NamedJob, Coordinator]),
     (OvertakenInDestination, &[Race, Standbys, Replayable, NoRejections, NamedJob, StateInDestination]),
     (ResetBesideStandbys, &[Reset, Standbys, Replayable]),
+    (FirstDeploy, &[Direct, Adds, NamedJob]),
+    (SeparatedInputs, &[LeavesState]),
+    (UnorderedOverlap, &[Stream]),
 ];

@@ -17,6 +17,7 @@ use super::{
     input::{Record, TRANSACTION_INPUTS, first_number},
     link::{Link, Server},
     simulation::Input,
+    situations::Situation,
 };
 
 const PAGE_RECORDS: u64 = 5;
@@ -163,7 +164,12 @@ pub(super) fn stream(link: &Link) -> StreamSource<Record, u64> {
     let source = StreamSource::new(move |cursor: Option<u64>| {
         let cursor = cursor.unwrap_or(0);
         // This includes the first cursor, which has no previous one at which the source could resume.
-        let starts_early = is_increasing && (cursor / TRANSACTION_INPUTS).is_multiple_of(2);
+        // Otherwise the source needs the last page for comparison, which a command's position lacks.
+        let may_overlap = is_increasing || (cursor > 0 && link.sim.state().database.moves == 0);
+        let starts_early = may_overlap && (cursor / TRANSACTION_INPUTS).is_multiple_of(2);
+        if starts_early && !is_increasing {
+            link.sim.reach(Situation::UnorderedOverlap);
+        }
         let first = if starts_early { cursor.saturating_sub(2 * OVERLAP) } else { cursor };
         let bursts = stream::try_unfold((link.clone(), first), async |(link, first)| {
             let pages = next_burst(&link, first).await?;

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{
     choices::Choice,
     database::Write,
-    input::{Defect, Record},
+    input::{Defect, Origin, Record},
     link::Link,
     records::state_store,
     simulation::sleep_ms,
+    situations::Situation,
 };
 
 const MAX_TRANSACTION_ROWS: usize = 7;
@@ -70,6 +71,11 @@ impl Row for DeadLetter {
     }
 }
 
+fn has_several_inputs<R: Row>(rows: &[R]) -> bool {
+    let mut ids = rows.iter().filter_map(R::record).filter(|row| row.origin != Origin::Timer).map(|row| row.id);
+    ids.next().is_some_and(|first| ids.any(|id| id != first))
+}
+
 #[derive(Clone)]
 pub(super) struct Table<R> {
     pub(super) link: Link,
@@ -118,6 +124,13 @@ impl<R: Row> Table<R> {
     }
 
     pub(super) async fn check_flush(&self, rows: &[R]) -> Result<(), SinkError> {
+        let sim = &self.link.sim;
+        if has_several_inputs(rows) && sim.has(Choice::LeavesState) {
+            sim.reach(Situation::SeparatedInputs);
+            return Err(SinkError::shared_transaction("the inputs share state"));
+        } else if has_several_inputs(rows) && sim.has(Choice::SplitsPages) {
+            sim.world.record_violation("a transaction has several inputs".to_owned());
+        }
         match self.find(rows, Defect::Flush).await {
             Some(_) => Err(SinkError::rejected("bad record at flush")),
             None => Ok(()),
@@ -145,6 +158,8 @@ impl<R: Row> Table<R> {
             return capabilities;
         }
         capabilities.checkpoint_hint.write_time = sim.has(Choice::Savepoints).then_some(WRITE_TIME);
+        capabilities.checkpoint_hint.is_per_input = sim.has(Choice::SplitsPages);
+        capabilities.checkpoint_hint.splits_pages = sim.has(Choice::SplitsPages);
         if sim.has(Choice::SinkSizes) {
             capabilities.checkpoint_hint =
                 capabilities.checkpoint_hint.min_write_time(WRITE_TIME / 4).batch_records(12);
@@ -162,7 +177,11 @@ impl<R: Row> Table<R> {
         if sim.has(Choice::Appends) {
             capabilities.has_output(has_rows).overwrites(|| async { Ok(false) })
         } else if sim.has(Choice::Overwrites) {
+            capabilities = capabilities.needs_position(|| async { Ok(false) });
             capabilities.ordered(true).has_keyed_output(has_rows).overwrites(|| async { Ok(true) })
+        } else if sim.has(Choice::OwnLoop) {
+            // This program has no commands for a first deploy.
+            capabilities.ordered(true).needs_position(has_rows)
         } else {
             // A handler that adds to balances cannot tell its output from the service's own rows.
             capabilities.ordered(true)

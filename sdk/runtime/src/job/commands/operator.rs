@@ -127,6 +127,8 @@ pub(in crate::job) struct Operator {
     pub(super) letters: Option<Vec<Exported>>,
     /// What the preview of `skip` has found.
     pub(super) rehearsed: Vec<Rehearsed>,
+    /// A rehearsal has shown that the inputs cannot share a transaction.
+    pub(super) separates_inputs: bool,
 }
 
 impl Operator {
@@ -158,6 +160,7 @@ impl Operator {
             has_paused: false,
             letters: None,
             rehearsed: Vec::new(),
+            separates_inputs: false,
         };
         let parts = this.renewed(parts);
         match &request.command {

@@ -227,6 +227,10 @@ impl Delivery<'_> {
                         _ => batches.extend([second, first]),
                     }
                 }
+                (Err(error), [_, _, ..]) if error.is_shared_transaction() => {
+                    self.sink.discard().await?;
+                    batches.extend(batch.chunks(1).rev());
+                }
                 (sent, _) => sent?,
             }
         }

@@ -230,14 +230,19 @@ impl Operator {
         permissions: &Permissions,
         ignores_boundaries: bool,
     ) -> Result<Run, JobError> {
-        let rehearsal = Rehearsal { start: part.resolved.clone(), ignores_boundaries };
-        let run = self.run(part, Allowance::new(permissions.clone(), Some(rehearsal)), "").await?;
-        let found = inspector.inspect(&part.client).await?;
-        if found.last_txn() != part.found.last_txn() {
-            return Err(changed(&part.client));
+        loop {
+            let rehearsal = Rehearsal { start: part.resolved.clone(), ignores_boundaries };
+            let run = self.run(part, Allowance::new(permissions.clone(), Some(rehearsal)), "").await?;
+            let found = inspector.inspect(&part.client).await?;
+            if found.last_txn() != part.found.last_txn() {
+                return Err(changed(&part.client));
+            }
+            part.found = found;
+            let is_shared = run.result.as_ref().is_err_and(JobError::is_shared_transaction);
+            if !is_shared || std::mem::replace(&mut self.separates_inputs, true) {
+                return Ok(run);
+            }
         }
-        part.found = found;
-        Ok(run)
     }
 
     async fn pass(&mut self, part: &mut Part, permissions: Permissions, effect: &str) -> Result<(), JobError> {
@@ -272,6 +277,9 @@ impl Operator {
         let allowance = Arc::new(allowance);
         let mut config = self.job.settings.config.clone();
         config.reads_ahead = false;
+        if self.separates_inputs {
+            config.commit_each_input();
+        }
         config.allowance = Some(allowance.clone());
         let mut transformation = self.job.transformation();
         transformation.allowance = Some(allowance.clone());

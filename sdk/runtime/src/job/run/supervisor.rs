@@ -18,12 +18,11 @@ use crate::{
     boxed::boxed,
     commit::{EarlierDestination, Ownership, RuntimeError},
     connector::erased::Position,
-    error::SharedTransaction,
-    job::repeat::Repeatability,
     job::{
         JobError, JobReport, Readiness, RetryPolicy,
         driver::{Attempt, Driver},
         progress::{Totals, restarts_counter},
+        repeat::Repeatability,
     },
 };
 
@@ -170,8 +169,7 @@ impl Supervisor {
 
     /// Follows [`SinkError::shared_transaction`](crate::SinkError::shared_transaction). Returns whether the job can try again.
     async fn separate_inputs(&mut self, error: &JobError) -> bool {
-        let is_shared = matches!(error, JobError::Runtime(error) if error.is_marked::<SharedTransaction>());
-        if !is_shared || self.driver.config.is_per_input {
+        if !error.is_shared_transaction() || self.driver.config.is_per_input {
             return false;
         }
         let source = self.driver.source().lock_owned().await.capabilities();

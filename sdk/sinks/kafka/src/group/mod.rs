@@ -329,7 +329,7 @@ async fn admit<S>(
     }
     // Offsets without a stamp are no reset while their writer is a member.
     let is_reset = members.iter().all(identity::is_tagged);
-    let reset = offsets.into_iter().filter(|(_, offset)| is_reset && offset.is_foreign());
+    let reset = offsets.into_iter().filter(|(_, offset)| is_reset && offset.is_of_other_than(false));
     let reset = reset.map(|(partition, offset)| (partition, offset.next)).collect();
     Ok((identity, GroupOffsets::with_reset(reset), partitions))
 }

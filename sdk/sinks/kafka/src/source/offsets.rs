@@ -27,6 +27,11 @@ impl GroupOffset {
         self.stamp.split(' ').next() != Some(STAMP)
     }
 
+    /// Whether anyone but a `KafkaSource`, or anyone but a `KafkaGroup`, has written this offset. They have separate positions.
+    pub(crate) fn is_of_other_than(&self, is_source: bool) -> bool {
+        self.is_foreign() || if is_source { self.writer().is_some() } else { self.stamp == STAMP }
+    }
+
     /// The coordinator store and the destination of the `KafkaGroup` that wrote this offset.
     pub(crate) fn writer(&self) -> Option<(&str, &str)> {
         self.stamp.strip_prefix(STORE)?.split_once(' ')
@@ -62,7 +67,7 @@ pub(crate) fn parse_offsets(text: &str) -> Result<BTreeMap<Partition, i64>, Stri
 /// The offsets of other consumers that are ahead of the job, unless the operator has overridden them.
 pub(super) fn foreign_ahead(offsets: &BTreeMap<i32, GroupOffset>, position: &KafkaPosition) -> BTreeMap<i32, i64> {
     let is_ahead = |partition: &i32, offset: &GroupOffset| {
-        offset.is_foreign()
+        offset.is_of_other_than(position.origin.split.is_fixed())
             && position.offset(*partition).is_some_and(|next| next < offset.next)
             && position.overridden.get(partition) != Some(&offset.next)
     };

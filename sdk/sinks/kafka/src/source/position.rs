@@ -29,6 +29,11 @@ impl Default for Split {
 }
 
 impl Split {
+    /// Whether this is the split of a `KafkaSource`.
+    pub(crate) fn is_fixed(self) -> bool {
+        self != Self::SHARED && !self.is_one_partition()
+    }
+
     /// The partitions that a consumer group has assigned to one copy. The source's settings list them.
     pub(crate) const SHARED: Self = Self { number: 0, of: 0 };
 
@@ -307,9 +312,8 @@ impl Origin {
 
     /// Whether only the program's `split` differs.
     pub(super) fn is_other_fixed_split(&self, other: &Self) -> bool {
-        let is_fixed = |split: Split| split != Split::SHARED && !split.is_one_partition();
         let is_same_topic = self.topic == other.topic && self.is_same_log(other);
-        is_same_topic && self.split != other.split && is_fixed(self.split) && is_fixed(other.split)
+        is_same_topic && self.split != other.split && self.split.is_fixed() && other.split.is_fixed()
     }
 
     /// Fails if `found` is another topic, cluster or split.

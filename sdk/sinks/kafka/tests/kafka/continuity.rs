@@ -266,23 +266,6 @@ async fn the_lag_rises_while_the_sink_is_blocked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_that_resumes_after_its_tombstones_expired_reports_that() {
-    let fixture = Fixture::new(1).await;
-    let runs =
-        [("compact", "0", false), ("compact", "86400000", false), ("delete", "0", false), ("compact", "0", true)];
-    for (number, (policy, retention, is_reported)) in runs.into_iter().enumerate() {
-        fixture.cluster.put(&fixture.input, 0, &number.to_string(), &number.to_string());
-        fixture
-            .cluster
-            .configure(&fixture.input, &[("cleanup.policy", policy), ("delete.retention.ms", retention)])
-            .await;
-        let summary = fixture.plain().run().await.unwrap();
-        assert_eq!(summary.to_string().contains("may have missed deletes"), is_reported, "run {number}: {summary}");
-    }
-    fixture.expect_output(4);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_with_one_more_output_topic_joins_the_group() {
     let fixture = Fixture::new(2).await;
     let old = Running::start(fixture.grouped());

@@ -10,6 +10,7 @@ mod continuity;
 mod contract;
 mod damage;
 mod debezium;
+mod defaults;
 mod direct;
 mod documents;
 mod exit;

@@ -44,7 +44,7 @@ impl Hold {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplicates_rows() {
+async fn after_a_missed_commit_more_input_is_exact_and_an_abort_stops_the_job() {
     let fixture = Fixture::on(Cluster::of(Kafka::cluster(3)), 1).await;
     let cluster = &fixture.cluster;
     let names @ [waits, aborts] = ["waits", "aborts"];
@@ -93,16 +93,15 @@ async fn after_a_missed_commit_more_input_is_exact_and_an_abort_loses_or_duplica
 
     cluster.server().abort_hanging(&topics(aborts)[0], 0, 0);
     fixture.put(0, 2..4);
-    for job in names.map(|name| Running::start(again(name))) {
-        job.end().await;
-    }
+    Running::start(again(waits)).end().await;
     assert_eq!(rows(waits), ["0 2", "1 3"]);
-    assert_eq!(rows(aborts), ["2", "1 3"]);
 
-    let first_missing = SeekTarget::At(format!("{}:0=0", fixture.input));
-    again(aborts).execute(Command::Seek(first_missing), CommandOptions::default()).await.unwrap();
+    let stop = again(aborts).with_commands().run().await.unwrap_err().to_string();
+    assert!(stop.contains("aborts-even [0] at the offsets 0..1"), "{stop}");
+    cluster.put(&topics(aborts)[0], 0, "k", "0");
+    again(aborts).execute(Command::Accept, CommandOptions::default()).await.unwrap();
     again(aborts).run().await.unwrap();
-    assert_eq!(rows(aborts), ["2 0 2", "1 3 1 3"]);
+    assert_eq!(rows(aborts), ["0 2", "1 3"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

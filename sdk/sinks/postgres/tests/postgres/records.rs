@@ -16,6 +16,7 @@ mod read_only;
 mod remedies;
 mod routed;
 mod small;
+mod spelling;
 mod unknown_fields;
 
 use std::{fmt::Debug, path::PathBuf, time::Duration};

@@ -240,6 +240,9 @@ impl<DB: Db> Driver for Pool<DB> {
     fn max_connections(&self) -> usize {
         self.driver.max_connections()
     }
+    fn busy_connections(&self) -> usize {
+        self.driver.busy_connections()
+    }
     async fn acquire(&self) -> Result<DB::Connection, BoxError> {
         let mut db = self.driver.acquire().await?;
         if let Some((sql, sessions)) = &self.setup {

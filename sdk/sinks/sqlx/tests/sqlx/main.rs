@@ -38,6 +38,7 @@ mod causes;
 mod check_handler;
 mod conformance;
 mod contract;
+mod defaults;
 mod driver_checks;
 mod drivers;
 mod errors;

@@ -78,8 +78,7 @@ impl Index {
     /// The latest entry of every file, by the hash of its name.
     pub(super) fn load(&self, latest: &Page) -> Result<HashMap<u128, Entry>, FileSourceError> {
         let mut files = HashMap::new();
-        let mut page =
-            StoredPage { version: latest.version, previous: latest.previous, files: latest.files.clone().into() };
+        let mut page = StoredPage::from(latest.clone());
         loop {
             for entry in page.files {
                 files.entry(entry.name).or_insert(entry);

@@ -95,23 +95,65 @@ pub(super) enum State {
 
 /// The latest finished files. A full page moves to the index directory, under the hash of its content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredPage", into = "StoredPage")]
 pub(super) struct Page {
-    pub(super) version: VersionUpTo<3>,
+    pub(super) version: VersionUpTo<2>,
     pub(super) previous: Option<u128>,
     pub(super) files: Entries,
 }
 
 /// A [`Page`] as the index has it. A merged one has thousands of files, the newest first.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "PageFields", into = "PageFields")]
 pub(super) struct StoredPage {
-    pub(super) version: VersionUpTo<3>,
+    pub(super) version: VersionUpTo<2>,
     pub(super) previous: Option<u128>,
     pub(super) files: Vec<Entry>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct PageFields {
+    version: VersionUpTo<2>,
+    previous: Option<u128>,
+    files: Vec<Entry>,
+    /// One for each file. They are separate, because release 0.8.0 rejects a longer entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    samples: Vec<Sample>,
+}
+
+impl From<PageFields> for StoredPage {
+    fn from(PageFields { version, previous, mut files, samples }: PageFields) -> Self {
+        for (file, sample) in files.iter_mut().zip(samples) {
+            file.traits.sample = sample;
+        }
+        Self { version, previous, files }
+    }
+}
+
+impl From<StoredPage> for PageFields {
+    fn from(StoredPage { version, previous, files }: StoredPage) -> Self {
+        let mut samples: Vec<_> = files.iter().map(|file| file.traits.sample).collect();
+        if samples.iter().all(Sample::is_empty) {
+            samples.clear();
+        }
+        Self { version, previous, files, samples }
+    }
+}
+
+impl From<StoredPage> for Page {
+    fn from(StoredPage { version, previous, files }: StoredPage) -> Self {
+        Self { version, previous, files: files.into() }
+    }
+}
+
+impl From<Page> for StoredPage {
+    fn from(Page { version, previous, files }: Page) -> Self {
+        Self { version, previous, files: files.into() }
+    }
+}
+
 /// A list that shares its older entries with its clones, because a job keeps a position for every batch of a checkpoint.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Vec<Entry>", into = "Vec<Entry>")]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Entries(Option<Arc<(Entry, Entries)>>);
 
 impl Entries {
@@ -150,7 +192,7 @@ pub(super) struct Entry {
     pub(super) state: State,
 }
 
-/// Version 1 has the first five values, and version 2 the first nine.
+/// Version 1 has the first five values.
 #[derive(Serialize, Deserialize)]
 struct StoredEntry(
     u128,
@@ -162,20 +204,17 @@ struct StoredEntry(
     #[serde(default)] u64,
     #[serde(default)] u32,
     #[serde(default)] u8,
-    #[serde(default, skip_serializing_if = "Sample::is_empty")] Sample,
 );
 
 impl From<StoredEntry> for Entry {
-    fn from(
-        StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state, sample): StoredEntry,
-    ) -> Self {
+    fn from(StoredEntry(name, stamp, offset, lines, crc32, inode, modified, first, state): StoredEntry) -> Self {
         let state =
             [State::Incomplete, State::Gone].into_iter().find(|known| *known as u8 == state).unwrap_or(State::Read);
         Self {
             name,
             stamp,
             end: FilePosition { offset, lines, crc32 },
-            traits: Traits { inode, modified, first, sample },
+            traits: Traits { inode, modified, first, sample: Sample::default() },
             state,
         }
     }
@@ -183,8 +222,7 @@ impl From<StoredEntry> for Entry {
 
 impl From<Entry> for StoredEntry {
     fn from(Entry { name, stamp, end, traits, state }: Entry) -> Self {
-        let Traits { inode, modified, first, sample } = traits;
-        Self(name, stamp, end.offset, end.lines, end.crc32, inode, modified, first, state as u8, sample)
+        Self(name, stamp, end.offset, end.lines, end.crc32, traits.inode, traits.modified, traits.first, state as u8)
     }
 }
 

@@ -105,8 +105,10 @@ mod tests {
 
     #[test]
     fn each_kind_of_rewrite_has_one_verdict_per_setting() {
-        let (end, traits) =
-            (FilePosition { offset: 10, lines: 1, crc32: 0 }, Traits { inode: 1, modified: 1, first: 7 });
+        let (end, traits) = (
+            FilePosition { offset: 10, lines: 1, crc32: 0 },
+            Traits { inode: 1, modified: 1, first: 7, ..Traits::default() },
+        );
         let old = Entry { name: 0, stamp: 1 << 32, end, traits, state: State::Read };
         for (what, identity, inode, starts_as_read, length, first, expected) in [
             ("another file", 2, 1, false, 20, 8, [New, New, Overwritten]),
@@ -118,7 +120,7 @@ mod tests {
             ("overwritten", 1, 1, false, 20, 8, [Overwritten, New, Overwritten]),
             ("an upload that has just started", 1, 1, false, 0, 0, [Wait, New, Wait]),
         ] {
-            let (traits, created) = (Traits { inode, modified: 2, first: 0 }, Some(SystemTime::UNIX_EPOCH));
+            let (traits, created) = (Traits { inode, modified: 2, ..Traits::default() }, Some(SystemTime::UNIX_EPOCH));
             let file = Found {
                 name: String::new(),
                 size: 0,
@@ -130,7 +132,7 @@ mod tests {
                 relative: None,
                 etag: None,
             };
-            let content = Content { starts_as_read, length, first };
+            let content = Content { starts_as_read, length, first, would_repeat: first == 7 };
             assert_eq!([Detect, ReadAgain, Resume].map(|rule| rule.classify(&old, &file, content)), expected, "{what}");
         }
     }

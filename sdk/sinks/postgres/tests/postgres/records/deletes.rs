@@ -50,7 +50,9 @@ async fn a_job_keeps_its_last_choice_and_status_shows_it() {
     let mut shop = Shop::start().await;
     shop.create(TABLE);
     let mut input = Input::default();
-    for (option, remembers) in [(None, true), (None, true), (Some(false), false), (None, false), (Some(true), true)] {
+    assert_fails(shop.load(sink(&shop), &[json!({"id": 0, "v": 0})], 9).await, "call remember_deletes(false)");
+    let runs = [(Some(true), true), (None, true), (Some(false), false), (None, false), (Some(true), true)];
+    for (option, remembers) in runs {
         let sink = option.into_iter().fold(sink(&shop), PostgresSinkBuilder::remember_deletes);
         assert_eq!(input.remembers(&shop, sink).await, remembers, "{option:?}");
         assert!(status(&shop).await.contains(&format!("remember_deletes({remembers})")));
@@ -71,7 +73,7 @@ async fn a_job_of_0_3_needs_no_new_table_and_ignores_that_of_a_new_job() {
     assert!(status(&shop).await.contains("remember_deletes(false)"));
 
     shop.round += 1;
-    assert!(Input(vec![json!({"id": 0, "v": 0}); 100]).remembers(&shop, sink(&shop)).await);
+    assert!(Input(vec![json!({"id": 0, "v": 0}); 100]).remembers(&shop, sink(&shop).remember_deletes(true)).await);
     shop.round -= 1;
     let limited = Database::new(&shop.server.url().replace("tester@", "job@")).unwrap();
     for _ in 0..2 {
