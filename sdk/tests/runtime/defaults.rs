@@ -59,7 +59,8 @@ fn deliver(site: &Site, name: &str, ids: impl IntoIterator<Item = u64>) {
 }
 
 async fn load_inbox(site: &Site, rule: OnRewrite) -> Result<u64, RunError> {
-    let source = DirectorySource::new(CsvSource::<Row>::new(site.path("inbox"))).on_rewrite(rule);
+    let source =
+        DirectorySource::new(CsvSource::<Row>::new(site.path("inbox"))).on_rewrite(rule).settle_time(Duration::ZERO);
     let job = Job::named("inbox").source(source).map(|row| row.id).sink(FileSink::json(site.path("out")));
     Ok(job.state_dir(site.path("state")).run().await?.records_out)
 }

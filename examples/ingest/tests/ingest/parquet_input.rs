@@ -85,7 +85,7 @@ async fn a_rewritten_file_stops_the_job_unless_it_is_a_new_delivery() {
         assert_eq!(load(&dir, source(&dir)).await.unwrap(), loaded);
     }
     replace(&[10, 11]);
-    assert!(load(&dir, source(&dir)).await.unwrap_err().contains("starts with the same records"));
+    assert!(load(&dir, source(&dir)).await.unwrap_err().contains("has some of the same records"));
     let again = source(&dir).on_rewrite(OnRewrite::ReadAgain).settle_time(Duration::ZERO);
     assert_eq!(load(&dir, again).await.unwrap(), [1, 2, 9, 10, 10, 11]);
 
@@ -102,7 +102,7 @@ async fn the_same_rows_with_an_added_column_are_no_new_delivery() {
     load(&dir, source(&dir)).await.unwrap();
     let replace = "pq.write_table(pa.table({'id': [1, 2], 'z': [4, 5]}), 'x'); os.replace('x', 'in/a.parquet')";
     python(&dir, &format!("{IMPORTS}{replace}"));
-    assert!(load(&dir, source(&dir)).await.unwrap_err().contains("starts with the same records"));
+    assert!(load(&dir, source(&dir)).await.unwrap_err().contains("has some of the same records"));
 }
 
 #[tokio::test]

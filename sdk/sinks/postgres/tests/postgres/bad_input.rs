@@ -299,7 +299,7 @@ async fn a_renamed_job_without_a_disk_stops_and_cannot_return_to_the_other_names
         site.finish(Job::named(name).source(MemorySource::new(0..3)).map(total).sink(site.table("totals")), true)
     };
     job("old").run().await.unwrap();
-    assert!(job("new").run().await.unwrap_err().to_string().contains("change the name back"));
+    assert!(job("new").run().await.unwrap_err().to_string().contains("restore its name"));
     job("new").execute(Command::Seek(SeekTarget::Destination), CommandOptions::default()).await.unwrap_err();
     site.assert_rows(3);
 }
@@ -326,18 +326,19 @@ async fn a_recreated_dead_letter_table_does_not_stop_a_job() {
 }
 
 #[tokio::test]
-async fn require_position_stops_a_job_whose_state_directory_and_control_tables_were_deleted() {
+async fn a_job_stops_whose_state_directory_and_control_tables_were_deleted() {
     let mut site = Site::new();
     site.clear(true);
     load_job(&site, 3).run().await.unwrap();
     site.server.sql("DROP SCHEMA ratified CASCADE");
     site.dir = Some(tempfile::tempdir().unwrap());
 
-    let error = load_job(&site, 3).require_position(true).run().await.unwrap_err().to_string();
-    assert!(error.contains("has no stored position"), "{error}");
+    for job in [load_job(&site, 3), load_job(&site, 3).require_position(true)] {
+        let error = job.run().await.unwrap_err().to_string();
+        assert!(error.contains("has no stored position"), "{error}");
+    }
     site.assert_rows(3);
 
-    // Without that call, nothing distinguishes this run from a first start on a table that has other rows.
-    load_job(&site, 3).run().await.unwrap();
+    load_job(&site, 3).require_position(false).run().await.unwrap();
     assert_eq!(site.server.sql("SELECT count(*) FROM totals"), "6");
 }

@@ -98,12 +98,12 @@ async fn rows_without_the_jobs_state_are_not_loaded_again_unasked() {
     for grant in ["INSERT", "SELECT"] {
         place.server.sql(&format!("GRANT {grant} ON {}.low TO loaders", place.name));
         let error = load(sink(&place, "march", "low"), 3).await.unwrap_err();
-        assert!(error.contains("its output is not empty") && error.contains(".first_start(true)"), "{error}");
+        assert!(error.contains("its output is not empty") && error.contains(".require_position(false)"), "{error}");
     }
     place.server.sql(&format!("DELETE FROM {}.low", place.name));
     load(sink(&place, "march", "low"), 3).await.unwrap();
     let other = Job::named("other").source(MemorySource::new(3..4)).map(number).sink(sink(&place, "march", "low"));
-    other.state_in_destination().first_start(true).run().await.unwrap();
+    other.state_in_destination().require_position(false).run().await.unwrap();
     assert_eq!(place.visible(), [0, 1, 2, 3]);
 }
 

@@ -163,7 +163,11 @@ async fn a_cutover_creates_the_table_of_deleted_keys() {
     let load = async |server: &Postgres, count: usize| {
         let sink = PostgresSink::table(&database(server), "orders").upsert(["id"]).version_column("version");
         let job = Job::named("orders").source(MemorySource::new(orders[..count].to_vec()));
-        job.sink(sink.delete_when(|order: &Order| order.version == 9)).state_in_destination().run().await.unwrap();
+        job.sink(sink.delete_when(|order: &Order| order.version == 9).remember_deletes(true))
+            .state_in_destination()
+            .run()
+            .await
+            .unwrap();
     };
     load(&source, 2).await;
 

@@ -172,7 +172,7 @@ async fn a_new_file_under_an_old_name_is_read_in_full() {
     assert_eq!(run(source(dir.path()), &mut stored).await.unwrap(), "d");
     for content in ["c,added\nd,added\n", "c\nD\n"] {
         replace(content);
-        assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("starts with the same records"));
+        assert!(run(source(dir.path()), &mut stored).await.unwrap_err().contains("has some of the same records"));
     }
     let again = || source(dir.path()).on_rewrite(OnRewrite::ReadAgain);
     assert_eq!(run(again(), &mut stored).await.unwrap(), "cD");

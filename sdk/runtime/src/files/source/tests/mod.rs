@@ -90,8 +90,8 @@ async fn lines_come_in_order_and_bad_ones_with_their_numbers() {
     let expected = [
         line(1, "one"),
         line(2, ""),
-        too_long(3, b"thr\xffe", 6),
-        too_long(4, b"four ", 13),
+        too_long(3, b"thr\xffee", 6),
+        too_long(4, b"four and more", 13),
         line(5, "12345"),
         line(6, "last"),
     ];

@@ -139,7 +139,7 @@ proptest! {
                     Err(bad) => (bad.number, &bad.bytes[..], usize::try_from(bad.length).unwrap()),
                 };
                 prop_assert_eq!((number, length), (index as u64 + 1, whole.len()));
-                prop_assert_eq!(bytes, &whole[..whole.len().min(limit)]);
+                prop_assert_eq!(bytes, &whole[..]);
             }
         }
     }

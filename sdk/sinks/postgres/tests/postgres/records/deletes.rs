@@ -99,7 +99,13 @@ async fn a_deleted_row_stays_deleted_after_a_dump_and_restore() {
         let mut shop = Shop::start().await;
         shop.create(TABLE);
         let mut input = Input::default();
-        input.load(&shop, sink(&shop), &[json!({"id": 1, "v": 5, "gone": true}), json!({"id": 2, "v": 1})]).await;
+        input
+            .load(
+                &shop,
+                sink(&shop).remember_deletes(true),
+                &[json!({"id": 1, "v": 5, "gone": true}), json!({"id": 2, "v": 1})],
+            )
+            .await;
         if is_from_0_4 {
             make_table_of_0_4(&shop);
         }
@@ -111,7 +117,7 @@ async fn a_deleted_row_stays_deleted_after_a_dump_and_restore() {
         }
         // A recreated table has no deleted keys.
         shop.create(TABLE);
-        Input::default().load(&shop, sink(&shop), &[json!({"id": 1, "v": 3})]).await;
+        Input::default().load(&shop, sink(&shop).remember_deletes(true), &[json!({"id": 1, "v": 3})]).await;
         assert_eq!(shop.rows(), "(1,3)");
     }
 }

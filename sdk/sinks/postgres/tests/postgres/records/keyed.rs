@@ -11,6 +11,10 @@ fn upserts(shop: &Shop) -> PostgresSinkBuilder<Value> {
     shop.table().upsert(["id"]).delete_when(|record: &Value| record["gone"] == true)
 }
 
+fn versioned(shop: &Shop) -> PostgresSinkBuilder<Value> {
+    upserts(shop).version_column("v").remember_deletes(true)
+}
+
 /// Random changes, and the SQL that applies them one by one and notes each failure.
 fn changes(seed: u64, action: &str, lowest: i32) -> (Vec<Value>, String) {
     let mut random = StdRng::seed_from_u64(seed);
@@ -102,7 +106,7 @@ async fn a_version_column_skips_older_upserts_and_deletes() {
         let expected = (Ok(0), shop.rows());
         for size in [9, 200] {
             shop.create(&schema);
-            assert_eq!((shop.load(upserts(&shop).version_column("v"), &records, size).await, shop.rows()), expected);
+            assert_eq!((shop.load(versioned(&shop), &records, size).await, shop.rows()), expected);
         }
     }
     for (column, why) in [("n", "allows NULL"), ("typo", "has no column")] {
@@ -119,7 +123,8 @@ async fn a_version_column_skips_older_upserts_and_deletes() {
 async fn a_deleted_row_stays_deleted_after_a_migration_and_for_a_writer_without_deletes() {
     let mut shop = Shop::start().await;
     shop.create("CREATE TABLE t (a int, b int, v int NOT NULL, PRIMARY KEY (a, b))");
-    let first = shop.table().upsert(["a", "b"]).version_column("v").delete_when(|_: &Value| true);
+    let first =
+        shop.table().upsert(["a", "b"]).version_column("v").delete_when(|_: &Value| true).remember_deletes(true);
     assert_eq!(shop.load(first, &[json!({"a": 1, "b": 2, "v": 5})], 9).await, Ok(0));
     shop.server.sql("ALTER TABLE t ALTER a TYPE bigint, ALTER v TYPE bigint; ALTER TABLE t RENAME b TO c");
     let late = [json!({"a": 1, "c": 2, "v": 3}), json!({"a": 1_i64 << 40, "c": 1, "v": 3})];
@@ -134,7 +139,7 @@ async fn an_older_upsert_waits_for_the_delete_of_a_missing_row_and_stays_out_unt
     let mut shop = Shop::start().await;
     shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL)");
     let write = async |client: &str, record: Value| {
-        let sink = upserts(&shop).version_column("v").build().unwrap();
+        let sink = versioned(&shop).build().unwrap();
         let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
         let txn = TxnContext::new(client.parse().unwrap(), id, Epoch::FIRST);
         let mut writer = sink.direct_writer().await.unwrap().unwrap().writer;
@@ -166,7 +171,7 @@ async fn the_first_delete_of_a_table_waits_for_an_uncommitted_older_upsert() {
     let mut shop = Shop::start().await;
     shop.create("CREATE TABLE t (id int PRIMARY KEY, v int NOT NULL)");
     let plain = shop.table::<Value>().upsert(["id"]).version_column("v").build().unwrap();
-    let deleting = upserts(&shop).version_column("v").build().unwrap();
+    let deleting = versioned(&shop).build().unwrap();
     let write = async |sink: &PostgresSink<Value>, client: &str, record: Value| {
         let id = TxnId::from_bytes(*uuid::Uuid::now_v7().as_bytes()).unwrap();
         let txn = TxnContext::new(client.parse().unwrap(), id, Epoch::FIRST);
@@ -224,7 +229,7 @@ async fn a_writer_that_may_not_create_tables_notices_the_first_delete_of_another
         writer.write_borrowed(&txn, &mut handle, &mut records).await.unwrap();
         if is_first {
             let delete = [json!({"id": 1, "v": 2, "gone": true})];
-            assert_eq!(shop.load(upserts(&shop).version_column("v"), &delete, 9).await, Ok(0));
+            assert_eq!(shop.load(versioned(&shop), &delete, 9).await, Ok(0));
             assert_fails(writer.pre_commit(&txn, &mut handle).await, "has begun to delete");
         } else {
             writer.pre_commit(&txn, &mut handle).await.unwrap();

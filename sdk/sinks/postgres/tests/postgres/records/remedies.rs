@@ -96,7 +96,7 @@ async fn a_reload_is_the_first_remedy_only_if_the_job_wrote_every_row() {
     shop.server.sql("CREATE TABLE own (id int); CREATE TABLE older AS SELECT 0 AS id");
     for (name, remedy) in [("own", "seek --to start"), ("older", "accept")] {
         deliver(&shop, name, [json!({"id": 1})]);
-        job(&shop, name, |sink| sink).run().await.unwrap();
+        job(&shop, name, |sink| sink).require_position(false).run().await.unwrap();
         shop.server.sql(&format!("CREATE TABLE t AS TABLE {name}; DROP TABLE {name}; ALTER TABLE t RENAME TO {name}"));
         let error = job(&shop, name, |sink| sink).run().await.unwrap_err().to_string();
         assert_eq!(error.split('`').nth(1), Some(remedy), "{error}");
