@@ -7,7 +7,9 @@ use super::*;
 fn file(text: &[u8]) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(text).unwrap();
-    file
+    // A last line without a line end would wait for this writer.
+    let path = file.into_temp_path();
+    tempfile::NamedTempFile::from_parts(std::fs::File::open(&path).unwrap(), path)
 }
 
 fn catalogue(rows: &[&str]) -> tempfile::NamedTempFile {

@@ -153,7 +153,7 @@ mod postgres {
             .source(source(&dir))
             .sink(sink)
             .dead_letters(FileSink::json(dir.path().join("rejects")));
-        job.state_dir(dir.path().join("state")).run().await.unwrap();
+        job.require_position(false).state_dir(dir.path().join("state")).run().await.unwrap();
         assert_eq!(contents(&dir), ["2500,1", "3000,3000000000", "4999,-1", "7,-1", "8,-1", "99,1"]);
         assert_eq!(server.sql("SELECT count(*), sum(cents) FROM orders"), "4996|4995");
     }

@@ -2,6 +2,8 @@
 //!
 //! `DATABASE_URL=postgres://... FEED_URL=ws://localhost:9000 cargo run -p service --bin feed`
 //!
+//! If `balances` already has rows, first run it once with `-- seek --to initial`.
+//!
 //! At `/CURSOR`, the feed sends a JSON message for each block after that cursor. After a fork, it first sends an undo.
 
 use std::{env, process::ExitCode};

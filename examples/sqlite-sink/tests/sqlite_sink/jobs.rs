@@ -138,7 +138,7 @@ async fn a_reset_job_starts_over() {
     let db = Database::new();
     plain(&db, "state", 2).run().await.unwrap();
     plain(&db, "state", 2).execute(Command::Reset, CommandOptions::default()).await.unwrap();
-    plain(&db, "new", 3).run().await.unwrap();
+    plain(&db, "new", 3).require_position(false).run().await.unwrap();
     assert_eq!(db.rows("numbers"), [1, 2, 1, 2, 3]);
 }
 

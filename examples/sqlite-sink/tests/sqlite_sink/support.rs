@@ -129,6 +129,10 @@ impl DirectSink for Buffered {
         self.inner.destination()
     }
 
+    fn capabilities(&self) -> ratified::author::Capabilities {
+        self.inner.capabilities()
+    }
+
     async fn begin(&self, _: &str) -> Result<Vec<i64>, SinkError> {
         Ok(Vec::new())
     }

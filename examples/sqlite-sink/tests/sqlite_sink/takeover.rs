@@ -44,6 +44,10 @@ impl DirectSink for Evicting {
         self.inner.destination()
     }
 
+    fn capabilities(&self) -> ratified::author::Capabilities {
+        self.inner.capabilities()
+    }
+
     async fn begin(&self, key: &str) -> Result<Self::Transaction, SinkError> {
         let session = Arc::new(Mutex::new(Some(self.inner.begin(key).await?)));
         self.server.sessions.lock().await.push(Arc::downgrade(&session));

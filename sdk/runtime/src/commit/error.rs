@@ -443,6 +443,10 @@ impl RuntimeError {
     /// The scope of a permanent error from staging records; `None` for every other error.
     pub(crate) fn staging_scope(&self) -> Option<ErrorScope> {
         let Self::Sink { error, .. } = self else { return None };
+        // A search would blame whichever input comes second.
+        if self.is_marked::<crate::error::SharedTransaction>() {
+            return None;
+        }
         // No record is to blame for staged data that has vanished.
         let scope = if error.is_lost() { ErrorScope::Sink } else { error.scope() };
         matches!(error.attached(), Some(WriterCall::Write | WriterCall::PreCommit)).then_some(scope)

@@ -51,7 +51,7 @@ impl DynSinkBuilder {
         }
         // Another copy may have started meanwhile. Dead letters outlive a position, so they are no sign of one.
         let found = inspector.of_main_sink().inspect(client).await?;
-        if found.has_committed() || found.newest_record.is_some() || found.problem.is_some() || found.has_other_store {
+        if found.has_run() || found.newest_record.is_some() {
             return Ok(false);
         }
         if self.authority.coordinator().is_none() {
@@ -71,5 +71,10 @@ impl Inspection {
     /// Whether the client has a commit, or one that is under way. A command's commit counts too.
     pub(crate) fn has_committed(&self) -> bool {
         self.last.is_some() || self.pending > 0
+    }
+
+    /// Whether anything shows that the client is past its first start.
+    pub(crate) fn has_run(&self) -> bool {
+        self.has_committed() || self.is_in_first_run || self.problem.is_some() || self.has_other_store
     }
 }

@@ -84,6 +84,8 @@ pub(crate) struct Inspection {
     pub(crate) problem: Option<RuntimeError>,
     /// The process that runs the job, or may run it.
     pub(crate) holder: Option<(Liveness, String)>,
+    /// A run of the job has begun, but has neither committed nor ended.
+    pub(crate) is_in_first_run: bool,
     /// The newest transaction in the destination's records.
     pub(crate) newest_record: Option<TxnId>,
     /// The newest transaction whose output is visible.
@@ -212,6 +214,10 @@ impl Inspector {
         found.lacks_claims = claim.records.is_incomplete();
         found.newest_record = lists.iter().flat_map(Records::txns).max();
         found.holder = self.holder(&claim, found.item.as_ref(), &lists).await?;
+        for other in lists.iter().flat_map(Records::claims).filter(|_| found.last.is_none()).collect::<Vec<_>>() {
+            let value = claim.records.get::<ClaimValue>(Key::Claim(other)).await?;
+            found.is_in_first_run |= value.is_some_and(|value| !value.is_command);
+        }
         let (staged, visible) = (claim.records.staged(&self.session).await?, claim.records.visible(session).await?);
         found.newest_visible = visible.iter().flatten().copied().max();
         found.problem = match self.compare(&claim, &found, foreign, &lists, (staged, visible)).await {

@@ -282,10 +282,19 @@ impl<D: Driver> Control<D> {
             checked => checked?,
         };
         if self.has_rows().await? {
-            return Ok(true);
+            // The first transaction then stops with its own remedy.
+            return Ok(!self.has_escaped_rows().await?);
         }
         let Some(query) = D::Dialect::hidden_rows(&self.table) else { return Ok(false) };
         Ok(!self.run(&query).await?.0.is_empty())
+    }
+
+    /// Whether the job's handler has committed rows by itself.
+    async fn has_escaped_rows(&self) -> Result<bool, SinkError> {
+        let Some(job) = self.job() else { return Ok(false) };
+        let name = text::<D::Dialect>(&format!("escaped/{}/{}", job.name, self.home().await?.spelling));
+        let markers = &self.tables().await?.markers;
+        Ok(!self.run(&format!("SELECT 'escaped' FROM {markers} WHERE name = {name}")).await?.0.is_empty())
     }
 
     /// Whether this is the first sink of a job.

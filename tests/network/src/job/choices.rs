@@ -125,6 +125,8 @@ pub enum Choice {
     LeavesState,
     /// The sink needs a transaction for each record of a page.
     SplitsPages,
+    /// A stream without `increasing` starts some connections before their cursor.
+    ResumesEarly,
 }
 
 /// A seed has one value of each row.
@@ -185,7 +187,7 @@ const OPTIONS: &[Choice] = &[
     SplitsPages,
 ];
 /// A seed with `Stream` has about half of these. Each also implies a stream.
-pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd];
+pub(super) const STREAM_OPTIONS: &[Choice] = &[Increasing, UntilEnd, ResumesEarly];
 
 /// The pairs that do not exist, or that the SDK documents as unsupported.
 const CONFLICTS: &[(Choice, &[Choice])] = &[
@@ -194,6 +196,7 @@ const CONFLICTS: &[(Choice, &[Choice])] = &[
     (Stream, &[Replayable, Boundaries, Channel, SkipSeen]),
     (Increasing, &[Replayable, Boundaries, Channel, SkipSeen]),
     (UntilEnd, &[Replayable, Boundaries, Channel, SkipSeen]),
+    (ResumesEarly, &[Replayable, Boundaries, Channel, SkipSeen, Increasing]),
     (SkipSeen, &[Replayable, Boundaries, Channel]),
     // These need to read an input again, or to end a checkpoint at any input.
     (Consuming, &[Channel]),

@@ -53,5 +53,5 @@ pub const SITUATIONS: &[(Situation, &[Choice])] = &[
     (ResetBesideStandbys, &[Reset, Standbys, Replayable]),
     (FirstDeploy, &[Direct, Adds, NamedJob]),
     (SeparatedInputs, &[LeavesState]),
-    (UnorderedOverlap, &[Stream]),
+    (UnorderedOverlap, &[ResumesEarly]),
 ];

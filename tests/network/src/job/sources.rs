@@ -165,7 +165,8 @@ pub(super) fn stream(link: &Link) -> StreamSource<Record, u64> {
         let cursor = cursor.unwrap_or(0);
         // This includes the first cursor, which has no previous one at which the source could resume.
         // Otherwise the source needs the last page for comparison, which a command's position lacks.
-        let may_overlap = is_increasing || (cursor > 0 && link.sim.state().database.moves == 0);
+        let has_last_page = cursor > 0 && link.sim.state().database.moves == 0;
+        let may_overlap = is_increasing || (has_last_page && link.sim.has(Choice::ResumesEarly));
         let starts_early = may_overlap && (cursor / TRANSACTION_INPUTS).is_multiple_of(2);
         if starts_early && !is_increasing {
             link.sim.reach(Situation::UnorderedOverlap);

@@ -150,7 +150,7 @@ async fn run<J: JobSource, S: TwoPhaseSink>(case: &str, dir: &Path, mut job: Job
     }
     job =
         if has(case, "disk") { job.state_dir(dir.join("state")) } else { job.state_in_destination().durable_dir(dir) };
-    let job = job.on_progress(|_| count("on_progress")).stop_on_signals(false);
+    let job = job.on_progress(|_| count("on_progress")).stop_on_signals(false).require_position(false);
     job.batch_records(2).checkpoint_records(4).run().await.unwrap();
 }
 

@@ -279,7 +279,7 @@ impl Operator {
         let mut has_traces = false;
         for Part { found, .. } in parts.iter().filter(|part| part.source.is_some()) {
             has_any_position |= has_position(found);
-            has_traces |= found.has_committed() || found.problem.is_some() || found.has_other_store;
+            has_traces |= found.has_run();
         }
         let builder = self.job.sink_builder(None);
         let name = &self.job.name;

@@ -94,7 +94,7 @@ impl Operator {
         for (part, skip) in parts.iter_mut().zip(skips) {
             match skip {
                 Some(Skip::File(planned)) => self.apply(part, planned, false).await?,
-                Some(Skip::Inputs(permissions, effect)) => self.pass(part, permissions, &effect).await?,
+                Some(Skip::Inputs(permissions, effect)) => self.pass(inspector, part, permissions, &effect).await?,
                 None => {}
             }
         }
@@ -233,22 +233,34 @@ impl Operator {
         loop {
             let rehearsal = Rehearsal { start: part.resolved.clone(), ignores_boundaries };
             let run = self.run(part, Allowance::new(permissions.clone(), Some(rehearsal)), "").await?;
-            let found = inspector.inspect(&part.client).await?;
-            if found.last_txn() != part.found.last_txn() {
-                return Err(changed(&part.client));
-            }
-            part.found = found;
-            let is_shared = run.result.as_ref().is_err_and(JobError::is_shared_transaction);
-            if !is_shared || std::mem::replace(&mut self.separates_inputs, true) {
+            inspect_unmoved(inspector, part).await?;
+            if !self.separate_inputs(&run) {
                 return Ok(run);
             }
         }
     }
 
-    async fn pass(&mut self, part: &mut Part, permissions: Permissions, effect: &str) -> Result<(), JobError> {
+    /// Returns whether this run must be repeated with a transaction per input.
+    fn separate_inputs(&mut self, run: &Run) -> bool {
+        let is_shared = run.result.as_ref().is_err_and(JobError::is_shared_transaction);
+        is_shared && !std::mem::replace(&mut self.separates_inputs, true)
+    }
+
+    async fn pass(
+        &mut self,
+        inspector: &Inspector,
+        part: &mut Part,
+        permissions: Permissions,
+        effect: &str,
+    ) -> Result<(), JobError> {
         let was_previewed = repeatability(part).after_restart();
         let exceeds_budget = permissions.exceeds_budget;
-        let Run { result, allowance, committed } = self.run(part, Allowance::new(permissions, None), effect).await?;
+        let mut run = self.run(part, Allowance::new(permissions.clone(), None), effect).await?;
+        if was_previewed && self.separate_inputs(&run) {
+            inspect_unmoved(inspector, part).await?;
+            run = self.run(part, Allowance::new(permissions, None), effect).await?;
+        }
+        let Run { result, allowance, committed } = run;
         let passed = allowance.passed();
         match result {
             // The search has committed the rejected input's replacement, and given up the inputs after it.
@@ -293,6 +305,15 @@ impl Operator {
         part.source = Some(Arc::into_inner(source).map(Mutex::into_inner).ok_or_else(missing)?);
         Ok(Run { result, allowance, committed })
     }
+}
+
+async fn inspect_unmoved(inspector: &Inspector, part: &mut Part) -> Result<(), JobError> {
+    let found = inspector.inspect(&part.client).await?;
+    if found.last_txn() != part.found.last_txn() {
+        return Err(changed(&part.client));
+    }
+    part.found = found;
+    Ok(())
 }
 
 /// A later input fails only if the run cannot end before it, as within one page.

@@ -137,7 +137,7 @@ pub(crate) fn printed(message: &str) -> Command {
     }
 }
 
-const RESET: &str = "were reset, or written by";
+const RESET: &str = "were moved back, or written by";
 
 fn reported_reset(log: &str) -> Command {
     let reports: Vec<_> = log.lines().filter(|line| line.contains(RESET)).collect();
@@ -178,7 +178,7 @@ async fn a_group_reports_reset_offsets_with_the_seek_that_applies_them_and_reset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_reports_a_reset_past_a_poison_message_and_seeks_to_each_target() {
+async fn a_source_stops_at_a_reset_past_a_poison_message_and_seeks_to_each_target() {
     let fixture = Fixture::new(1).await;
     fixture.put(0, 0..2);
     fixture.plain().run().await.unwrap();
@@ -186,9 +186,7 @@ async fn a_source_reports_a_reset_past_a_poison_message_and_seeks_to_each_target
     fixture.cluster.put(&fixture.input, 0, "k", "poison");
     fixture.put(0, 2..4);
     reset_offsets(&fixture.cluster, &fixture.input, &fixture.job, &[(0, 3)]);
-    let running = Running::start(fixture.plain());
-    running.until("the job to fail", || false).await;
-    apply(fixture.plain(), reported_reset(&running.log())).await;
+    apply(fixture.plain(), printed(&stop_of(fixture.plain()).await)).await;
     assert!(!Running::start(fixture.plain()).end().await.contains(RESET));
     fixture.expect_output(4);
 

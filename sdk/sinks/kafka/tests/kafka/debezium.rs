@@ -181,7 +181,8 @@ async fn recorded_events_keep_a_table_equal_to_its_source() {
     producer.flush(TIMEOUT).unwrap();
     let keys = MemorySink::new();
     let job = || {
-        let events = fixture.source(&json).until_end().connect_json::<Option<Event>>().with_metadata();
+        let source = KafkaSource::new(fixture.kafka.cluster.connection(), &json, &format!("keys of {json}")).unwrap();
+        let events = source.until_end().connect_json::<Option<Event>>().with_metadata();
         let job = Job::named("keys").source(events.connect_json_key::<Value>()).map(|event| event.key["id"].clone());
         job.sink(keys.clone()).coordinator(fixture.kafka.url())
     };

@@ -81,7 +81,9 @@ async fn only_a_gap_in_offsets_whose_tombstones_have_expired_stops_the_job() {
     };
     // The position has the time of its run in whole seconds.
     let pass_retention = || tokio::time::sleep(std::time::Duration::from_secs(2));
-    cluster.configure(input, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]).await;
+    let keep_no_tombstones =
+        || cluster.configure(input, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+    keep_no_tombstones().await;
     for number in ["0", "1"] {
         cluster.put(input, 0, number, number);
         job().run().await.unwrap();
@@ -90,6 +92,7 @@ async fn only_a_gap_in_offsets_whose_tombstones_have_expired_stops_the_job() {
     cluster.put(input, 0, "k", "99");
     cluster.put(input, 0, "k", "2");
     cluster.compact(input, 0, "k").await;
+    keep_no_tombstones().await;
     let stop = stop_of(job()).await;
     assert!(stop.contains("whose tombstones have expired") && stop.contains("`accept`"), "{stop}");
     apply(job(), Command::Accept).await;

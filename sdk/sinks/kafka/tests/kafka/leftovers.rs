@@ -101,7 +101,7 @@ async fn another_producers_open_transaction_costs_each_job_one_rewritten_batch()
         Job::named(format!("{}-{number}", fixture.job)).source(MemorySource::new(vec![number])).sink(sink)
     };
     for job in [job(0, false), job(1, true)] {
-        assert_eq!(job.coordinator(fixture.url()).run().await.unwrap().restarts, 0);
+        assert_eq!(job.require_position(false).coordinator(fixture.url()).run().await.unwrap().restarts, 0);
     }
     let builder = JobSinkBuilder::new(fixture.sink(), fixture.api()).first_start(true).direct_commit(true);
     let mut own_loop = builder.open(fixture.job.parse().unwrap()).await.unwrap();

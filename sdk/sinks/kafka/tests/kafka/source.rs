@@ -374,7 +374,10 @@ async fn a_new_copy_samples_the_newest_committed_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
-    use ratified::prelude::{Database, Job, PostgresSink};
+    use ratified::{
+        job::{Command, CommandOptions, SeekTarget},
+        prelude::{Database, Job, PostgresSink},
+    };
 
     let (cluster, server) = (Cluster::shared(), ratified_servers::Postgres::start());
     let topic = cluster.topic("inherited", 1, &[]);
@@ -384,13 +387,15 @@ async fn a_job_without_a_disk_continues_a_group_into_a_destination_with_rows() {
     predecessor.acknowledge(&predecessor.position()).await.unwrap();
     server.sql("CREATE TABLE copied AS SELECT generate_series(0, 1) AS id");
     let database = Database::new(&server.url()).unwrap();
-    let run = |source: KafkaSource| {
+    let job = |source: KafkaSource| {
         let job = Job::named("heir").source(source.until_end()).map(|record| serde_json::json!({"id": record.offset}));
-        job.sink(PostgresSink::table(&database, "copied")).state_in_destination().run()
+        job.sink(PostgresSink::table(&database, "copied")).state_in_destination()
     };
-    let error = run(source(&cluster, &topic)).await.unwrap_err().to_string();
-    assert!(error.contains("first_start"), "{error}");
-    run(source(&cluster, &topic).continue_group()).await.unwrap();
+    let error = job(source(&cluster, &topic)).run().await.unwrap_err().to_string();
+    assert!(error.contains("has offsets, but the job has no position"), "{error}");
+    let continuing = || job(source(&cluster, &topic).continue_group());
+    continuing().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
+    continuing().run().await.unwrap();
     assert_eq!(server.sql("TABLE copied ORDER BY id"), "0\n1\n2");
 }
 

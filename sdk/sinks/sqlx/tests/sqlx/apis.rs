@@ -79,6 +79,7 @@ async fn an_own_loop_resumes<DB: Db>(bank: Bank<DB>) {
     for has_disk in [false, true] {
         for end in [10, 20] {
             let named = JobSink::named(format!("loop-{has_disk}"), booking(&bank.pool));
+            let named = named.sink_options(move |options| options.first_start(end == 10));
             let named = if has_disk { named.state_dir(bank.dir.path()) } else { named.state_in_destination() };
             let mut sink = named.open().await.unwrap();
             let start = sink.committed_position::<i64>().unwrap().unwrap_or(0);

@@ -185,6 +185,7 @@ async fn a_second_switch_stops<DB: Db>(bank: Bank<DB>, has_disk: bool) {
         if has_disk { job.state_dir(bank.dir.path()) } else { job.state_in_destination() }
     };
     bank.sql("INSERT INTO ledger (id) VALUES (1), (2)");
+    job(5).execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
     job(5).run().await.unwrap();
     bank.sql("INSERT INTO ledger (id) VALUES (6), (7)");
     let error = job(10).run().await.unwrap_err().to_string();

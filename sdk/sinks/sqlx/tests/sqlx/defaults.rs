@@ -66,7 +66,7 @@ async fn start_three_times<DB: Db>(bank: Bank<DB>, has_disk: bool) {
         if has_disk { job.state_dir(bank.dir.path().join(name)) } else { job.state_in_destination() }
     };
     bank.sql(OLD_ROW);
-    expect_stop(job("payments", 10), "first deploy use `seek --to initial`").await;
+    expect_stop(job("payments", 10), "first deploy, use `seek --to initial`").await;
     assert_eq!(bank.totals(), [1; 3]);
     seek(job("payments", 10), SeekTarget::Initial).await;
     job("payments", 10).run().await.unwrap();

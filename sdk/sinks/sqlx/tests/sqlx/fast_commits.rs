@@ -18,7 +18,8 @@ async fn commit<DB: Db>(sink: &mut JobSink<Direct<Sink<DB>>>, id: i64) -> Result
 }
 
 async fn after_two_commits<DB: Db>(name: &str, sink: Sink<DB>) -> JobSink<Direct<Sink<DB>>> {
-    let mut sink = JobSink::named(name, sink).state_in_destination().open().await.unwrap();
+    let named = JobSink::named(name, sink).sink_options(|options| options.first_start(true));
+    let mut sink = named.state_in_destination().open().await.unwrap();
     for id in 0..2 {
         commit(&mut sink, id).await.unwrap();
     }

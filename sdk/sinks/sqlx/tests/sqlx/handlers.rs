@@ -131,7 +131,7 @@ async fn a_tenant_role_ends_with_the_handler<DB: Db>(bank: Bank<DB>) {
     for (scope, input) in [(local, payments(0..2)), ("", with_a_rejection())] {
         let sink =
             running(&bank, &format!("SET {scope} ROLE tenant; INSERT INTO ledger (id, cents) VALUES ($id, $cents)"));
-        bank.job(input, sink).run().await.unwrap();
+        bank.job(input, sink).require_position(false).run().await.unwrap();
     }
     // From the third commit on, the role is restored in the commit's own request.
     let sink = running(&bank, "SET ROLE tenant; INSERT INTO ledger (id, cents) VALUES ($id, $cents)");
@@ -258,7 +258,7 @@ async fn a_batch_with_too_many_parameters_is_split<DB: Db>(bank: Bank<DB>) {
     own.close().await.unwrap();
     assert_eq!(written(), "2|660");
 
-    bank.job(of(&[1, 1, 1, 656, 1, 1]), sink()).checkpoint_records(2).run().await.unwrap();
+    bank.job(of(&[1, 1, 1, 656, 1, 1]), sink()).require_position(false).checkpoint_records(2).run().await.unwrap();
     assert_eq!((written(), bank.letters()), ("7|665".to_owned(), 1));
 }
 
@@ -273,7 +273,13 @@ async fn a_large_batch_that_fails_with_a_text_is_repeated_in_standard_ones() {
             if batch.len() > 2048 { Err("cannot save".into()) } else { Ok(()) }
         })
     });
-    bank.job(payments(0..5000), sink).checkpoint_records(5000).batch_records(5000).run().await.unwrap();
+    bank.job(payments(0..5000), sink)
+        .require_position(false)
+        .checkpoint_records(5000)
+        .batch_records(5000)
+        .run()
+        .await
+        .unwrap();
     assert_eq!(bank.totals()[0], 5000);
 }
 

@@ -87,7 +87,7 @@ async fn tenants_with_equal_names<DB: Db>(first: Bank<DB>) {
 
     let second = Bank::<DB>::new(&first.server, "second_tenant");
     second.sql("INSERT INTO ledger (id, cents) VALUES (99, 1)");
-    second.job(payments(0..7), booking(&second.pool)).run().await.unwrap();
+    second.job(payments(0..7), booking(&second.pool)).require_position(false).run().await.unwrap();
     may_commit.notify_one();
     assert_eq!(running.await.unwrap().unwrap().restarts, 0);
     assert_eq!((first.totals(), second.totals()), ([6; 3], [7, 8, 8]));

@@ -106,15 +106,19 @@ async fn another_job_and_one_that_was_reset_read_everything() {
     let job = || site.diskless(site.source());
     job().execute(Command::Reset, CommandOptions::default()).await.unwrap();
     assert_eq!(job().run().await.unwrap().records_in, 30);
-    let other = Job::named("other").source(site.source().json()).sink(booking(&site.bank.pool));
-    assert_eq!(other.state_in_destination().run().await.unwrap().records_in, 30);
+    let other =
+        || Job::named("other").source(site.source().json()).sink(booking(&site.bank.pool)).state_in_destination();
+    other().execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await.unwrap();
+    assert_eq!(other().run().await.unwrap().records_in, 30);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn current_offsets_are_continued_without_a_command() {
+async fn current_offsets_are_continued_after_the_command_of_a_first_deploy() {
     let site = Site::new().await;
     site.run_group(booking(&site.bank.pool)).await;
-    site.diskless(site.source().continue_group()).run().await.unwrap();
+    let job = || site.diskless(site.source().continue_group());
+    job().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
+    job().run().await.unwrap();
     assert_eq!(site.bank.totals(), [30; 3]);
 }
 

@@ -112,6 +112,7 @@ fn job<D: Statements, J: JobSource<Value = Payment>>(
         .source(source)
         .sink(sink)
         .dead_letters(SqlSink::dead_letters(pool, "rejects"))
+        .require_position(false)
         .state_in_destination()
 }
 

@@ -150,7 +150,7 @@ pub(super) async fn a_recreated_table<T: Target>(site: Site<T>) {
         site.load(2..3).await;
         return assert_eq!(site.ids(), [0, 1, 2]);
     }
-    // MySQL's tables have no lasting id.
+    // MySQL shows a new table only from the next second on, and only while it is empty.
     if T::KIND != Kind::MySqlHandler {
         assert_stops(site.job(), &["lost output", "`seek --to start`"]).await;
     }
@@ -173,10 +173,8 @@ pub(super) async fn another_table<T: Target>(site: Site<T>) {
         job().run().await.unwrap();
         return assert_eq!(site.ids_in("later"), [0, 1]);
     }
-    if !site.has_disk {
-        assert_stops(job(), &["a job of this name has written to", "`accept --force`"]).await;
-        job().execute(Command::Accept, CommandOptions::default().force(true)).await.unwrap();
-    }
+    assert_stops(job(), &["a job of this name has written to", "`accept --force`"]).await;
+    job().execute(Command::Accept, CommandOptions::default().force(true)).await.unwrap();
     for id in [2, 3] {
         site.append(id..id + 1, 1);
         job().run().await.unwrap();
@@ -219,7 +217,7 @@ pub(super) async fn a_renamed_job<T: Target>(site: Site<T>) {
         execute(renamed(), Command::Accept).await;
         renamed().run().await.unwrap();
     } else {
-        assert_stops(renamed(), &["but its output is not empty", "change the name back"]).await;
+        assert_stops(renamed(), &["but its output is not empty", "restore its name"]).await;
         site.job().run().await.unwrap();
     }
     assert_eq!(site.ids(), [0, 1, 2]);
