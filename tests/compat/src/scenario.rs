@@ -174,6 +174,8 @@ impl Scenario {
             ("direct-sqlx-escaped", Server::Postgres(server)) => {
                 expect_stop(&mut command(), "DELETE FROM").await;
                 server.sql("DELETE FROM ratified_sqlx_markers WHERE name LIKE 'escaped/%'");
+                // The job has never committed, and the table has the rows of the others.
+                run(command().env("COMMAND", "rewind"));
             }
             // Only the row `moved/CLIENT` shows that the position in the default schema is outdated.
             ("direct-sqlx-moved", _) => {

@@ -499,12 +499,7 @@ impl Input {
             true => Ok(false),
             // A directory has checked that when it listed the file.
             false if self.tail.is_revisited || self.download.is_some() => Ok(true),
-            false if fs::metadata(self.path()).is_ok_and(|file| super::writers::has_writer(&file)) => {
-                let path = self.path().display();
-                tracing::warn!(%path, "the last line has no line end, and a process has the file open; a later run reads it");
-                Ok(false)
-            }
-            false => Ok(true),
+            false => Ok(!fs::metadata(self.path()).is_ok_and(|file| super::writers::has_writer(&file))),
         }
     }
 

@@ -287,7 +287,9 @@ impl<'d> Checkpointer<'d> {
             }
             other => other,
         };
-        if let Err(RuntimeError::Unflushed { records }) = self.runtime.close().await {
+        if let Err(RuntimeError::Unflushed { records }) = self.runtime.close().await
+            && !error.is_shared_transaction()
+        {
             tracing::warn!(records, "uncommitted records were discarded; the next run reads them again");
         }
         error

@@ -176,7 +176,7 @@ impl Supervisor {
         if !Repeatability::of(source).after_restart() {
             return false;
         }
-        tracing::warn!(client = %self.driver.client, "committing each input alone from now on, which is slower: {error}");
+        tracing::warn!(client = %self.driver.client, "the records of a transaction may affect each other, so the job commits each input alone from now on, which is slower");
         self.driver.config.commit_each_input();
         true
     }

@@ -25,6 +25,7 @@ on_every_driver!(no_option:
     another_table_stops_a_job_with_a_disk,
     a_recreated_table_stops_the_job,
     no_record_inherits_the_state_of_another,
+    skip_and_redrive_work_for_a_handler_that_leaves_state,
     a_page_whose_records_affect_each_other_stops_until_it_is_split,
     a_write_through_the_pool_stops_the_job_but_a_read_does_not,
     a_serialization_failure_without_its_error_is_no_dead_letter,
@@ -174,6 +175,44 @@ async fn no_record_inherits_the_state_of_another<DB: Db>(bank: Bank<DB>) {
         job.sink(observing(&bank.pool, first, seen)).state_in_destination().run().await.unwrap();
         assert_eq!(bank.sql(ONLY_THE_FIRST), "8|8|1|0", "{first}");
     }
+}
+
+async fn skip_and_redrive_work_for_a_handler_that_leaves_state<DB: Db>(bank: Bank<DB>) {
+    let job = |is_fixed: bool| {
+        let sink = SqlSink::each(&bank.pool, "ledger", move |db, payment: &Payment| {
+            Box::pin(async move {
+                if DB::IS_POSTGRES {
+                    DB::exec(db, "SET LOCAL timezone = 'Asia/Tokyo'".to_owned()).await?;
+                }
+                match payment.id {
+                    2 if !is_fixed => Err("no such account".into()),
+                    4 if !is_fixed => Err(Cause::invalid_record("closed").into()),
+                    _ => book::<DB>(db, payment).await,
+                }
+            })
+        });
+        bank.job_from(six_lines(&bank), sink.overwrites(false))
+    };
+    expect_stop(job(false), "line 3").await;
+    job(false).execute(Command::Skip, CommandOptions::default()).await.unwrap();
+    job(false).run().await.unwrap();
+    assert_eq!((bank.totals(), bank.letters()), ([4; 3], 2));
+
+    let letter = |id| serde_json::json!({"position": format!("line {id}"), "content": line(id), "reason": ""});
+    let letters = bank.dir.path().join("letters.jsonl");
+    std::fs::write(&letters, format!("{}\n{}\n", letter(2), letter(4))).unwrap();
+    job(true).execute(Command::Redrive(letters), CommandOptions::default()).await.unwrap();
+    assert_eq!(bank.totals(), [6; 3]);
+}
+
+fn line(id: i64) -> String {
+    serde_json::to_string(&Payment { id, cents: 1 }).unwrap()
+}
+
+fn six_lines<DB: Db>(bank: &Bank<DB>) -> JsonLinesSource<Payment> {
+    let path = bank.dir.path().join("in.jsonl");
+    std::fs::write(&path, Vec::from_iter((0..6).map(line)).join("\n") + "\n").unwrap();
+    JsonLinesSource::new(path)
 }
 
 async fn a_page_whose_records_affect_each_other_stops_until_it_is_split<DB: Db>(bank: Bank<DB>) {

@@ -113,11 +113,12 @@ async fn another_job_and_one_that_was_reset_read_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn current_offsets_are_continued_after_the_command_of_a_first_deploy() {
+async fn current_offsets_do_not_replace_a_position_on_a_table_with_rows() {
     let site = Site::new().await;
     site.run_group(booking(&site.bank.pool)).await;
     let job = || site.diskless(site.source().continue_group());
-    job().execute(Command::Seek(SeekTarget::Initial), CommandOptions::default()).await.unwrap();
+    assert!(job().run().await.unwrap_err().to_string().contains("has no stored position"));
+    job().execute(seek("committed"), CommandOptions::default()).await.unwrap();
     job().run().await.unwrap();
     assert_eq!(site.bank.totals(), [30; 3]);
 }

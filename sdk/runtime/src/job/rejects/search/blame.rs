@@ -63,7 +63,12 @@ impl<C: Checkpoints> Search<'_, C> {
         if !self.rejects.inputs.has_letters() || !is_of_sink(&error) || needs_only_retry {
             return Err(error);
         }
-        let Some((input, JobError::Runtime(found))) = self.first_failing().await else { return Err(error) };
+        let (input, found) = match self.first_failing().await {
+            // The job meets the error again once it has separated the inputs.
+            Some((_, shared)) if shared.is_shared_transaction() => return Err(shared),
+            Some((input, JobError::Runtime(found))) => (input, found),
+            _ => return Err(error),
+        };
         if found.blockage().is_some() && self.rejects.config.allowance.is_some() && !self.stays_blocked(input).await {
             return Err(error);
         }
@@ -138,7 +143,9 @@ impl<C: Checkpoints> Search<'_, C> {
     /// The sink's own error for these inputs, if they cause one. The outer `None` means that the pass was inconclusive.
     async fn fails(&mut self, inputs: Range<usize>) -> Option<Option<JobError>> {
         match self.pass(inputs).await {
-            Err(Interrupt::Fatal(error)) => is_of_sink(&error).then_some(Some(error)),
+            Err(Interrupt::Fatal(error)) => {
+                (is_of_sink(&error) || error.is_shared_transaction()).then_some(Some(error))
+            }
             _ => Some(None),
         }
     }
