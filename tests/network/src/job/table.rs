@@ -124,6 +124,9 @@ impl<R: Row> Table<R> {
     }
 
     pub(super) async fn check_flush(&self, rows: &[R]) -> Result<(), SinkError> {
+        if self.find(rows, Defect::Flush).await.is_some() {
+            return Err(SinkError::rejected("bad record at flush"));
+        }
         let sim = &self.link.sim;
         if has_several_inputs(rows) && sim.has(Choice::LeavesState) {
             sim.reach(Situation::SeparatedInputs);
@@ -131,10 +134,7 @@ impl<R: Row> Table<R> {
         } else if has_several_inputs(rows) && sim.has(Choice::SplitsPages) {
             sim.world.record_violation("a transaction has several inputs".to_owned());
         }
-        match self.find(rows, Defect::Flush).await {
-            Some(_) => Err(SinkError::rejected("bad record at flush")),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     async fn find(&self, rows: &[R], defect: Defect) -> Option<usize> {
