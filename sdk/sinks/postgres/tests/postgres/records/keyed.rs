@@ -271,9 +271,9 @@ async fn a_change_that_a_trigger_skips_is_a_dead_letter_and_a_change_without_eff
     for (change, sink, letters, rows) in [
         ("", sink(&shop), 3, by_arrival),
         ("", sink(&shop).allow_skipped_rows(true), 0, by_arrival),
-        ("", sink(&shop).version_column("v"), 3, by_version),
+        ("", sink(&shop).version_column("v").remember_deletes(true), 3, by_version),
         (suppress, sink(&shop), 3, by_arrival),
-        (suppress, sink(&shop).version_column("v"), 3, by_version),
+        (suppress, sink(&shop).version_column("v").remember_deletes(true), 3, by_version),
         ("", sink(&shop).insert_or_ignore(["id"]), 2, ignored),
     ] {
         shop.create(&format!("{schema} {change}"));
