@@ -330,6 +330,7 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(FileSourceError::Replaced { .. } | FileSourceError::Redelivered { .. }) => {
             format!("{error:#}\nflags: --on-rewrite read-again, --on-rewrite resume")
         }
+        Some(FileSourceError::Copied { .. }) => format!("{error:#}\nflag: --on-rewrite read-again"),
         _ => format!("{error:#}"),
     };
     with_flags(&message)
