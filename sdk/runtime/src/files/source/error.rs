@@ -141,7 +141,7 @@ pub enum FileSourceError {
         lines: u64,
     },
     /// A file of a directory was replaced by one with some of the same records, which may or may not be new.
-    #[error("{}: the file was replaced after {lines} lines were read, by one that has some of the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it, and deliver added records under a new name. To correct loaded records, reload the destination", path.display())]
+    #[error("{}: the file was replaced after {lines} lines were read, by one that has some of the same records. If all its records are new, give it a new name or set on_rewrite(OnRewrite::ReadAgain). If it is a longer copy, set on_rewrite(OnRewrite::Resume). If it was edited, restore it, and deliver added records under a new name. To correct loaded records, follow the reload in the runbook, which needs all earlier files", path.display())]
     #[non_exhaustive]
     Redelivered {
         /// The file.

@@ -78,7 +78,7 @@ pub(super) fn foreign_ahead(offsets: &BTreeMap<i32, GroupOffset>, position: &Kaf
         .collect()
 }
 
-/// The offsets that differ from a new job's start, whoever wrote them.
+/// The offsets that differ from a new job's start. They include those of an earlier Ratified job.
 pub(super) fn other_start(offsets: &BTreeMap<i32, GroupOffset>, start: &KafkaPosition) -> BTreeMap<i32, i64> {
     let current = offsets.iter().filter(|(_, offset)| offset.stamp != RELEASED);
     let mut offsets: BTreeMap<_, _> = current.map(|(partition, offset)| (*partition, offset.next)).collect();
