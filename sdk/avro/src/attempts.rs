@@ -10,6 +10,7 @@ use super::{
     NodeSet, Problem, Schema,
     de::{Reading, read_with},
     input::{Documents, Fallbacks, Form},
+    limits::is_too_large,
 };
 
 const UNDECIDED: &str = "the variants of an untagged enum have different types for a Json field; use one type";
@@ -50,7 +51,10 @@ pub fn read_datum_with<T: DeserializeOwned>(
 ) -> Result<(T, NodeSet), Problem> {
     let reading = match read_with(schema, datum, options, Fallbacks::default()) {
         Ok(plain) if plain.found.doubtful == 0 && !may_fit_earlier_variant(&plain) => plain,
-        plain => search(plain, &|fallbacks| read_with(schema, datum, options, fallbacks))?,
+        Err(problem) if is_too_large(&problem) => return Err(problem.shortened()),
+        plain => {
+            search(plain, &|fallbacks| read_with(schema, datum, options, fallbacks)).map_err(Problem::shortened)?
+        }
     };
     if options.rejects_quoted_json && reading.found.has_quoted_json {
         return Err(Problem::invalid(WOULD_LOSE_QUOTES));

@@ -15,6 +15,7 @@ use super::{
     MAX_DEPTH, NodeSet, Problem, RAW_VALUE, ReadOptions, Schema, decimal,
     errors::{self, Errors},
     input::{Documents, Fallbacks, Form, Found, Input},
+    limits::{ENTRY_BYTES, MAP_BYTES, VALUE_BYTES},
     logical::Logical,
     scalars::{
         Hint, in_unit, is_buffering, visit_bytes, visit_decimal, visit_double, visit_float, visit_integer, visit_json,
@@ -116,7 +117,12 @@ impl<'a, 'de> Datum<'a, 'de> {
                 visit_bytes(self.input.bytes(None)?, Logical::None, hint, visitor)
             }
             (Node::String(_), _) => visit_text(visitor, self.input.text()?),
-            (Node::Bytes(size, logical), _) => visit_bytes(self.input.bytes(*size)?, *logical, hint, visitor),
+            (Node::Bytes(size, logical), _) => {
+                if let Logical::Decimal { scale, .. } = logical {
+                    self.input.budget.spend(*scale)?;
+                }
+                visit_bytes(self.input.bytes(*size)?, *logical, hint, visitor)
+            }
             (Node::Enum(_, symbols), _) => visitor.visit_str(self.symbol(symbols)?),
             (Node::Array(item), _) => {
                 let mut items = Items { datum: self, item: *item, left: Some(0) };
@@ -125,16 +131,20 @@ impl<'a, 'de> Datum<'a, 'de> {
             }
             (Node::Map(item), _) => visitor.visit_map(Items { datum: self, item: *item, left: Some(0) }),
             (Node::Record(_, fields), Hint::Struct(wanted)) => {
-                visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Named(wanted) })
+                visitor.visit_map(Fields { datum: self, fields, wanted: Wanted::Named(wanted), keeps_keys: false })
             }
             (Node::Record(name, _), _) if name.is_decimal && !self.is_stored::<V>(hint) => {
                 let scale = self.input.int()?;
-                visit_decimal(decimal::format(self.input.bytes(None)?, scale), hint, visitor)
+                let text = decimal::format(self.input.bytes(None)?, scale);
+                self.input.budget.spend(text.as_ref().map_or(0, String::len))?;
+                visit_decimal(text, hint, visitor)
             }
             (Node::Record(_, fields), _) => {
+                let keeps_keys = !matches!(hint, Hint::Ignored);
+                self.input.budget.spend(if keeps_keys { MAP_BYTES } else { 0 })?;
                 let wanted =
                     if self.is_as_written(hint) { Wanted::AsWritten } else { Wanted::Unknown(type_name::<V>()) };
-                visitor.visit_map(Fields { datum: self, fields, wanted })
+                visitor.visit_map(Fields { datum: self, fields, wanted, keeps_keys })
             }
         }
     }
@@ -173,6 +183,7 @@ impl<'a, 'de> Datum<'a, 'de> {
 
     fn symbol(&mut self, symbols: &'de Symbols) -> Result<&'de str, Problem> {
         let symbol = self.input.choose(&symbols.all)?;
+        self.input.budget.spend(symbol.len())?;
         if symbols.unfit.contains(symbol) {
             return Err(Problem::Mismatch(format!("the reader's schema has no symbol {symbol:?}, and no default")));
         }
@@ -306,6 +317,8 @@ struct Fields<'a, 'de> {
     datum: Datum<'a, 'de>,
     fields: &'de [Field],
     wanted: Wanted,
+    /// Whether the type is a map, or buffers one.
+    keeps_keys: bool,
 }
 
 impl<'de> MapAccess<'de> for Fields<'_, 'de> {
@@ -314,7 +327,11 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
     #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Problem> {
         while let Some((field, rest)) = self.fields.split_first() {
+            self.datum.input.budget.spend(VALUE_BYTES)?;
             if let Some(key) = self.wanted.key(field) {
+                if self.keeps_keys {
+                    self.datum.input.budget.spend(ENTRY_BYTES + key.len())?;
+                }
                 return seed.deserialize(key.into_deserializer()).map(Some);
             } else if field.source == Source::Removed {
                 IgnoredAny::deserialize(self.datum.child(field.node)?)?;
@@ -330,11 +347,14 @@ impl<'de> MapAccess<'de> for Fields<'_, 'de> {
         let value = match (&field.source, &self.datum.schema.reader) {
             (Source::Default(datum), Some(schema)) => {
                 let outer = &mut *self.datum.input;
+                outer.budget.spend(datum.len())?;
                 let mut input = Input::new(datum, outer.options, outer.fallbacks);
                 input.found = outer.found;
+                input.budget = outer.budget;
                 let node = schema.node(field.node)?;
                 let value = seed.deserialize(Datum::new(&mut input, schema, node, self.datum.depth));
                 outer.found = input.found;
+                outer.budget = input.budget;
                 value
             }
             _ => seed.deserialize(self.datum.child(field.node)?),
@@ -357,6 +377,7 @@ impl Items<'_, '_> {
             Some(0) => self.datum.input.block()?.checked_sub(1),
             left => left.map(|left| left - 1),
         };
+        self.datum.input.budget.spend(VALUE_BYTES)?;
         Ok(self.left.is_some())
     }
 }

@@ -34,17 +34,20 @@ fn long_digits(mut bytes: Vec<u8>, is_negative: bool) -> String {
     if is_negative {
         negate(&mut bytes);
     }
-    let mut digits = Vec::new();
-    while digits.is_empty() || bytes.iter().any(|byte| *byte != 0) {
-        let mut rest = 0_u16;
+    // Each division yields 16 digits.
+    const DIVISOR: u64 = 10_u64.pow(16);
+    let mut groups = Vec::new();
+    while bytes.iter().any(|byte| *byte != 0) {
+        let mut rest = 0_u64;
         for byte in &mut bytes {
-            let value = rest << 8 | u16::from(*byte);
-            *byte = (value / 10) as u8;
-            rest = value % 10;
+            let value = rest << 8 | u64::from(*byte);
+            *byte = (value / DIVISOR) as u8;
+            rest = value % DIVISOR;
         }
-        digits.push(char::from(b'0' + rest as u8));
+        groups.push(rest);
     }
-    digits.into_iter().rev().collect()
+    let first = groups.pop().unwrap_or(0).to_string();
+    groups.iter().rev().fold(first, |digits, group| digits + &format!("{group:016}"))
 }
 
 /// The number of digits after the point.
@@ -57,7 +60,7 @@ pub(super) fn parse(text: &str, precision: u32, scale: usize, size: Option<usize
     let magnitude = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
     let fraction = Some(fraction.trim_end_matches('0')).filter(|digits| !whole.is_empty() && digits.len() <= scale)?;
-    (scale as u64 <= MAX_SCALE).then_some(())?;
+    (scale as u64 <= MAX_SCALE && size.is_none_or(|size| size <= MAX_BYTES)).then_some(())?;
     let digits = format!("{whole}{fraction:0<scale$}");
     let digits = digits.trim_start_matches('0');
     (digits.len() <= (precision as usize).min(2 * MAX_BYTES)).then_some(())?;

@@ -19,12 +19,12 @@ use super::{
 /// # Errors
 /// The value does not fit the schema.
 pub fn to_datum<T: Serialize + ?Sized>(schema: &Schema, value: &T, out: &mut Vec<u8>) -> Result<bool, Problem> {
-    let tree = Tree::of(value)?;
+    let tree = Tree::of(value).map_err(Problem::shortened)?;
     match (&tree, schema.takes_document(schema.root)) {
         (Tree::Null | Tree::Unit, _) | (Tree::Named(JSON_NULL, _), false) => return Ok(false),
         _ => {}
     }
-    match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root) {
+    match (Encoder { schema, out, depth: 0 }).write(&tree, schema.root).map_err(Problem::shortened) {
         // The next map may have other fields.
         Err(Problem::Mismatch(why)) if matches!(tree, Tree::Fields(_)) => Err(Problem::Invalid(why)),
         written => written.map(|()| true),

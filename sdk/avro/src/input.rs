@@ -1,6 +1,6 @@
 //! Reads the primitives of a datum. No length in it causes an allocation.
 
-use super::{Problem, ReadOptions};
+use super::{Problem, ReadOptions, limits::Budget};
 
 /// Items of size zero, such as nulls, take no bytes that could bound their number.
 const EMPTY_ITEMS: u64 = 100_000;
@@ -9,6 +9,7 @@ pub(super) struct Input<'de> {
     pub(super) rest: &'de [u8],
     /// How many more items arrays and maps may have.
     items_left: u64,
+    pub(super) budget: Budget,
     /// The nodes of the schema that have had a value.
     pub(super) visited: super::NodeSet,
     pub(super) options: ReadOptions,
@@ -81,11 +82,19 @@ fn truncated() -> Problem {
     Problem::invalid("the Avro datum is truncated")
 }
 
+#[cold]
+fn too_many_items(count: u64) -> Problem {
+    Problem::invalid(format_args!(
+        "an array or map declares {count} items; the Avro datum is truncated, or has over {EMPTY_ITEMS} empty items"
+    ))
+}
+
 impl<'de> Input<'de> {
     pub(super) fn new(datum: &'de [u8], options: ReadOptions, fallbacks: Fallbacks) -> Self {
         Self {
             rest: datum,
             items_left: EMPTY_ITEMS + datum.len() as u64,
+            budget: Budget::of(datum),
             visited: 0,
             options,
             fallbacks,
@@ -144,7 +153,8 @@ impl<'de> Input<'de> {
         if count < 0 {
             self.long()?;
         }
-        self.items_left = self.items_left.checked_sub(count.unsigned_abs()).ok_or_else(truncated)?;
-        Ok(count.unsigned_abs())
+        let count = count.unsigned_abs();
+        self.items_left = self.items_left.checked_sub(count).ok_or_else(|| too_many_items(count))?;
+        Ok(count)
     }
 }

@@ -10,7 +10,7 @@ impl Schema {
     /// # Errors
     /// The first value that does not fit.
     pub fn check_json(&self, value: &Value) -> Result<(), Problem> {
-        self.check_node(self.root, value)
+        self.check_node(self.root, value).map_err(Problem::shortened)
     }
 
     fn check_node(&self, index: usize, value: &Value) -> Result<(), Problem> {

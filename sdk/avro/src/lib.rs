@@ -57,8 +57,6 @@
 //! `serde_json::Value` and flattened structs get logical types as text, and bytes as a list of numbers. They lose the name
 //! of a union's type. A `Value` rejects NaN and infinities.
 //!
-//! Values can be nested 100 levels deep. A union counts as one level.
-//!
 //! ## Debezium and Kafka Connect
 //!
 //! These types are recognized by their `connect.name`. Read into a `serde_json::Value`, they fit the PostgreSQL columns that
@@ -102,6 +100,21 @@
 //!
 //! In an enum or a flattened struct, use a `String` for a document with a number that an `f64` would round. No other type
 //! accepts it there.
+//!
+//! # Limits
+//!
+//! | Subject | Limit |
+//! |---|---|
+//! | Nesting of a value | 100 levels. A union counts as one |
+//! | A decoded value | An estimated 64 MiB, plus 128 times the size of its datum |
+//! | Items that take no bytes, such as nulls | 100,000 in a datum |
+//! | A decimal | 4,096 bytes |
+//! | Fields that a Connect payload omits | 1 MiB of defaults |
+//! | A schema, with those that it refers to | 200,000 JSON values |
+//! | A type's full name | 1,000 bytes |
+//!
+//! A value beyond a limit is a dead letter. A schema beyond one is invalid. A `serde_json::Value` needs 32 bytes for
+//! each byte of a `bytes` field, so read large ones into a struct.
 
 mod attempts;
 mod connect;
@@ -112,6 +125,7 @@ mod errors;
 mod evolve;
 mod input;
 mod json;
+mod limits;
 mod logical;
 mod readers;
 mod resolve;
@@ -125,6 +139,7 @@ use std::fmt::Display;
 
 use serde::de::{Expected, Unexpected};
 
+use self::limits::shown;
 pub use self::{
     attempts::{ReadOptions, read_datum, read_datum_with},
     connect::{ConnectJson, ConnectProblem},
@@ -151,6 +166,15 @@ pub enum Problem {
 }
 
 impl Problem {
+    /// Escapes the text, and omits the middle of a long one. It can quote a record's values and names.
+    #[cold]
+    #[must_use]
+    pub fn shortened(mut self) -> Self {
+        let (Self::Invalid(why) | Self::Mismatch(why)) = &mut self;
+        *why = shown(why);
+        self
+    }
+
     #[cold]
     fn invalid(why: impl Display) -> Self {
         Self::Invalid(why.to_string())
@@ -159,7 +183,7 @@ impl Problem {
     #[cold]
     fn in_field(mut self, name: &str) -> Self {
         let (Self::Invalid(why) | Self::Mismatch(why)) = &mut self;
-        *why = format!("field {name:?}: {why}");
+        *why = format!("field {:?}: {why}", format!("{name:.100}"));
         self
     }
 }

@@ -4,7 +4,11 @@ use std::{collections::HashMap, fmt, sync::Arc};
 
 use serde_json::{Map, Value};
 
-use super::{Problem, logical::Logical};
+use super::{
+    Problem,
+    limits::{MAX_NAME_BYTES, check_schema, shown},
+    logical::Logical,
+};
 
 const DEBEZIUM_JSON: &str = "io.debezium.data.Json";
 pub(super) const DEBEZIUM_DECIMAL: &str = "io.debezium.data.VariableScaleDecimal";
@@ -170,10 +174,13 @@ impl Schema {
     /// # Errors
     /// Why a text is no Avro schema.
     pub fn parse<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+        let texts: Vec<_> = texts.into_iter().collect();
+        check_schema(&texts)?;
         let mut parser = Parser::default();
         let mut root = 0;
         for text in texts {
-            root = parser.node(&serde_json::from_str(text).map_err(|error| error.to_string())?, "")?;
+            let json: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            root = parser.node(&json, "").map_err(|why| shown(&why))?;
         }
         Ok(Self::of(parser.nodes, root))
     }
@@ -300,6 +307,9 @@ impl Parser {
 
     fn define(&mut self, kind: &str, object: &Map<String, Value>, enclosing: &str) -> Result<usize, String> {
         let full = full_name(text(object, "name")?, text(object, "namespace").unwrap_or(enclosing));
+        if full.len() > MAX_NAME_BYTES {
+            return Err(format!("the name {full:?} has {} bytes; the limit is {MAX_NAME_BYTES}", full.len()));
+        }
         let (namespace, short) = full.rsplit_once('.').unwrap_or(("", &full));
         let unqualified = |alias: String| alias.rsplit('.').next().unwrap_or_default().to_owned();
         let aliases = texts(object.get("aliases")).into_iter().map(unqualified).collect();

@@ -13,10 +13,12 @@ use serde::{
 use serde_json::value::RawValue;
 
 use self::types::Type;
-use super::{Problem, ReadOptions, Schema, read_datum_with};
+use super::{Problem, ReadOptions, Schema, limits::check_schema, read_datum_with};
 
 /// More than the tables of a job have at one time.
 const MAX_SCHEMAS: usize = 256;
+/// The texts of those schemas together. A parsed one takes about ten times as much.
+const MAX_SCHEMA_BYTES: usize = 8 << 20;
 
 /// Decodes messages of the form `{"schema": ..., "payload": ...}`, and parses each distinct schema once.
 #[derive(Debug, Default)]
@@ -67,7 +69,7 @@ impl ConnectJson {
     }
 
     fn to_avro(&self, message: &[u8]) -> Result<Option<Datum>, ConnectProblem> {
-        let invalid = |why: String| ConnectProblem::Other(Problem::Invalid(why));
+        let invalid = |why: String| ConnectProblem::Other(Problem::Invalid(why).shortened());
         if let Some(known) = self.with_known_schema(message) {
             return Ok(Some(known));
         }
@@ -107,12 +109,14 @@ impl ConnectJson {
         if let Some(known) = self.find(|known| known == text) {
             return Ok(known);
         }
+        check_schema(&[text])?;
         let root = Type::of(&serde_json::from_str(text).map_err(|error| error.to_string())?)?;
         let avro = Schema::parse([root.to_avro().to_string().as_str()])?;
         let parsed = Arc::new(Parsed { text: text.to_owned(), root, avro });
         let mut schemas = self.schemas.write().unwrap_or_else(PoisonError::into_inner);
-        if schemas.len() >= MAX_SCHEMAS {
-            schemas.remove(0);
+        let mut bytes = schemas.iter().map(|schema| schema.text.len()).sum::<usize>() + text.len();
+        while schemas.len() >= MAX_SCHEMAS || (bytes > MAX_SCHEMA_BYTES && !schemas.is_empty()) {
+            bytes -= schemas.remove(0).text.len();
         }
         schemas.push(parsed.clone());
         Ok(parsed)

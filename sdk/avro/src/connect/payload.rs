@@ -1,6 +1,6 @@
 //! Rewrites a payload as an Avro datum, in one pass over its JSON.
 
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{borrow::Cow, cell::Cell, fmt, str::FromStr};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::{
@@ -12,10 +12,13 @@ use serde_json::value::RawValue;
 use super::types::{Kind, MAX_DIGITS, Type, is_avro_scale};
 use crate::{decimal, encode::write_long};
 
+/// The JSON of all defaults that stand for omitted fields. Nothing in the payload bounds that.
+const MAX_DEFAULT_BYTES: usize = 1 << 20;
+
 pub(super) fn to_datum(root: &Type, payload: &str) -> serde_json::Result<Vec<u8>> {
-    let (mut json, mut out) = (serde_json::Deserializer::from_str(payload), Vec::with_capacity(payload.len()));
-    Writer { of: root, out: &mut out }.deserialize(&mut json)?;
-    json.end().map(|()| out)
+    let mut out = Vec::with_capacity(payload.len());
+    Writer { of: root, out: &mut out, default_bytes: &Cell::new(0) }.write_text(payload)?;
+    Ok(out)
 }
 
 /// Borrows a string that has no escapes.
@@ -25,6 +28,7 @@ struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 struct Writer<'a> {
     of: &'a Type,
     out: &'a mut Vec<u8>,
+    default_bytes: &'a Cell<usize>,
 }
 
 fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
@@ -59,6 +63,16 @@ impl<'de> DeserializeSeed<'de> for Writer<'_> {
 }
 
 impl Writer<'_> {
+    fn child<'a>(&'a mut self, of: &'a Type) -> Writer<'a> {
+        Writer { of, out: self.out, default_bytes: self.default_bytes }
+    }
+
+    fn write_text(self, text: &str) -> serde_json::Result<()> {
+        let mut json = serde_json::Deserializer::from_str(text);
+        self.deserialize(&mut json)?;
+        json.end()
+    }
+
     fn write<'de, D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
         match self.of.kind {
             Kind::Boolean => self.out.push(bool::deserialize(json)?.into()),
@@ -87,13 +101,13 @@ impl Writer<'_> {
     }
 
     /// The converter writes all fields in order. Another producer may not.
-    fn fields<'de, A: MapAccess<'de>>(self, mut fields: &[(String, Type)], mut json: A) -> Result<(), A::Error> {
+    fn fields<'de, A: MapAccess<'de>>(mut self, mut fields: &[(String, Type)], mut json: A) -> Result<(), A::Error> {
         let in_field = |name: &str, error: &dyn fmt::Display| Error::custom(format_args!("field {name:?}: {error}"));
         let mut early = Vec::new();
         while let Some(Text(name)) = json.next_key()? {
             match fields.split_first().filter(|((next, _), _)| *next == name && early.is_empty()) {
                 Some(((_, of), rest)) => {
-                    json.next_value_seed(Writer { of, out: self.out }).map_err(|error| in_field(&name, &error))?;
+                    json.next_value_seed(self.child(of)).map_err(|error| in_field(&name, &error))?;
                     fields = rest;
                 }
                 None => early.push((name, json.next_value::<&RawValue>()?.get())),
@@ -101,8 +115,14 @@ impl Writer<'_> {
         }
         for (name, of) in fields {
             let given = early.iter().position(|(own, _)| own == name).map(|index| early.swap_remove(index).1);
-            let datum = to_datum(of, given.or(of.default.as_deref()).unwrap_or("null"));
-            self.out.extend(datum.map_err(|error| in_field(name, &error))?);
+            let text = given.or(of.default.as_deref()).unwrap_or("null");
+            if given.is_none() {
+                self.default_bytes.set(self.default_bytes.get() + text.len());
+            }
+            if self.default_bytes.get() > MAX_DEFAULT_BYTES {
+                return Err(Error::custom("the defaults of omitted fields exceed 1 MiB; write those fields"));
+            }
+            self.child(of).write_text(text).map_err(|error| in_field(name, &error))?;
         }
         early.first().map_or(Ok(()), |(name, _)| Err(in_field(name, &"it is repeated, or not in the schema")))
     }
@@ -126,32 +146,32 @@ impl<'de> Visitor<'de> for Writer<'_> {
         self.write(json)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut json: A) -> Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut json: A) -> Result<(), A::Error> {
         match &self.of.kind {
             Kind::Array(of) => loop {
                 write_long(1, self.out);
-                if json.next_element_seed(Writer { of, out: self.out })?.is_none() {
+                if json.next_element_seed(self.child(of))?.is_none() {
                     self.out.pop();
                     write_long(0, self.out);
                     return Ok(());
                 }
             },
             Kind::Entry(parts) => parts.iter().try_for_each(|(name, of)| {
-                let part = json.next_element_seed(Writer { of, out: self.out })?;
+                let part = json.next_element_seed(self.child(of))?;
                 part.ok_or_else(|| Error::custom(format_args!("an entry of a map has no {name}")))
             }),
             _ => Err(Error::custom("expected an object")),
         }
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut json: A) -> Result<(), A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut json: A) -> Result<(), A::Error> {
         match &self.of.kind {
             Kind::Struct(fields) => self.fields(fields, json),
             Kind::Map(of) => {
                 while let Some(Text(key)) = json.next_key()? {
                     write_long(1, self.out);
                     write_bytes(key.as_bytes(), self.out);
-                    json.next_value_seed(Writer { of, out: self.out })?;
+                    json.next_value_seed(self.child(of))?;
                 }
                 write_long(0, self.out);
                 Ok(())

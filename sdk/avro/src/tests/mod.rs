@@ -1,5 +1,6 @@
 mod documents;
 mod hidden;
+mod limits;
 
 use std::{collections::BTreeMap, fmt::Debug};
 
