@@ -11,11 +11,7 @@ use rdkafka::{
     metadata::Metadata,
 };
 
-use crate::{
-    attempts::with_fresh_metadata,
-    failure::{FailureKind, kind_of_code},
-    ffi,
-};
+use crate::{attempts::with_fresh_metadata, failure::is_missing, ffi};
 
 /// Returns the first offset and the end offset of a partition, from its leader. Blocks.
 pub(crate) fn ends_of<C: ClientContext>(
@@ -97,7 +93,7 @@ pub(crate) fn partitions_of<C: ClientContext>(
     let Some(found) = metadata.topics().first() else { return Ok(None) };
     match found.error().map(Code::from) {
         None => Ok(i32::try_from(found.partitions().len()).ok()),
-        Some(code) if kind_of_code(code) == FailureKind::Missing => Ok(None),
+        Some(code) if is_missing(code) => Ok(None),
         Some(code) => Err(KafkaError::MetadataFetch(code)),
     }
 }

@@ -1,7 +1,10 @@
 //! Classifies librdkafka's errors, and converts them to [`SinkError`]s that name the failed operation and its remedy.
 
-use ratified_runtime::{Certainty, SinkError};
+use ratified_runtime::{Certainty, SinkError, protocol::Escaped};
 use rdkafka::error::{KafkaError as DriverError, RDKafkaErrorCode as Code};
+
+/// The most characters of a record's or another client's text that a message shows.
+const SHOWN_CHARS: usize = 400;
 
 /// The class of a librdkafka error, which determines how the caller handles it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +34,7 @@ pub(crate) fn kind_of(error: &DriverError) -> FailureKind {
     if matches!(error, DriverError::ClientConfig(..) | DriverError::ClientCreation(_)) {
         return FailureKind::Permanent("correct the properties passed to Brokers::set");
     }
-    code_of(error).map_or(FailureKind::Transient, kind_of_code)
-}
-
-/// Classifies an error code.
-pub(crate) fn kind_of_code(code: Code) -> FailureKind {
+    let Some(code) = code_of(error) else { return FailureKind::Transient };
     match code {
         Code::Fenced
         | Code::ProducerFenced
@@ -43,23 +42,44 @@ pub(crate) fn kind_of_code(code: Code) -> FailureKind {
         | Code::InvalidProducerIdMapping
         | Code::UnknownProducerId
         | Code::InvalidTransactionalState => FailureKind::Fenced,
-        Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition | Code::UnknownTopicId => {
-            FailureKind::Missing
-        }
+        _ if is_missing(code) => FailureKind::Missing,
         Code::OffsetOutOfRange | Code::AutoOffsetReset | Code::NoOffset | Code::LogTruncation => {
             FailureKind::OutOfRange
         }
-        _ => remedy(code).map_or(FailureKind::Transient, FailureKind::Permanent),
+        _ => remedy(error, code).map_or(FailureKind::Transient, FailureKind::Permanent),
     }
 }
 
-/// Returns the remedy for a permanent error, or `None` for any other code.
-fn remedy(code: Code) -> Option<&'static str> {
+/// Whether the topic or the partition does not exist.
+pub(crate) const fn is_missing(code: Code) -> bool {
+    matches!(code, Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::UnknownPartition | Code::UnknownTopicId)
+}
+
+/// Returns the remedy for a permanent error, or `None` for any other.
+fn remedy(error: &DriverError, code: Code) -> Option<&'static str> {
+    let is_write = matches!(error, DriverError::MessageProduction(_) | DriverError::Transaction(_));
+    let is_read = matches!(error, DriverError::MessageConsumption(_) | DriverError::MessageConsumptionFatal(_));
     Some(match code {
-        Code::TopicAuthorizationFailed
-        | Code::TransactionalIdAuthorizationFailed
-        | Code::ClusterAuthorizationFailed => {
-            "grant the job's principal the ACL for this operation (see docs/connectors/kafka.md)"
+        Code::TopicAuthorizationFailed if is_write => {
+            "grant the ACL for this operation, Write on the topic (WriteData in MSK's IAM)"
+        }
+        Code::TopicAuthorizationFailed if is_read => {
+            "grant the ACL for this operation, Read on the topic (ReadData in MSK's IAM)"
+        }
+        Code::TopicAuthorizationFailed if matches!(error, DriverError::MetadataFetch(_)) => {
+            "grant the ACL for this operation, Describe on the topic (DescribeTopic in MSK's IAM)"
+        }
+        Code::TransactionalIdAuthorizationFailed => {
+            "grant the ACL for this operation, Write on the transactional id (AlterTransactionalId and \
+             DescribeTransactionalId in MSK's IAM)"
+        }
+        // Apache Kafka also gives a producer id to a principal that may write any topic.
+        Code::ClusterAuthorizationFailed if is_write => {
+            "grant the ACL for this operation, Write on the sink's topics and IdempotentWrite on the cluster \
+             (WriteDataIdempotently in MSK's IAM)"
+        }
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
+            "grant the ACL for this operation (see docs/connectors/kafka.md)"
         }
         Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => {
             "raise the topic's max.message.bytes, or restore the compression.type that the rows were checked with"
@@ -71,13 +91,18 @@ fn remedy(code: Code) -> Option<&'static str> {
             "check the topic's message.timestamp.before.max.ms, message.timestamp.after.max.ms and cleanup.policy \
              (compaction requires keys)"
         }
-        Code::BadMessage | Code::BadCompression | Code::InvalidMessage => {
-            "a record batch is corrupt; move the partition's leadership to an intact replica"
+        // In any other request, these mean that a message was damaged on its way.
+        Code::BadMessage | Code::BadCompression | Code::InvalidMessage if is_read => {
+            "a record batch is corrupt or too large; move the partition's leadership to an intact replica, or raise \
+             receive.message.max.bytes, which also limits a zstd batch after decompression"
         }
         Code::NotImplemented | Code::UnsupportedCompressionType | Code::UnsupportedForMessageFormat => {
             "use a compression.type and message format that both the brokers and this client support"
         }
-        Code::PolicyViolation | Code::InvalidConfig => "check the cluster's topic policy",
+        // Event Hubs throttles with `PolicyViolation`, so that is final only for an admin request.
+        Code::PolicyViolation | Code::InvalidConfig if matches!(error, DriverError::AdminOp(_)) => {
+            "check the cluster's topic policy"
+        }
         Code::InvalidTransactionTimeout => {
             "lower transaction_timeout, or raise the brokers' transaction.max.timeout.ms"
         }
@@ -91,6 +116,16 @@ pub(crate) fn error_text(error: &DriverError) -> String {
         DriverError::ClientConfig(_, _, property, _) => format!("librdkafka rejected the property {property}"),
         other => other.to_string(),
     }
+}
+
+/// Escapes a record's or another client's text, and omits the middle of a long one.
+pub(crate) fn shown(text: &str) -> String {
+    if text.chars().nth(SHOWN_CHARS).is_none() {
+        return Escaped(text).to_string();
+    }
+    let start: String = text.chars().take(SHOWN_CHARS / 2).collect();
+    let end = text.char_indices().nth_back(SHOWN_CHARS / 2).and_then(|(at, _)| text.get(at..)).unwrap_or_default();
+    format!("{} [...] {}", Escaped(&start), Escaped(end))
 }
 
 /// Returns a message with the failed operation, the error and, if the error is permanent, its remedy.
@@ -128,26 +163,90 @@ fn classify(doing: &str, error: &DriverError, temporary: fn(String) -> SinkError
 
 #[cfg(test)]
 mod tests {
+    use DriverError::{AdminOp, MessageConsumption as Read, MessageProduction as Write, MetadataFetch as Query};
+    use ratified_runtime::ErrorScope;
     use rdkafka::ClientConfig;
 
     use super::*;
+    use crate::source::cluster::cannot;
+
+    #[derive(Debug, Clone, Copy)]
+    enum Expected {
+        Retry,
+        Fenced,
+        Missing,
+        OutOfRange,
+        /// With a part of the remedy.
+        Stop(&'static str),
+    }
+    use Expected::{Fenced, Missing, OutOfRange, Retry, Stop};
+
+    const CASES: &[(&str, DriverError, Expected)] = &[
+        ("Kafka", Write(Code::NotEnoughReplicas), Retry),
+        ("Kafka", Write(Code::NotEnoughReplicasAfterAppend), Retry),
+        ("Kafka", Write(Code::NotLeaderForPartition), Retry),
+        ("Kafka", Write(Code::KafkaStorageError), Retry),
+        ("Kafka", Write(Code::RequestTimedOut), Retry),
+        ("Kafka", Write(Code::NetworkException), Retry),
+        ("Kafka", Write(Code::InvalidMessage), Retry),
+        ("Kafka", Write(Code::ConcurrentTransactions), Retry),
+        ("Kafka", Write(Code::CoordinatorLoadInProgress), Retry),
+        ("Kafka", Write(Code::CoordinatorNotAvailable), Retry),
+        ("Kafka", Write(Code::NotCoordinator), Retry),
+        ("Kafka", Write(Code::TransactionAbortable), Retry),
+        ("Kafka", Write(Code::Unknown), Retry),
+        ("Kafka", Read(Code::FencedLeaderEpoch), Retry),
+        ("Kafka", Read(Code::InconsistentTopicId), Retry),
+        ("Kafka", Read(Code::FetchSessionIdNotFound), Retry),
+        ("Kafka", Query(Code::OffsetNotAvailable), Retry),
+        ("Kafka", Query(Code::ListenerNotFound), Retry),
+        ("Kafka", Query(Code::RebootstrapRequired), Retry),
+        ("Kafka", DriverError::OffsetFetch(Code::UnstableOffsetCommit), Retry),
+        ("Kafka", AdminOp(Code::NotController), Retry),
+        ("Kafka", AdminOp(Code::ThrottlingQuotaExceeded), Retry),
+        ("Kafka", Write(Code::ProducerFenced), Fenced),
+        ("Kafka", Write(Code::InvalidProducerEpoch), Fenced),
+        ("Kafka", Query(Code::UnknownTopicOrPartition), Missing),
+        ("Kafka", Read(Code::OffsetOutOfRange), OutOfRange),
+        ("Kafka", Read(Code::InvalidMessage), Stop("corrupt")),
+        ("Kafka", Write(Code::UnsupportedCompressionType), Stop("compression.type")),
+        ("Kafka", Write(Code::MessageSizeTooLarge), Stop("max.message.bytes")),
+        ("Kafka", Write(Code::InvalidTimestamp), Stop("message.timestamp.before.max.ms")),
+        ("Kafka", AdminOp(Code::TopicAuthorizationFailed), Stop("the ACL for this operation")),
+        ("librdkafka", DriverError::Canceled, Retry),
+        ("librdkafka", Write(Code::BrokerTransportFailure), Retry),
+        ("librdkafka", Write(Code::MessageTimedOut), Retry),
+        ("librdkafka", Query(Code::BadMessage), Retry),
+        ("librdkafka", Write(Code::Fenced), Fenced),
+        ("librdkafka", Read(Code::BadCompression), Stop("receive.message.max.bytes")),
+        ("MSK, too many connects", Query(Code::Authentication), Retry),
+        ("MSK", Write(Code::ClusterAuthorizationFailed), Stop("WriteDataIdempotently")),
+        ("MSK", Write(Code::TransactionalIdAuthorizationFailed), Stop("AlterTransactionalId")),
+        ("MSK", Write(Code::TopicAuthorizationFailed), Stop("WriteData in")),
+        ("MSK", Read(Code::TopicAuthorizationFailed), Stop("ReadData")),
+        ("MSK", Query(Code::TopicAuthorizationFailed), Stop("DescribeTopic")),
+        ("Event Hubs, throttled", Write(Code::PolicyViolation), Retry),
+        ("Confluent Cloud", AdminOp(Code::PolicyViolation), Stop("topic policy")),
+    ];
 
     #[test]
-    fn error_codes_are_classified_by_how_they_are_handled() {
-        for (code, expected) in [
-            (Code::ProducerFenced, FailureKind::Fenced),
-            (Code::Fenced, FailureKind::Fenced),
-            (Code::InvalidProducerEpoch, FailureKind::Fenced),
-            (Code::UnknownTopicOrPartition, FailureKind::Missing),
-            (Code::OffsetOutOfRange, FailureKind::OutOfRange),
-            (Code::BrokerTransportFailure, FailureKind::Transient),
-            (Code::NotEnoughReplicas, FailureKind::Transient),
-        ] {
-            assert_eq!(kind_of_code(code), expected, "{code:?}");
-            assert_eq!(kind_of(&DriverError::MessageProduction(code)), expected, "{code:?}");
-            assert_eq!(kind_of(&DriverError::AdminOp(code)), expected, "{code:?}");
+    fn the_errors_of_each_provider_are_retried_or_name_their_remedy() {
+        for (provider, error, expected) in CASES {
+            let (of_sink, of_source) = (indeterminate_error("work", error), cannot("work", error));
+            let is_expected = match (*expected, kind_of(error)) {
+                (Retry, FailureKind::Transient) | (Missing, FailureKind::Missing) => {
+                    matches!(of_sink, SinkError::Retry { .. }) && of_source.is_temporary()
+                }
+                (Fenced, FailureKind::Fenced) | (OutOfRange, FailureKind::OutOfRange) => true,
+                // No record is to blame.
+                (Stop(remedy), FailureKind::Permanent(_)) => {
+                    let stops = matches!(of_sink, SinkError::Rejected(_)) && !of_source.is_temporary();
+                    stops && of_sink.scope() == ErrorScope::Sink && of_sink.to_string().contains(remedy)
+                }
+                _ => false,
+            };
+            assert!(is_expected, "{provider}: expected {expected:?}, but got {of_sink}");
         }
-        assert_eq!(kind_of(&DriverError::Canceled), FailureKind::Transient);
     }
 
     #[test]
@@ -159,17 +258,9 @@ mod tests {
     }
 
     #[test]
-    fn a_permanent_failure_is_not_retried_and_never_blamed_on_a_record() {
-        for (code, remedy) in [
-            (Code::TopicAuthorizationFailed, "ACL"),
-            (Code::TransactionalIdAuthorizationFailed, "ACL"),
-            (Code::UnsupportedCompressionType, "compression.type"),
-            (Code::MessageSizeTooLarge, "max.message.bytes"),
-            (Code::InvalidTimestamp, "message.timestamp.before.max.ms"),
-        ] {
-            let error = indeterminate_error("write to orders", &DriverError::MessageProduction(code));
-            assert!(matches!(error, SinkError::Rejected(_)) && error.to_string().contains(remedy), "{error}");
-            assert_eq!(error.scope(), ratified_runtime::ErrorScope::Sink);
-        }
+    fn foreign_text_is_escaped_and_loses_its_middle() {
+        assert_eq!(shown("a\nb"), "a\\nb");
+        let text = shown(&format!("\u{1b}{}, expected u64", "ä".repeat(100_000)));
+        assert!(text.starts_with("\\u{1b}ä") && text.ends_with("ä, expected u64") && text.len() < 1000, "{text}");
     }
 }

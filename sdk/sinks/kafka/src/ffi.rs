@@ -19,7 +19,7 @@ use rdkafka::{
 };
 
 pub(crate) use self::{
-    admin::{delete_offsets, fetch_brokers, topic_id},
+    admin::{count_settings, delete_offsets, describe_group, fetch_brokers, topic_id},
     openssl::skip_openssl_cleanup,
 };
 use crate::oauth::OAuthToken;
@@ -28,6 +28,32 @@ use crate::oauth::OAuthToken;
 pub(crate) fn leader_epoch(message: &BorrowedMessage<'_>) -> i32 {
     // SAFETY: the pointer is valid while the message is borrowed, and the call only reads it.
     unsafe { bindings::rd_kafka_message_leader_epoch(message.ptr()) }
+}
+
+/// A header's name, up to any NUL byte, and its value.
+pub(crate) type RawHeader<'a> = (&'a CStr, Option<&'a [u8]>);
+
+/// A record's headers. `None` if librdkafka cannot parse them, as when there are over 100,000. `rdkafka` reports no
+/// headers in that case, and panics at a name that is not UTF-8.
+pub(crate) fn headers<'a>(message: &'a BorrowedMessage<'_>) -> Option<Vec<RawHeader<'a>>> {
+    const OK: RDKafkaRespErr = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
+    let mut headers = ptr::null_mut();
+    // SAFETY: the pointer is valid while the message is borrowed, and the output is valid for writes.
+    match unsafe { bindings::rd_kafka_message_headers(message.ptr(), &mut headers) } {
+        OK => {}
+        RDKafkaRespErr::RD_KAFKA_RESP_ERR__NOENT => return Some(Vec::new()),
+        _ => return None,
+    }
+    let mut all = Vec::new();
+    let (mut name, mut value, mut length) = (ptr::null(), ptr::null(), 0);
+    // SAFETY: the message owns the headers. A name ends in NUL, and a value that is not null has `length` bytes.
+    unsafe {
+        while bindings::rd_kafka_header_get_all(headers, all.len(), &mut name, &mut value, &mut length) == OK {
+            let bytes = (!value.is_null()).then(|| slice::from_raw_parts(value.cast::<u8>(), length));
+            all.push((CStr::from_ptr(name), bytes));
+        }
+    }
+    Some(all)
 }
 
 /// Makes a seek to this entry of the list check the partition for truncation.

@@ -23,20 +23,33 @@ const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 /// A rejection is final if it outlasts the attempt of this length. A broker that is starting rejects valid logins too.
 const LAST_REJECTED_ATTEMPT: Duration = Duration::from_secs(8);
 
-/// The reason for which the brokers last rejected a client's login, if they did.
+/// librdkafka reports a lasting rejection again every 30 seconds. An older one is not the cause of a timeout.
+const REJECTION_LIFETIME: Duration = Duration::from_secs(60);
+
+/// Failed logins that say nothing about the credentials: MSK's limit on new connections, and a connection that the
+/// client has closed.
+const NO_REJECTIONS: [&str; 2] = ["Too many connects", "Broker handle destroyed"];
+
+/// When and why the brokers last rejected a client's login, if they did.
 #[derive(Debug, Default)]
-pub(crate) struct LoginRejection(Mutex<Option<String>>);
+pub(crate) struct LoginRejection(Mutex<Option<(Instant, String)>>);
 
 impl LoginRejection {
-    fn reason(&self) -> MutexGuard<'_, Option<String>> {
+    fn last(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reason_at(&self, now: Instant) -> Option<String> {
+        let (at, reason) = self.last().clone()?;
+        (now.duration_since(at) < REJECTION_LIFETIME).then_some(reason)
     }
 
     /// Records the reason of an authentication or certificate error from the client's error callback. Ignores other
     /// errors.
     pub(crate) fn record(&self, error: &DriverError, reason: &str) {
-        if code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed") {
-            *self.reason() = Some(reason.to_owned());
+        let has_failed = code_of(error) == Some(Code::Authentication) || reason.contains("certificate verify failed");
+        if has_failed && !NO_REJECTIONS.iter().any(|text| reason.contains(text)) {
+            *self.last() = Some((Instant::now(), reason.to_owned()));
         }
     }
 }
@@ -68,12 +81,12 @@ pub(crate) fn first_response<T>(
         let error = match request(attempt.min(remaining)) {
             Ok(response) => {
                 // An earlier rejection is obsolete, and would be mistaken for the cause of a later timeout.
-                *rejection.reason() = None;
+                *rejection.last() = None;
                 return Ok(response);
             }
             Err(error) => error,
         };
-        if let Some(reason) = rejection.reason().clone() {
+        if let Some(reason) = rejection.reason_at(began) {
             if attempt >= LAST_REJECTED_ATTEMPT || remaining <= attempt {
                 return Err(ConnectError::Refused(reason));
             }
@@ -138,5 +151,18 @@ mod tests {
         assert!(matches!(response, Err(ConnectError::Failed { .. })));
         // The attempts have timeouts of 1 s, 2 s, 4 s, and 8 s limited to the remaining time.
         assert_eq!(*attempts.borrow(), 4);
+    }
+
+    #[test]
+    fn a_throttled_login_or_an_old_rejection_does_not_blame_the_credentials() {
+        let rejection = LoginRejection::default();
+        let record = |reason| rejection.record(&DriverError::Global(Code::Authentication), reason);
+        record("SASL authentication error: [7d0ab893]: Too many connects (after 9ms in state AUTH_REQ)");
+        let throttled = first_response::<()>(&brokers(20), &rejection, |_| Err(NO_RESPONSE));
+        assert!(matches!(throttled, Err(ConnectError::Failed { .. })), "{throttled:?}");
+        let before = Instant::now();
+        record("Access denied");
+        assert_eq!(rejection.reason_at(before).as_deref(), Some("Access denied"));
+        assert_eq!(rejection.reason_at(Instant::now() + REJECTION_LIFETIME), None);
     }
 }

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-use rdkafka::{ClientContext, client::Client, error::KafkaResult};
+use rdkafka::{
+    ClientContext,
+    client::Client,
+    error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code},
+};
+
+use crate::ffi;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GroupMember {
@@ -10,6 +16,12 @@ pub(crate) struct GroupMember {
     pub(crate) host: String,
     /// The number of assigned partitions; 0 during a rebalance.
     pub(crate) partitions: usize,
+}
+
+impl GroupMember {
+    pub(crate) fn new(client_id: &str, host: &str, partitions: usize) -> Self {
+        Self { client_id: client_id.to_owned(), host: host.trim_start_matches('/').to_owned(), partitions }
+    }
 }
 
 /// Sends a request to every broker. `rd_kafka_DescribeConsumerGroups` would need only the group's coordinator, but in
@@ -20,12 +32,31 @@ pub(crate) fn group_members<C: ClientContext>(
     timeout: Duration,
 ) -> KafkaResult<Vec<GroupMember>> {
     let list = client.fetch_group_list(Some(group), timeout)?;
-    let members = list.groups().iter().flat_map(|group| group.members()).map(|member| GroupMember {
-        client_id: member.client_id().to_owned(),
-        host: member.client_host().trim_start_matches('/').to_owned(),
-        partitions: member.assignment().and_then(count_partitions).unwrap_or(0),
+    // The classic request shows a group of the consumer protocol (KIP-848) as dead. It also hides the group's errors.
+    if list.groups().iter().any(|group| group.members().is_empty() && group.state() != "Empty") {
+        return at_coordinator(client, group, timeout);
+    }
+    let members = list.groups().iter().flat_map(|group| group.members()).map(|member| {
+        let partitions = member.assignment().and_then(count_partitions).unwrap_or(0);
+        GroupMember::new(member.client_id(), member.client_host(), partitions)
     });
     Ok(members.collect())
+}
+
+/// Tries each broker, so that librdkafka does not wait for the coordinator itself. Blocks.
+fn at_coordinator<C: ClientContext>(
+    client: &Client<C>,
+    group: &str,
+    timeout: Duration,
+) -> KafkaResult<Vec<GroupMember>> {
+    for broker in ffi::known_brokers(client) {
+        match ffi::describe_group(client, group, broker, timeout) {
+            Err(KafkaError::AdminOp(Code::NotCoordinator)) => {}
+            Err(KafkaError::AdminOp(Code::GroupIdNotFound)) => return Ok(Vec::new()),
+            members => return members,
+        }
+    }
+    Err(KafkaError::AdminOp(Code::NotCoordinator))
 }
 
 /// Reads a `ConsumerProtocolAssignment`: a version, and an array of topics that each have an array of partitions.

@@ -14,6 +14,8 @@ use rdkafka::{
     types::RDKafkaRespErr,
 };
 
+use crate::members::GroupMember;
+
 /// The id that brokers before Kafka 2.8 report for every topic.
 const NO_TOPIC_ID: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
@@ -140,6 +142,71 @@ pub(crate) fn fetch_brokers<C: ClientContext>(
         let nodes = rd::rd_kafka_DescribeCluster_result_nodes(result, &mut count);
         Ok((0..count).map(|index| rd::rd_kafka_Node_id(*nodes.add(index))).collect())
     }
+}
+
+/// The number of a topic's settings, as `broker` reports them. `rdkafka` drops the error of a single topic.
+pub(crate) fn count_settings<C: ClientContext>(
+    client: &Client<C>,
+    topic: &str,
+    broker: i32,
+    timeout: Duration,
+) -> KafkaResult<usize> {
+    let topic = CString::new(topic)?;
+    // SAFETY: `topic` ends in NUL, and the request copies the resource. All results point into `response`.
+    unsafe {
+        let response = request(client, Some(broker), timeout, |options, queue| {
+            let kind = rd::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
+            let mut resource = rd::rd_kafka_ConfigResource_new(kind, topic.as_ptr());
+            rd::rd_kafka_DescribeConfigs(client.native_ptr(), ptr::from_mut(&mut resource), 1, options, queue);
+            rd::rd_kafka_ConfigResource_destroy(resource);
+        })?;
+        let result = rd::rd_kafka_event_DescribeConfigs_result(response.0);
+        let resource = only(|count| rd::rd_kafka_DescribeConfigs_result_resources(result, count))?;
+        check_code(rd::rd_kafka_ConfigResource_error(resource))?;
+        let mut count = 0;
+        rd::rd_kafka_ConfigResource_configs(resource, &mut count);
+        Ok(count)
+    }
+}
+
+/// The members of a group of either protocol. Fails with `NotCoordinator` unless `broker` is the group's coordinator.
+pub(crate) fn describe_group<C: ClientContext>(
+    client: &Client<C>,
+    group: &str,
+    broker: i32,
+    timeout: Duration,
+) -> KafkaResult<Vec<GroupMember>> {
+    let group = CString::new(group)?;
+    // SAFETY: `group` ends in NUL, and the request copies it. All results point into `response`. Only a member of a
+    // classic group has no target assignment.
+    unsafe {
+        let response = request(client, Some(broker), timeout, |options, queue| {
+            rd::rd_kafka_DescribeConsumerGroups(client.native_ptr(), [group.as_ptr()].as_mut_ptr(), 1, options, queue);
+        })?;
+        let result = rd::rd_kafka_event_DescribeConsumerGroups_result(response.0);
+        let group = only(|count| rd::rd_kafka_DescribeConsumerGroups_result_groups(result, count))?;
+        check(rd::rd_kafka_ConsumerGroupDescription_error(group))?;
+        let members = (0..rd::rd_kafka_ConsumerGroupDescription_member_count(group)).map(|index| {
+            let member = rd::rd_kafka_ConsumerGroupDescription_member(group, index);
+            let held = count_partitions(rd::rd_kafka_MemberDescription_assignment(member));
+            // A member gets its target only with its next heartbeat.
+            let target = count_partitions(rd::rd_kafka_MemberDescription_target_assignment(member));
+            let client_id = owned(rd::rd_kafka_MemberDescription_client_id(member));
+            GroupMember::new(&client_id, &owned(rd::rd_kafka_MemberDescription_host(member)), held.max(target))
+        });
+        Ok(members.collect())
+    }
+}
+
+/// # Safety
+/// `assignment` is null or valid.
+unsafe fn count_partitions(assignment: *const rd::rd_kafka_MemberAssignment_t) -> usize {
+    if assignment.is_null() {
+        return 0;
+    }
+    // SAFETY: guaranteed by the caller. The list is null or belongs to the assignment.
+    let list = unsafe { rd::rd_kafka_MemberAssignment_partitions(assignment).as_ref() };
+    list.map_or(0, |list| list.cnt.try_into().unwrap_or(0))
 }
 
 /// Deletes a group's offsets in these partitions.

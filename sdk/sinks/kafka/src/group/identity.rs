@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, fmt, time::UNIX_EPOCH};
 
 use crate::{
+    failure::shown,
     members::GroupMember,
     source::offsets::{GroupOffset, group_stamp},
 };
@@ -121,7 +122,9 @@ impl Identity {
                 "the consumer group {group} belongs to a job with coordinator store {store} and destination \
                  {destination}, and this one has {self}. If that is another job, give this one another name. Otherwise \
                  check the coordinator's URL. If its store was lost, use `seek --to destination`. To take the group over \
-                 with this job's own positions, use `seek --to committed`"
+                 with this job's own positions, use `seek --to committed`",
+                store = shown(store),
+                destination = shown(destination)
             )),
             _ => Ok(()),
         }
@@ -138,7 +141,7 @@ impl Identity {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "coordinator store {} and destination {}", self.store, self.destination)
+        write!(f, "coordinator store {} and destination {}", shown(&self.store), shown(&self.destination))
     }
 }
 

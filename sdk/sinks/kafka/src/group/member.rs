@@ -31,7 +31,7 @@ use super::identity::{self, Identity};
 use crate::{
     ends::partitions_of,
     events::Events,
-    failure::{code_of, error_text},
+    failure::{code_of, error_text, shown},
     members::group_members,
     source::{
         Settings,
@@ -158,7 +158,7 @@ impl Context {
             let (count, held) = (foreign.len(), foreign.iter().map(|member| member.partitions).sum::<usize>());
             self.foreign_warning.log(|| {
                 tracing::warn!(
-                    group, client_id = ?first.client_id, host = %first.host,
+                    group, client_id = %shown(&first.client_id), host = %shown(&first.host),
                     "{count} foreign consumers hold {held} partitions, which this job does not read until they leave; give \
                      them another group.id"
                 );
@@ -323,8 +323,6 @@ fn join_error(settings: &Settings, error: &DriverError) -> Cause {
         Some(Code::InconsistentGroupProtocol) => "stop the group's other consumers, or rename the job",
         Some(Code::InvalidSessionTimeout) => "set session.timeout.ms within the brokers' limits",
         Some(Code::GroupMaxSizeReached) => "run fewer copies, or raise the brokers' group.max.size",
-        // The credentials worked at startup. A broker that restarts during a login causes this error too.
-        Some(Code::Authentication) => return Cause::temporary(error_text(error)),
         _ => return cannot(&doing, error),
     };
     Cause::new(format!("cannot {doing}: {}; {remedy}", error_text(error)))

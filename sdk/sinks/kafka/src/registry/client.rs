@@ -4,10 +4,10 @@ use std::{
     collections::{BTreeSet, HashMap},
     fmt,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -21,9 +21,13 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::OnceCell;
 
 use super::AVRO;
-use crate::KafkaError;
+use crate::{KafkaError, failure::shown};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a new schema id may be unknown to an instance that follows the registry's leader.
+const MAX_LAG: Duration = Duration::from_secs(3);
+const LAG_PAUSE: Duration = Duration::from_millis(250);
+/// Also the limit of a schema together with those that it refers to.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const MAX_REFERENCES: usize = 1000;
 /// The registry's codes for an unknown subject, version and schema.
@@ -38,9 +42,13 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 /// A framed record is a zero byte, a four-byte schema id and the payload. Requests time out after 30 seconds, and use
 /// no proxy. A sink needs the registry only when the job starts.
 ///
+/// A schema and those that it refers to, at most 1,000, may have 16 MiB together. A source keeps each schema that it
+/// has met in memory.
+///
 /// # Failures
 ///
-/// The job commits the earlier records and retries if the registry is unreachable, or responds with 429 or 5xx.
+/// The job commits the earlier records and retries if the registry is unreachable, or responds with 408, 429 or
+/// 5xx. It also retries a proxy's 404 for a schema id, once it has fetched another schema.
 ///
 /// A record is a dead letter if:
 ///
@@ -50,8 +58,8 @@ type Authorization = Arc<dyn Fn() -> Result<String, BoxError> + Send + Sync>;
 /// The job stops in these cases:
 ///
 /// - The registry responds with 401 or 403, or its certificate is not trusted.
-/// - The registry does not know a record's schema id, so it may be the wrong registry. The job first commits the
-///   earlier records. The command `skip` passes a single record with a stray id.
+/// - The registry does not know a record's schema id for three seconds, so it may be the wrong registry. The job first
+///   commits the earlier records. The command `skip` passes a single record with a stray id.
 /// - A writer's schema cannot fill the Rust type, or has an enum symbol that the type lacks. The job first commits the
 ///   earlier records, and the error names the id and the field. `#[serde(other)]` accepts unknown symbols.
 /// - The sink's schema is missing, or its registration is incompatible. The job stops before it writes.
@@ -67,6 +75,8 @@ pub struct SchemaRegistry {
     pub(super) dead_letter_ids: Arc<BTreeSet<u32>>,
     client: Arc<OnceCell<Client>>,
     cache: Arc<Mutex<HashMap<u32, Arc<Registered>>>>,
+    /// When the registry first lacked each id of a record.
+    missed: Arc<Mutex<HashMap<u32, Instant>>>,
 }
 
 impl fmt::Debug for SchemaRegistry {
@@ -130,8 +140,8 @@ impl SchemaRegistry {
         let bounds = "an http or https URL without credentials; pass those to basic_auth";
         let urls: Option<_> = url.split(',').map(|url| Url::parse(url.trim()).ok().filter(is_valid)).collect();
         let urls = urls.ok_or(KafkaError::OutOfBounds { key: "the registry", bounds })?;
-        let (current, authorization, headers, tls, dead_letter_ids, client, cache) = Default::default();
-        Ok(Self { urls, current, authorization, headers, tls, dead_letter_ids, client, cache })
+        let (current, authorization, headers, tls, dead_letter_ids, client, cache, missed) = Default::default();
+        Ok(Self { urls, current, authorization, headers, tls, dead_letter_ids, client, cache, missed })
     }
 
     /// Adds a header to each request, such as Confluent Cloud's `target-sr-cluster`.
@@ -185,10 +195,29 @@ impl SchemaRegistry {
         self
     }
 
+    fn cache(&self) -> MutexGuard<'_, HashMap<u32, Arc<Registered>>> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Like [`by_id`](Self::by_id), for an id that a producer may have registered just now.
+    pub(super) async fn await_id(&self, id: u32) -> Result<Option<Arc<Registered>>, Cause> {
+        loop {
+            if let Some(found) = self.by_id(id).await? {
+                return Ok(Some(found));
+            }
+            let since = *self.missed.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_insert(Instant::now());
+            if since.elapsed() >= MAX_LAG {
+                return Ok(None);
+            }
+            // Another instance may be further.
+            self.current.store((self.current.load(Relaxed) + 1) % self.urls.len(), Relaxed);
+            tokio::time::sleep(LAG_PAUSE).await;
+        }
+    }
+
     /// `None` if the registry does not know the id.
     pub(super) async fn by_id(&self, id: u32) -> Result<Option<Arc<Registered>>, Cause> {
-        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = cache().get(&id) {
+        if let Some(known) = self.cache().get(&id) {
             return Ok(Some(known.clone()));
         }
         let Some(source) = self.request::<Source>(&["schemas", "ids", &id.to_string()], None).await? else {
@@ -198,12 +227,13 @@ impl SchemaRegistry {
             Some(kind) => Registered::Other(kind),
             None => Registered::Avro(self.parse(source).await?),
         });
-        cache().insert(id, registered.clone());
+        self.cache().insert(id, registered.clone());
         Ok(Some(registered))
     }
 
     /// Parses an Avro schema together with all that it refers to.
     pub(super) async fn parse(&self, source: Source) -> Result<Schema, Cause> {
+        let mut bytes = source.schema.len();
         let (mut open, mut texts, mut seen) = (vec![source], Vec::new(), BTreeSet::new());
         while let Some(mut source) = open.pop() {
             let Some(Reference { subject, version, .. }) = source.references.as_mut().and_then(Vec::pop) else {
@@ -212,12 +242,19 @@ impl SchemaRegistry {
             };
             open.push(source);
             if seen.len() >= MAX_REFERENCES {
-                return Err(Cause::new(format!("a schema in {self} has over {MAX_REFERENCES} references")));
+                let why = format!("a schema in {self} has over {MAX_REFERENCES} references; merge some of them");
+                return Err(Cause::new(why));
             } else if seen.insert((subject.clone(), version)) {
-                let found = self.version(&subject, version).await?;
-                let missing =
-                    || Cause::new(format!("{self} lacks version {version} of {subject:?}, which a schema refers to"));
-                open.push(found.ok_or_else(missing)?);
+                let found: Source = self.version(&subject, version).await?.ok_or_else(|| {
+                    let subject = shown(&subject);
+                    Cause::new(format!("{self} lacks version {version} of \"{subject}\", which a schema refers to"))
+                })?;
+                bytes += found.schema.len();
+                open.push(found);
+            }
+            if bytes > MAX_RESPONSE_BYTES {
+                let why = format!("a schema in {self} exceeds 16 MiB with those that it refers to; use a smaller one");
+                return Err(Cause::new(why));
             }
         }
         Schema::parse(texts.iter().map(String::as_str))
@@ -269,8 +306,9 @@ impl SchemaRegistry {
                 }
             }
         }
-        let invalid = |error| {
-            let request = Escaped(&path.join("/")).to_string();
+        let invalid = |error: serde_json::Error| {
+            let error = shown(&error.to_string());
+            let request = shown(&path.join("/"));
             Cause::new(format!("the response of {self} to /{request} is invalid: {error}; check the URL"))
         };
         result?.map(|bytes| serde_json::from_slice(&bytes).map_err(invalid)).transpose()
@@ -278,15 +316,19 @@ impl SchemaRegistry {
 
     /// The body of a successful response.
     fn interpret(&self, path: &[&str], status: StatusCode, bytes: Vec<u8>) -> Result<Option<Vec<u8>>, Cause> {
-        let request = format!("/{}", Escaped(&path.join("/")));
+        let request = format!("/{}", shown(&path.join("/")));
         if status.is_success() {
             return Ok(Some(bytes));
         }
         let ErrorBody { error_code, message } = serde_json::from_slice(&bytes).unwrap_or_default();
-        let detail = message.map(|message| format!(" ({:.500})", Escaped(&message).to_string())).unwrap_or_default();
+        let detail = message.map(|message| format!(" ({})", shown(&message))).unwrap_or_default();
         let fact = format!("{self} responded to {request} with {status}{detail}");
         Err(match status.as_u16() {
             404 if error_code.is_some_and(|code| NOT_FOUND.contains(&code)) => return Ok(None),
+            // This URL has served schemas, so a proxy has lost its route to the registry.
+            404 if error_code.is_none() && path.starts_with(&["schemas"]) && !self.cache().is_empty() => {
+                Cause::temporary(fact)
+            }
             408 | 429 | 500.. => Cause::temporary(fact),
             401 | 403 => Cause::new(format!("{fact}; check the credentials and their permissions")),
             409 => Cause::new(format!("{fact}; make the schema compatible with the subject's earlier versions")),
@@ -313,9 +355,12 @@ impl SchemaRegistry {
         let mut response = request.timeout(TIMEOUT).send().await.map_err(|error| self.unreachable(error))?;
         let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| self.unreachable(error))? {
-            bytes.extend_from_slice(&chunk);
-            if bytes.len() > MAX_RESPONSE_BYTES {
+            if bytes.len() + chunk.len() <= MAX_RESPONSE_BYTES {
+                bytes.extend_from_slice(&chunk);
+            } else if response.status().is_success() {
                 return Err(Cause::new(format!("a response of {self} exceeds 16 MiB; check the URL")));
+            } else {
+                break;
             }
         }
         Ok((response.status(), bytes))
@@ -338,5 +383,84 @@ impl SchemaRegistry {
 impl fmt::Display for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the Schema Registry at {}", self.urls())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratified_servers::{
+        memory,
+        proxy::{HttpProxy, Response},
+    };
+    use serde_json::json;
+
+    use super::*;
+
+    const LONG: &str = r#"{"schema": "\"long\""}"#;
+
+    fn respond(status: u16, body: impl Into<Vec<u8>>) -> std::io::Result<Response> {
+        Ok(Response::new(status, "application/json", body))
+    }
+
+    #[test]
+    fn the_responses_of_each_provider_are_retried_or_name_their_remedy() {
+        for (provider, has_served, status, body, expected) in [
+            ("Confluent", false, 404, r#"{"error_code": 40403}"#, "missing"),
+            ("Confluent", false, 500, r#"{"error_code": 50001}"#, "retry"),
+            ("Confluent", false, 409, r#"{"error_code": 409}"#, "compatible"),
+            ("Confluent", false, 422, r#"{"error_code": 42201}"#, "correct the schema"),
+            ("Confluent Cloud", false, 429, "", "retry"),
+            ("Confluent Cloud", true, 401, "", "check the credentials"),
+            ("Confluent Cloud", true, 403, r#"{"error_code": 40301}"#, "permissions"),
+            ("Karapace", false, 404, r#"{"error_code": 40401}"#, "missing"),
+            ("Karapace", false, 500, r#"{"error_code": 50003}"#, "retry"),
+            ("a proxy", false, 408, "", "retry"),
+            ("a proxy", false, 503, "<html>", "retry"),
+            ("a proxy", true, 404, "no route", "retry"),
+            ("a proxy", false, 404, "no route", "check the URL"),
+        ] {
+            let registry = SchemaRegistry::new("http://127.0.0.1:1").unwrap();
+            if has_served {
+                registry.cache().insert(1, Arc::new(Registered::Other("JSON".to_owned())));
+            }
+            let status = StatusCode::from_u16(status).unwrap();
+            let outcome = match registry.interpret(&["schemas", "ids", "2"], status, body.into()) {
+                Ok(found) => found.map_or("missing", |_| "found").to_owned(),
+                Err(error) if error.is_temporary() => "retry".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            assert!(outcome.contains(expected), "{provider} {status}: {outcome}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_new_id_is_awaited_at_an_instance_that_lags() {
+        let requests = AtomicUsize::new(0);
+        let follower = HttpProxy::start(move |_| match requests.fetch_add(1, Relaxed) {
+            0 => respond(404, r#"{"error_code": 40403}"#),
+            _ => respond(200, LONG),
+        });
+        assert!(SchemaRegistry::new(&follower.url()).unwrap().await_id(7).await.unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn large_responses_and_references_are_rejected() {
+        if !memory::is_alone() {
+            return;
+        }
+        let references: Vec<_> = (0..999).map(|n| json!({"name": "n", "subject": "s", "version": n})).collect();
+        let referring = json!({"schema": "\"long\"", "references": references}).to_string();
+        let padded = format!(r#"{{"schema": "{}\"long\""}}"#, " ".repeat(4 << 20));
+        let server = HttpProxy::start(move |request| match request.path.as_str() {
+            "/schemas/ids/1" => respond(200, vec![b' '; MAX_RESPONSE_BYTES + 1]),
+            "/schemas/ids/2" => respond(200, referring.as_str()),
+            _ => respond(200, padded.as_str()),
+        });
+        let registry = SchemaRegistry::new(&server.url()).unwrap();
+        let _cap = memory::cap();
+        for (id, expected) in [(1, "exceeds 16 MiB; check the URL"), (2, "exceeds 16 MiB with those")] {
+            let error = registry.by_id(id).await.err().unwrap();
+            assert!(!error.is_temporary() && error.to_string().contains(expected), "{error}");
+        }
     }
 }

@@ -9,6 +9,7 @@ use serde::de::{DeserializeOwned, value::UnitDeserializer};
 use super::{AVRO, JSON, SchemaRegistry, Schemas, client::Registered};
 use crate::{
     KafkaEvent, KafkaGroup, KafkaMessage, KafkaSource, KafkaTyped,
+    failure::shown,
     source::typed::{Part, Undecoded},
 };
 
@@ -56,7 +57,8 @@ impl Schemas {
             Some((_, Registered::Other(kind))) if kind == language && may_defer => return Err(Undecoded::Deferred),
             Some((_, Registered::Other(kind))) if kind == language => {
                 let text = str::from_utf8(payload).map_err(|error| error.to_string());
-                text.and_then(|text| from_json(text).map_err(|error| error.to_string())).map_err(Problem::Invalid)
+                let value = text.and_then(|text| from_json(text).map_err(|error| shown(&error.to_string())));
+                value.map_err(Problem::Invalid)
             }
             Some((_, other)) => {
                 let kind = if let Registered::Other(kind) = other { kind } else { AVRO };

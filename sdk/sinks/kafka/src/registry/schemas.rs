@@ -15,6 +15,7 @@ use ratified_runtime::{Cause, job::OwnFiles};
 use super::{SchemaRegistry, client::Registered, read::DEAD_LETTER_OPTION};
 use crate::{
     KafkaMessage,
+    failure::shown,
     source::{
         readers::{ReaderIds, Values},
         typed::Part,
@@ -253,7 +254,7 @@ impl Schemas {
     /// These schemas and the one that `message` needs.
     pub(crate) async fn with(&self, part: Part, id: u32, message: &KafkaMessage) -> Result<Self, Cause> {
         let registry = self.registry.as_ref().ok_or_else(|| Cause::new("the source has no registry"))?;
-        let written = registry.by_id(id).await?.ok_or_else(|| {
+        let written = registry.await_id(id).await?.ok_or_else(|| {
             Cause::new(format!(
                 "{} has schema id {id}, which {registry} does not know; check that this is the producers' registry, or \
                  make such records dead letters with {DEAD_LETTER_OPTION}({id})",
@@ -275,8 +276,8 @@ impl Schemas {
                 self.shared.changes.fetch_add((subject.ids != before).into(), Relaxed);
                 let resolved = subject.readers.resolve(writer);
                 if !resolved.lacking.is_empty() {
-                    let fields = &resolved.lacking;
-                    tracing::warn!(subject = name, ?fields, "schema {id} lacks fields that have no default");
+                    let fields = shown(&format!("{:?}", resolved.lacking));
+                    tracing::warn!(subject = name, %fields, "schema {id} lacks fields that have no default");
                 }
                 Registered::Avro(resolved)
             }

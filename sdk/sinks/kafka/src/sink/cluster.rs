@@ -26,7 +26,7 @@ use crate::{
     connection::Brokers,
     ends::metadata_of,
     events::{Events, close},
-    failure::{FailureKind, determinate_error, kind_of_code},
+    failure::{determinate_error, is_missing},
     ffi,
 };
 
@@ -90,24 +90,26 @@ pub(super) async fn open(
     let existing = [markers.map(|_| settings.markers()), staging.map(|_| settings.staging_topic())];
     let names: Vec<_> = existing.into_iter().flatten().chain(settings.topics.iter().cloned()).collect();
     let mut described = admin.settings(&names).await?;
+    admin.require_settings(&names, &described.topics).await?;
 
-    let (mut take_configs, mut unreplicated) = (|topic: &str| settings_of(&mut described.topics, topic), Vec::new());
+    let mut take_configs = |topic: &str| described.topics.remove(topic).unwrap_or_default();
+    let mut unreplicated = Vec::new();
     if let Some(found) = markers {
         let topic = settings.markers();
-        let configs = take_configs(&topic)?;
+        let configs = take_configs(&topic);
         topics::check_markers(found.partitions, &configs).map_err(|why| unusable_topic(&topic, &why))?;
         unreplicated.extend(topics::has_one_required_replica(&configs).then_some(topic));
     }
     if let Some(found) = staging {
         let topic = settings.staging_topic();
-        let configs = take_configs(&topic)?;
+        let configs = take_configs(&topic);
         topics::check_staging(found.partitions, &configs, settings.min_retention)
             .map_err(|why| unusable_topic(&topic, &why))?;
         unreplicated.extend(topics::has_one_required_replica(&configs).then_some(topic));
     }
     let mut targets = Vec::new();
     for (topic, partitions) in partitions {
-        let configs = take_configs(topic)?;
+        let configs = take_configs(topic);
         unreplicated.extend(topics::has_one_required_replica(&configs).then(|| topic.to_owned()));
         targets.push(SharedTarget::new(Target::new(topic, partitions, &configs, &settings.brokers.config())));
     }
@@ -141,7 +143,10 @@ pub(super) async fn id(settings: &Settings, plain: Arc<PlainProducer>) -> Result
 pub(super) async fn describe(brokers: &Brokers, topic: &str) -> Result<Target, SinkError> {
     let admin = shared::admin(brokers)?;
     let found = admin.await_topic(topic).await?.ok_or_else(|| missing(topic))?;
-    let settings = settings_of(&mut admin.topic_settings(&[topic.to_owned()]).await?, topic)?;
+    let names = [topic.to_owned()];
+    let mut described = admin.topic_settings(&names).await?;
+    admin.require_settings(&names, &described).await?;
+    let settings = described.remove(topic).unwrap_or_default();
     Ok(Target::new(topic, found.partitions, &settings, &brokers.config()))
 }
 
@@ -149,12 +154,19 @@ fn missing(topic: &str) -> SinkError {
     SinkError::unusable(format!("Kafka topic {topic} does not exist; create it or correct the name"))
 }
 
-fn settings_of(all: &mut BTreeMap<String, topics::Settings>, topic: &str) -> Result<topics::Settings, SinkError> {
-    all.remove(topic).filter(|settings| !settings.is_empty()).ok_or_else(|| {
-        SinkError::unusable(format!(
-            "not authorized to read the settings of Kafka topic {topic}; grant DescribeConfigs"
-        ))
-    })
+/// The error for a topic whose settings were empty. `again` is their number in a second request.
+fn without_settings(topic: &str, again: KafkaResult<usize>) -> SinkError {
+    let doing = format!("read the settings of Kafka topic {topic}");
+    match again {
+        Ok(0)
+        | Err(DriverError::AdminOp(
+            Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed | Code::InvalidRequest,
+        )) => SinkError::unusable(format!(
+            "not authorized to {doing}; grant DescribeConfigs (DescribeTopicDynamicConfiguration in MSK's IAM)"
+        )),
+        Ok(_) => SinkError::determinate(format!("cannot {doing}: the first response had none")),
+        Err(error) => determinate_error(&doing, &error),
+    }
 }
 
 /// Removes the staged rows of a partition below an offset.
@@ -356,8 +368,8 @@ impl Admin {
                     let partitions = i32::try_from(found.partitions().len()).unwrap_or(i32::MAX);
                     Ok(Some(TopicMetadata { partitions }))
                 }
-                Some(code) if kind_of_code(code) == FailureKind::Missing => Ok(None),
-                Some(code) => Err(determinate_error(&doing, &DriverError::AdminOp(code))),
+                Some(code) if is_missing(code) => Ok(None),
+                Some(code) => Err(determinate_error(&doing, &DriverError::MetadataFetch(code))),
             }
         })
         .await
@@ -391,6 +403,22 @@ impl Admin {
         Ok(by_topic)
     }
 
+    /// Fails if one of these topics has no settings, after another request has found the reason.
+    async fn require_settings(
+        &self,
+        names: &[String],
+        described: &BTreeMap<String, topics::Settings>,
+    ) -> Result<(), SinkError> {
+        let is_empty = |name: &&String| described.get(*name).is_none_or(BTreeMap::is_empty);
+        let Some(topic) = names.iter().find(is_empty).cloned() else { return Ok(()) };
+        let client = self.client()?;
+        blocking(move || {
+            let broker = ffi::known_brokers(client.inner()).first().copied().unwrap_or_default();
+            Err(without_settings(&topic, ffi::count_settings(client.inner(), &topic, broker, PROPAGATION_TIMEOUT)))
+        })
+        .await
+    }
+
     async fn max_transaction_timeout(&self) -> Result<Option<Duration>, SinkError> {
         let client = self.client()?;
         let client = &client;
@@ -405,5 +433,26 @@ impl Admin {
             .flatten()
             .find_map(|resource| resource.get(TRANSACTION_MAX_TIMEOUT)?.value.as_ref()?.parse().ok());
         Ok(limit.map(Duration::from_millis))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_settings_are_blamed_on_a_permission_only_if_a_second_request_is_denied() {
+        let failed = |code| Err(DriverError::AdminOp(code));
+        for (again, is_denied) in [
+            (failed(Code::TopicAuthorizationFailed), true),
+            (Ok(0), true),
+            (failed(Code::UnknownTopicOrPartition), false),
+            (failed(Code::RequestTimedOut), false),
+            (Ok(30), false),
+        ] {
+            let error = without_settings("t", again);
+            assert_eq!(matches!(error, SinkError::Rejected(_)), is_denied, "{error}");
+            assert_eq!(error.to_string().contains("DescribeConfigs"), is_denied, "{error}");
+        }
     }
 }

@@ -2,7 +2,10 @@
 //! records of the marker topic such as begin notes, abort records and claims.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -112,6 +115,8 @@ impl Deliveries {
 #[derive(Default)]
 struct Reports {
     rejection: LoginRejection,
+    /// The brokers have denied the producer an id. librdkafka then reports its records only as purged.
+    is_denied: AtomicBool,
 }
 
 impl ClientContext for Reports {
@@ -125,6 +130,7 @@ impl ClientContext for Reports {
 
     fn error(&self, error: DriverError, reason: &str) {
         self.rejection.record(&error, reason);
+        self.is_denied.fetch_or(code_of(&error) == Some(Code::ClusterAuthorizationFailed), Relaxed);
         Events.error(error, reason);
     }
 }
@@ -135,6 +141,9 @@ impl ProducerContext for Reports {
     fn delivery(&self, report: &DeliveryResult<'_>, deliveries: Arc<Deliveries>) {
         deliveries.record_report(match report {
             Ok(message) => Ok(message.offset()),
+            Err((_, message)) if self.is_denied.load(Relaxed) => {
+                Err(not_written(message.topic(), &DriverError::MessageProduction(Code::ClusterAuthorizationFailed)))
+            }
             Err((error, message)) => Err(not_written(message.topic(), error)),
         });
     }
@@ -265,7 +274,8 @@ impl PlainProducer {
         deliveries.record_send();
         producer.send(record).map_err(|(error, _)| {
             deliveries.state().in_flight -= 1;
-            error
+            // After a fatal error, `send` does not report its cause.
+            producer.client().fatal_error().map_or(error, |(code, _)| DriverError::MessageProduction(code))
         })
     }
 
@@ -307,6 +317,11 @@ impl PlainProducer {
 
 #[cfg(test)]
 mod tests {
+    use rdkafka::{
+        mocking::MockCluster,
+        types::{RDKafkaApiKey, RDKafkaRespErr},
+    };
+
     use super::*;
 
     #[tokio::test]
@@ -335,5 +350,21 @@ mod tests {
         deliveries.record_report(Ok(-1001));
         assert!(deliveries.is_offset_unknown());
         assert!(deliveries.settled().await.unwrap_err().to_string().contains(NO_OFFSET));
+    }
+
+    /// Apache Kafka has no ACL that denies only the id, as MSK's IAM does.
+    #[tokio::test]
+    async fn a_denied_producer_id_is_permanent_and_names_its_permission() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("t", 1, 1).unwrap();
+        let denied = RDKafkaRespErr::RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED;
+        cluster.request_errors(RDKafkaApiKey::InitProducerId, &[denied]);
+        let plain = PlainProducer::open(&Brokers::new(&cluster.bootstrap_servers()).unwrap()).unwrap();
+        // The first record is queued before the denial, and the second is not.
+        for _ in 0..2 {
+            let error = plain.write_record(("t", 0), "key", None).await.unwrap_err();
+            assert!(matches!(error, SinkError::Rejected(_)), "{error}");
+            assert!(error.to_string().contains("WriteDataIdempotently"), "{error}");
+        }
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn find_target<'a>(
 ) -> Result<(usize, &'a SharedTarget), SinkError> {
     let topic = &*record.topic;
     layout.targets.iter().enumerate().find(|(_, target)| target.name == topic).ok_or_else(|| {
+        let topic = format!("{topic:.249}");
         SinkError::unusable(format!("{topic:?} is not one of this sink's topics; add it in KafkaSink::builder"))
     })
 }

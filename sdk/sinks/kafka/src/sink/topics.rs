@@ -88,8 +88,24 @@ impl fmt::Display for Plan {
     }
 }
 
-fn setting<T: std::str::FromStr>(settings: &Settings, key: &str) -> Option<T> {
-    settings.get(key)?.parse().ok()
+/// The value of a limit that is switched off.
+const UNLIMITED: i64 = i64::MAX;
+
+/// A numeric setting. Brokers report no limit as a negative number, or as the largest one of some integer type.
+fn limit(settings: &Settings, key: &str) -> Option<i64> {
+    let value: i128 = settings.get(key)?.trim().parse().ok()?;
+    Some(i64::try_from(value).ok().filter(|value| *value >= 0).unwrap_or(UNLIMITED))
+}
+
+/// Whether `cleanup.policy` lists this policy. The list may be empty, which Redpanda reports as `none`.
+fn has_policy(settings: &Settings, policy: &str) -> bool {
+    settings.get(CLEANUP).is_some_and(|policies| policies.to_ascii_lowercase().contains(policy))
+}
+
+/// Whether retention may remove records.
+fn expires(settings: &Settings) -> bool {
+    let is_limited = |key: &str| limit(settings, key) != Some(UNLIMITED);
+    has_policy(settings, "delete") && (is_limited(RETENTION_MS) || is_limited(RETENTION_BYTES))
 }
 
 /// Fails if an internal topic has too few partitions. Additional ones are never used.
@@ -106,17 +122,18 @@ fn check_partitions(partitions: i32) -> Result<(), String> {
 /// A message that names the setting to change.
 pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), String> {
     check_partitions(partitions)?;
-    let tombstone_ms = setting(settings, DELETE_RETENTION_MS).unwrap_or(MIN_DELETE_RETENTION_MS);
-    match settings.get(CLEANUP).map(String::as_str) {
-        Some("compact") if tombstone_ms < MIN_DELETE_RETENTION_MS => Err(format!(
+    if !has_policy(settings, "compact") || expires(settings) {
+        return Err(format!(
+            "its {CLEANUP} is {}, not compact; change it, or commit markers will expire",
+            settings.get(CLEANUP).map_or("unknown", String::as_str)
+        ));
+    }
+    match limit(settings, DELETE_RETENTION_MS) {
+        Some(tombstone_ms) if tombstone_ms < MIN_DELETE_RETENTION_MS => Err(format!(
             "its {DELETE_RETENTION_MS} is {tombstone_ms}; raise it to {MIN_DELETE_RETENTION_MS}, or a starting job may \
              miss that a marker was removed"
         )),
-        Some("compact") => Ok(()),
-        other => Err(format!(
-            "its {CLEANUP} is {}, not compact; change it, or commit markers will expire",
-            other.unwrap_or("unknown")
-        )),
+        _ => Ok(()),
     }
 }
 
@@ -126,30 +143,34 @@ pub(super) fn check_markers(partitions: i32, settings: &Settings) -> Result<(), 
 /// A message that names the setting to change.
 pub(super) fn check_staging(partitions: i32, settings: &Settings, min_retention: Duration) -> Result<(), String> {
     check_partitions(partitions)?;
-    if settings.get(CLEANUP).map(String::as_str) != Some("delete") {
+    if !settings.contains_key(CLEANUP) || has_policy(settings, "compact") {
         return Err(format!("its {CLEANUP} must be delete, or staged rows are lost"));
     }
     let needed = i64::try_from(min_retention.as_millis()).unwrap_or(i64::MAX);
-    let kept = setting::<i64>(settings, RETENTION_MS).unwrap_or_default();
-    // -1 means unlimited retention.
-    if (0..needed).contains(&kept) {
+    let kept = limit(settings, RETENTION_MS).unwrap_or_default();
+    if expires(settings) && kept < needed {
         return Err(format!(
             "its {RETENTION_MS} is {kept}, less than the {needed} that staged rows may have to wait for a decision: raise it, or \
              lower the sink's min_retention"
         ));
     }
-    if setting::<i64>(settings, RETENTION_BYTES).is_some_and(|bytes| bytes >= 0) {
+    if expires(settings) && limit(settings, RETENTION_BYTES).is_some_and(|bytes| bytes != UNLIMITED) {
         return Err(format!("its {RETENTION_BYTES} must be -1, or rows are lost when many are staged"));
     }
-    if setting::<usize>(settings, MAX_MESSAGE_BYTES).is_some_and(|bytes| bytes < DEFAULT_MAX_MESSAGE_BYTES) {
+    if max_message_bytes(settings) < DEFAULT_MAX_MESSAGE_BYTES {
         return Err(format!("its {MAX_MESSAGE_BYTES} must be at least {DEFAULT_MAX_MESSAGE_BYTES}"));
     }
     Ok(())
 }
 
+/// The protocol limits a batch to a 32-bit length.
+fn max_message_bytes(settings: &Settings) -> usize {
+    limit(settings, MAX_MESSAGE_BYTES).map_or(DEFAULT_MAX_MESSAGE_BYTES, |bytes| bytes.min(i32::MAX.into()) as usize)
+}
+
 /// Returns whether `min.insync.replicas` is 1, so that losing one broker can lose acknowledged records.
 pub(super) fn has_one_required_replica(settings: &Settings) -> bool {
-    setting(settings, MIN_IN_SYNC) == Some(1)
+    limit(settings, MIN_IN_SYNC) == Some(1)
 }
 
 /// An output topic, with the settings that limit which records it accepts.
@@ -173,16 +194,16 @@ impl Target {
     pub(super) fn new(name: &str, partitions: i32, settings: &Settings, producer: &ClientConfig) -> Self {
         let uses_append_time = settings.get("message.timestamp.type").is_some_and(|kind| kind == "LogAppendTime");
         // Brokers before 3.6 have one limit for both directions.
-        let both = setting(settings, "message.timestamp.difference.max.ms").unwrap_or(i64::MAX);
+        let both = limit(settings, "message.timestamp.difference.max.ms").unwrap_or(UNLIMITED);
         let bound = |key| {
-            if uses_append_time { i64::MAX } else { setting(settings, key).filter(|ms| *ms < i64::MAX).unwrap_or(both) }
+            if uses_append_time { UNLIMITED } else { limit(settings, key).filter(|ms| *ms < UNLIMITED).unwrap_or(both) }
         };
         Self {
             name: name.to_owned(),
             partitions,
-            max_message_bytes: setting(settings, MAX_MESSAGE_BYTES).unwrap_or(DEFAULT_MAX_MESSAGE_BYTES),
-            needs_keys: settings.get(CLEANUP).is_some_and(|policy| policy.contains("compact")),
-            tombstone_ms: setting(settings, DELETE_RETENTION_MS),
+            max_message_bytes: max_message_bytes(settings),
+            needs_keys: has_policy(settings, "compact"),
+            tombstone_ms: limit(settings, DELETE_RETENTION_MS).map(i64::unsigned_abs),
             codec: Codec::of(producer, settings.get("compression.type").map(String::as_str)),
             before_ms: bound("message.timestamp.before.max.ms"),
             after_ms: bound("message.timestamp.after.max.ms"),
@@ -256,6 +277,33 @@ mod tests {
         let check = |ms| check_markers(PARTITIONS, &settings(&[(CLEANUP, "compact"), (DELETE_RETENTION_MS, ms)]));
         assert!(check("3599999").unwrap_err().contains("delete.retention.ms is 3599999; raise it"));
         assert_eq!(check("3600000"), Ok(()));
+    }
+
+    #[test]
+    fn each_spelling_of_no_limit_is_accepted() {
+        for none in ["-1", "9223372036854775807", "18446744073709551615"] {
+            let limits = [DELETE_RETENTION_MS, RETENTION_MS, RETENTION_BYTES, MAX_MESSAGE_BYTES];
+            let times = ["message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
+            let with = |policy: &str| {
+                let mut all = settings(&[(CLEANUP, policy), ("message.timestamp.difference.max.ms", none)]);
+                all.extend(limits.iter().chain(&times).map(|key| ((*key).to_owned(), none.to_owned())));
+                all
+            };
+            for policy in ["compact", "Compact", "compact, delete"] {
+                assert_eq!(check_markers(PARTITIONS, &with(policy)), Ok(()), "{policy}, {none}");
+            }
+            assert_eq!(check_staging(PARTITIONS, &with("Delete"), WEEK), Ok(()), "{none}");
+            let target = Target::new("t", 1, &with("Compact"), &ClientConfig::new());
+            assert!(target.needs_keys && target.tombstone_ms == Some(UNLIMITED.unsigned_abs()), "{target:?}");
+            for at in [1, 2_000_000] {
+                let record = KafkaRecord::new("t", vec![0; 2 << 20]).key("k").timestamp_ms(at);
+                assert_eq!(target.check(&record, 1_000_000), Ok(()), "{none}");
+            }
+        }
+        for policy in ["none", ""] {
+            let uncleaned = settings(&[(CLEANUP, policy), (RETENTION_MS, "1"), (RETENTION_BYTES, "1")]);
+            assert_eq!(check_staging(PARTITIONS, &uncleaned, WEEK), Ok(()), "{policy}");
+        }
     }
 
     fn planned(plan: Plan) -> Settings {

@@ -532,11 +532,14 @@ fn group_offsets(list: &TopicPartitionList) -> KafkaResult<BTreeMap<i32, GroupOf
     Ok(stamped.collect())
 }
 
+/// A rejected login is temporary here. The retry connects again, which reports wrong credentials.
 pub(crate) fn cannot(doing: &str, error: &DriverError) -> Cause {
     let text = describe(doing, error);
     match (kind_of(error), code_of(error)) {
-        (_, Some(Code::GroupAuthorizationFailed)) => Cause::new(format!("{text}; grant Read on the group")),
-        (_, Some(Code::Authentication | Code::UnsupportedVersion | Code::InvalidTopic)) => Cause::new(text),
+        (_, Some(Code::GroupAuthorizationFailed)) => {
+            Cause::new(format!("{text}; grant Read on the group (AlterGroup and DescribeGroup in MSK's IAM)"))
+        }
+        (_, Some(Code::UnsupportedVersion | Code::InvalidTopic)) => Cause::new(text),
         _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Cause::new(text),
         (FailureKind::Transient | FailureKind::Missing, _) => Cause::temporary(text),
         _ => Cause::new(text),

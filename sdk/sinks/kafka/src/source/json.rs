@@ -16,7 +16,7 @@ use ratified_runtime::{
 use serde::de::DeserializeOwned;
 
 use super::{KafkaEvent, KafkaMessage, KafkaPosition, KafkaSource, KafkaTyped, letters, typed::Undecoded};
-use crate::group::operate_source;
+use crate::{failure::shown, group::operate_source};
 
 /// A [`KafkaSource`] or [`KafkaGroup`](crate::KafkaGroup) whose values are deserialized from JSON. An invalid value is
 /// an unreadable record. So is a tombstone, unless `T` accepts `null`.
@@ -50,7 +50,7 @@ fn decode<T: DeserializeOwned>(message: &KafkaMessage) -> Result<T, String> {
             "the value has the framing of a Schema Registry, with schema id {}; read it with avro() or registry_json()",
             u32::from_be_bytes([a, b, c, d])
         ),
-        Some(_) => error.to_string(),
+        Some(_) => shown(&error.to_string()),
     })
 }
 

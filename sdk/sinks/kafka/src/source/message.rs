@@ -1,18 +1,15 @@
 //! [`KafkaMessage`]: a record that the source has read, copied out of librdkafka's buffers.
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
+use rdkafka::message::{BorrowedMessage, Message as _};
 use serde::Deserialize;
 
-use crate::sink::KafkaRecord;
+use crate::{ffi, sink::KafkaRecord};
 
-pub(crate) const LACKS_HEADERS: &str =
-    "the name of a header is not UTF-8; redrive this letter to send it without that header";
+pub(crate) const LACKS_HEADERS: &str = "the name of a header is not UTF-8, or the record has over 100,000 headers; \
+                                        redrive this letter to send it without those headers";
 
 /// A record read from a topic, with its key and value as raw bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +28,8 @@ pub struct KafkaMessage {
     pub value: Option<Bytes>,
     /// The names and values of the headers.
     pub headers: Vec<(String, Option<Bytes>)>,
-    /// Whether a header was omitted because its name is not UTF-8. A job that reads headers makes such a record a dead letter.
+    /// Whether a header was omitted because its name is not UTF-8, or all were because there are over 100,000. A job
+    /// that reads headers makes such a record a dead letter.
     pub lacks_headers: bool,
 }
 
@@ -71,11 +69,11 @@ impl KafkaMessage {
         format!("{}-{}@{}", self.topic, self.partition, self.offset)
     }
 
-    /// The size of its key, value and headers.
+    /// The size of its key, value and headers in memory, where even an empty header takes space.
     pub(super) fn bytes(&self) -> usize {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|(name, value)| name.len() + length(value));
-        length(&self.key) + length(&self.value) + headers.sum::<usize>()
+        length(&self.key) + length(&self.value) + headers.sum::<usize>() + size_of_val(&*self.headers)
     }
 }
 
@@ -99,15 +97,16 @@ impl Arena {
     }
 }
 
-/// Copies the headers, and returns whether it has omitted any. A name that is not UTF-8 makes `rdkafka` panic.
+/// Copies the headers, and returns whether it has omitted any.
 fn headers_of(message: &BorrowedMessage<'_>) -> (Vec<(String, Option<Bytes>)>, bool) {
-    let Some(headers) = message.headers() else { return (Vec::new(), false) };
-    let read = |index| {
-        let header = catch_unwind(AssertUnwindSafe(|| headers.get(index))).ok()?;
-        Some((header.key.to_owned(), header.value.map(Bytes::copy_from_slice)))
-    };
-    let readable: Vec<_> = (0..headers.count()).filter_map(read).collect();
-    let lacks_some = readable.len() < headers.count();
+    let Some(headers) = ffi::headers(message) else { return (Vec::new(), true) };
+    let mut readable = Vec::with_capacity(headers.len());
+    for (name, value) in &headers {
+        if let Ok(name) = name.to_str() {
+            readable.push((name.to_owned(), value.map(Bytes::copy_from_slice)));
+        }
+    }
+    let lacks_some = readable.len() < headers.len();
     (readable, lacks_some)
 }
 

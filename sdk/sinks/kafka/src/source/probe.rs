@@ -22,7 +22,7 @@ use crate::{
     ends::{ends_of, partitions_of},
     eof::LastEof,
     events::close,
-    failure::{FailureKind, kind_of},
+    failure::{FailureKind, code_of, kind_of},
     ffi,
 };
 
@@ -59,6 +59,16 @@ pub(super) async fn locate(settings: &Settings, topic: &Arc<str>, positions: Vec
         })
     });
     reads.await.err()
+}
+
+/// Chooses the cause of a failed read, given the result of [`locate`]. A broker that is starting can deny a permission
+/// that the job has, so a denial is final only if the second read confirms it.
+pub(super) fn confirm(error: &DriverError, first: Cause, located: Option<Cause>) -> Cause {
+    match located {
+        Some(located) if !located.is_temporary() => located,
+        _ if code_of(error) == Some(Code::TopicAuthorizationFailed) => Cause::temporary(first.to_string()),
+        _ => first,
+    }
 }
 
 async fn with_probe<T: Send + 'static>(
@@ -185,5 +195,25 @@ impl Probe {
 
     fn failed(&self, partition: i32, offset: i64, error: &DriverError) -> Cause {
         cannot(&format!("read {} [{partition}] at offset {offset}", self.topic), error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denial_is_final_only_if_a_second_read_is_denied_too() {
+        for (first, second, is_retried) in [
+            (Code::TopicAuthorizationFailed, Some(Code::TopicAuthorizationFailed), false),
+            (Code::TopicAuthorizationFailed, Some(Code::OperationTimedOut), true),
+            (Code::TopicAuthorizationFailed, None, true),
+            (Code::BadMessage, None, false),
+        ] {
+            let error = DriverError::MessageConsumption(first);
+            let located = second.map(|code| cannot("read", &DriverError::MessageConsumption(code)));
+            let cause = confirm(&error, cannot("read", &error), located);
+            assert_eq!(cause.is_temporary(), is_retried, "{first:?}, then {second:?}");
+        }
     }
 }

@@ -25,7 +25,7 @@ use super::{
     tombstones::{CaughtUp, OldOffsets},
 };
 use crate::{
-    failure::{FailureKind, error_text, kind_of},
+    failure::{FailureKind, error_text, kind_of, shown},
     ffi,
 };
 
@@ -386,7 +386,7 @@ impl TopicReader {
             _ if matches!(error, DriverError::MessageConsumptionFatal(_)) => Err(unreadable),
             FailureKind::Permanent(_) => {
                 let located = probe::locate(&self.settings, &self.topic, self.progress.wanted()).await;
-                Err(located.filter(|cause| !cause.is_temporary()).unwrap_or(unreadable))
+                Err(probe::confirm(&error, unreadable, located))
             }
             FailureKind::OutOfRange => {
                 cluster.refresh_unlogged_id().await?;
@@ -537,7 +537,9 @@ fn reject_group(settings: &Settings, topic: &str, offsets: &BTreeMap<i32, GroupO
          position. If that is another job, give this one another name. If it was stopped gracefully, continue after it \
          with {}. To read everything, use `seek --to start`",
         settings.group,
-        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next)))
+        seek_command(offsets.iter().map(|(partition, offset)| (topic, *partition, offset.next))),
+        store = shown(store),
+        destination = shown(destination)
     )))
 }
 

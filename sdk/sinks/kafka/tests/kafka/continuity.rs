@@ -7,7 +7,7 @@ use std::{
 };
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use ratified::job::{Command, CommandOptions, Job};
+use ratified::job::{Command, CommandOptions, Job, SeekTarget};
 use ratified_kafka::{KafkaGroup, KafkaRecord, KafkaSink, KafkaStep, StartAt};
 use rdkafka::{
     ClientConfig,
@@ -160,6 +160,20 @@ async fn a_quiet_partition_keeps_its_start_when_the_coordinator_loses_its_store(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_consumer_is_reported_and_its_partitions_are_read_once_it_leaves() {
+    meets_a_foreign_consumer(&[
+        ("partition.assignment.strategy", "cooperative-sticky"),
+        ("heartbeat.interval.ms", "200"),
+    ])
+    .await;
+}
+
+/// Such a consumer converts the whole group to its protocol (KIP-848).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_consumer_of_the_new_protocol_is_reported_too() {
+    meets_a_foreign_consumer(&[("group.protocol", "consumer")]).await;
+}
+
+async fn meets_a_foreign_consumer(properties: &[(&str, &str)]) {
     LazyLock::force(&METRICS);
     let fixture = Fixture::new(2).await;
     let gauge =
@@ -172,7 +186,9 @@ async fn a_foreign_consumer_is_reported_and_its_partitions_are_read_once_it_leav
         .set("bootstrap.servers", &fixture.cluster.brokers)
         .set("group.id", &fixture.job)
         .set("client.id", "stranger");
-    config.set("partition.assignment.strategy", "cooperative-sticky").set("heartbeat.interval.ms", "200");
+    for (property, value) in properties {
+        config.set(*property, *value);
+    }
     let stranger: BaseConsumer = config.create().unwrap();
     stranger.subscribe(&[&fixture.input]).unwrap();
     let is_reported = || {
@@ -181,6 +197,9 @@ async fn a_foreign_consumer_is_reported_and_its_partitions_are_read_once_it_leav
     };
     running.until("the warning", is_reported).await;
     assert!(running.log().contains("stranger"));
+    let seek = fixture.grouped().execute(Command::Seek(SeekTarget::Start), CommandOptions::default()).await;
+    let error = seek.unwrap_err().to_string();
+    assert!(error.contains("has 2 live members"), "{error}");
     fixture.put(0, 1..3);
     fixture.put(1, 3..5);
     drop(stranger);

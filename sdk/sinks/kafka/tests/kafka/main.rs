@@ -22,6 +22,7 @@ mod hosted;
 mod job;
 mod late_end;
 mod leftovers;
+mod limits;
 mod login;
 mod markers;
 mod registry;
