@@ -18,10 +18,13 @@ use crate::{
     error::{Error, Result},
     message::EntryId,
     topic::Topic,
-    wire::retrying,
+    wire::{batch::MAX_UNCOMPRESSED_BYTES, retrying},
 };
 
 const MAX_REDIRECTS: usize = 8;
+/// The statistics of a partition with 100,000 ledgers take about 20 MiB.
+const MAX_JSON_BYTES: usize = 64 << 20;
+const MAX_ENTRY_BYTES: usize = MAX_UNCOMPRESSED_BYTES as usize;
 
 #[derive(Debug)]
 pub(crate) struct Admin {
@@ -31,7 +34,7 @@ pub(crate) struct Admin {
     is_optional: AtomicBool,
     has_responded: AtomicBool,
     has_failed: AtomicBool,
-    /// From then on, a 404 for a topic's policies is an outage, and not a wrong URL.
+    /// From then on, a 404 for a topic's policies, or a proxy's for its statistics, is an outage and not a wrong URL.
     has_found_topic: AtomicBool,
 }
 
@@ -108,13 +111,36 @@ impl Expiry {
     }
 }
 
-/// The requests here are valid, so a precondition fails only while a topic moves between brokers.
-fn is_temporary(method: &Method, status: StatusCode) -> bool {
-    match status {
+/// The error for a status that means neither a missing resource nor a missing permission.
+pub(crate) fn failure(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Error {
+    let body = format!("{:.300}", String::from_utf8_lossy(body));
+    let is_temporary = match status {
         StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => true,
-        StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => method == Method::GET,
+        // The requests here are valid, so a read fails in this way only while a topic moves between brokers.
+        StatusCode::CONFLICT | StatusCode::PRECONDITION_FAILED => {
+            method == Method::GET || body.contains("Concurrent modification") || body.contains("find owner for topic")
+        }
         _ => status.is_server_error(),
+    };
+    let fact = format!("{method} {url} returned {status}: {}", body.escape_debug());
+    if is_temporary { retried(&fact) } else { Error::Permanent(fact + "; check the admin URL and the topic's name") }
+}
+
+/// An error that [`retrying`] retries.
+fn retried(fact: &str) -> Error {
+    Error::broker(ServerError::ServiceNotReady.into(), fact)
+}
+
+/// `None` if the body has more than `max_bytes`.
+async fn read_body(mut response: reqwest::Response, max_bytes: usize) -> reqwest::Result<Option<Bytes>> {
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > max_bytes {
+            return Ok(None);
+        }
+        body.extend_from_slice(&chunk);
     }
+    Ok(Some(body.into()))
 }
 
 impl Admin {
@@ -232,24 +258,31 @@ impl Admin {
                 continue;
             }
             let headers = response.headers().clone();
-            let body = response.bytes().await.map_err(unavailable)?;
-            let failed = || {
-                format!(
-                    "{method} {base}/admin/{path} returned {status}: {:.300}",
-                    String::from_utf8_lossy(&body).escape_debug().to_string()
-                )
+            let max_bytes = if path.contains("/entry/") { MAX_ENTRY_BYTES } else { MAX_JSON_BYTES };
+            let Some(body) = read_body(response, max_bytes).await.map_err(unavailable)? else {
+                let why = format!("the response to {url} exceeds {} MiB; check the admin URL", max_bytes >> 20);
+                return Err(Error::Permanent(why));
             };
             return match status {
                 _ if status.is_success() => Ok(Response::Found((headers, body))),
+                StatusCode::NOT_FOUND if self.has_lost_route(path, &body) => {
+                    Err(retried(&format!("a proxy in front of {base} returned {status} for {path}")))
+                }
                 StatusCode::NOT_FOUND => Ok(Response::Missing),
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED => {
                     Ok(Response::Forbidden)
                 }
-                _ if is_temporary(method, status) => Err(Error::broker(ServerError::ServiceNotReady.into(), &failed())),
-                _ => Err(Error::Permanent(failed() + "; check the admin URL and the topic's name")),
+                _ => Err(failure(method, &format!("{base}/admin/{path}"), status, &body)),
             };
         }
         Err(Error::Unavailable(format!("the Pulsar admin API redirected {path} {MAX_REDIRECTS} times")))
+    }
+
+    /// Whether a 404 is a proxy's, whose backend is gone. A source would take it for a deleted partition. A broker
+    /// gives its reason as JSON.
+    fn has_lost_route(&self, path: &str, body: &[u8]) -> bool {
+        let is_from_broker = serde_json::from_slice::<Value>(body).is_ok_and(|body| body.get("reason").is_some());
+        path.ends_with("/internalStats") && self.has_found_topic.load(Relaxed) && !is_from_broker
     }
 
     /// Reads something about a topic that is known to exist.
@@ -334,7 +367,18 @@ impl Admin {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use ratified_servers::{
+        memory,
+        proxy::{self, HttpProxy},
+    };
+
     use super::*;
+
+    fn admin_at(server: &HttpProxy) -> Admin {
+        Admin::new(Pulsar::new("pulsar://127.0.0.1:1", &server.url()).unwrap())
+    }
 
     #[test]
     fn a_version_counts_only_if_the_closed_ledgers_are_read() {
@@ -343,10 +387,31 @@ mod tests {
         assert_eq!([1, 2].map(|entry| ledgers.version_after(EntryId(7, entry))), [None, Some(4)]);
     }
 
-    #[test]
-    fn only_temporary_failures_are_retried() {
-        let is_retried = |status| is_temporary(&Method::GET, StatusCode::from_u16(status).unwrap());
-        assert_eq!([400, 415, 412, 429, 503].map(is_retried), [false, false, true, true, true]);
-        assert!(!is_temporary(&Method::PUT, StatusCode::CONFLICT));
+    #[tokio::test]
+    async fn only_the_404_of_a_broker_means_that_a_partition_is_gone() {
+        let requests = AtomicUsize::new(0);
+        let server = HttpProxy::start(move |_| {
+            Ok(match requests.fetch_add(1, Relaxed) {
+                0 => proxy::Response::new(404, "text/plain", "no route"),
+                1 => proxy::Response::new(200, "application/json", "7"),
+                _ => proxy::Response::new(404, "application/json", r#"{"reason":"Topic not found"}"#),
+            })
+        });
+        let admin = admin_at(&server);
+        admin.has_found_topic.store(true, Relaxed);
+        for expected in [Value::from(7), Value::Null] {
+            assert_eq!(admin.statistics(&Topic::parse("t").unwrap(), "internalStats").await.unwrap(), Some(expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn an_oversized_response_is_rejected() {
+        if !memory::is_alone() {
+            return;
+        }
+        let server = HttpProxy::start(|_| Ok(proxy::Response::new(200, "text/plain", vec![b' '; MAX_JSON_BYTES + 1])));
+        let _cap = memory::cap();
+        let error = admin_at(&server).call(Method::GET, "brokers/ready").await.unwrap_err();
+        assert!(!error.is_temporary() && error.to_string().contains("exceeds 64 MiB"), "{error}");
     }
 }

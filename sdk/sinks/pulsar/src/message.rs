@@ -58,6 +58,13 @@ impl PulsarMessage {
         self
     }
 
+    /// The size of its value, keys and properties.
+    pub(crate) fn bytes(&self) -> usize {
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let properties: usize = self.properties.iter().map(|(name, value)| name.len() + value.len()).sum();
+        length(&self.value) + self.key.as_ref().map_or(0, String::len) + length(&self.ordering_key) + properties
+    }
+
     /// Everything but the value, as a batch stores it.
     pub(crate) fn metadata(&self) -> pb::SingleMessageMetadata {
         pb::SingleMessageMetadata {

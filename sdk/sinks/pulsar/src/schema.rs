@@ -73,7 +73,7 @@ impl PulsarSchema {
         let charset = self.0.properties.get("__charset").filter(|name| !name.eq_ignore_ascii_case("UTF-8"));
         let found = match (self.kind(), charset) {
             (Type::Avro | Type::Json, _) | (Type::String, None) => return Ok(()),
-            (Type::String, Some(charset)) => format!("a string schema in {}", Escaped(charset)),
+            (Type::String, Some(charset)) => format!("a string schema in {}", Escaped(&format!("{charset:.100}"))),
             _ => format!("a schema of type {self}"),
         };
         Err(Error::Permanent(format!(

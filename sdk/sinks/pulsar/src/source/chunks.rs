@@ -4,13 +4,20 @@ use std::collections::VecDeque;
 
 use crate::{
     message::EntryId,
-    wire::{Entry, batch::MAX_UNCOMPRESSED_BYTES},
+    wire::{
+        Entry,
+        batch::{MAX_UNCOMPRESSED_BYTES, too_large},
+    },
 };
 
 /// A producer that has not finished a message after this time has failed to send it.
 const LIFETIME_MILLIS: u64 = 10 * 60 * 1000;
 /// A producer that reconnects may repeat the end of one of its last messages.
 const REMEMBERED: usize = 16;
+/// The limit of one message, and of a partition's incomplete messages together.
+const MAX_BYTES: usize = MAX_UNCOMPRESSED_BYTES as usize;
+const CROWDED_OUT: &str =
+    "its chunks and those of later messages exceed 256 MiB; send smaller messages, or use more partitions";
 
 struct Partial {
     producer: String,
@@ -20,6 +27,32 @@ struct Partial {
     count: i32,
     payload: Vec<u8>,
     damage: Option<String>,
+    /// The message is beyond a limit, so its chunks are only counted.
+    is_dropped: bool,
+}
+
+impl Partial {
+    fn drop_chunks(&mut self, why: String) {
+        self.payload = Vec::new();
+        self.damage = Some(why);
+        self.is_dropped = true;
+    }
+
+    /// `stated_bytes` is the size of the whole message, according to its producer.
+    fn append(&mut self, chunk: &[u8], stated_bytes: usize) {
+        let bytes = stated_bytes.max(self.payload.len() + chunk.len());
+        if bytes > MAX_BYTES {
+            self.drop_chunks(too_large(bytes as u64));
+        }
+        if self.is_dropped {
+            return;
+        }
+        if self.payload.capacity() - self.payload.len() < chunk.len() {
+            // Doubling could reserve twice the limit.
+            self.payload.reserve_exact(chunk.len().max(self.payload.len() / 8));
+        }
+        self.payload.extend_from_slice(chunk);
+    }
 }
 
 #[derive(Default)]
@@ -48,6 +81,7 @@ impl Chunks {
                 count: 0,
                 payload: Vec::new(),
                 damage: None,
+                is_dropped: false,
             });
         }
         let index = self.partial.iter().position(is_own);
@@ -56,11 +90,8 @@ impl Chunks {
         {
             partial.count += 1;
             partial.damage = partial.damage.take().or(entry.damage.take());
-            if partial.payload.len() + entry.payload.len() > MAX_UNCOMPRESSED_BYTES as usize {
-                partial.damage = Some("its chunks exceed 256 MiB".to_owned());
-            } else {
-                partial.payload.extend_from_slice(&entry.payload);
-            }
+            partial.append(&entry.payload, metadata.total_chunk_msg_size().try_into().unwrap_or(0));
+            self.limit_memory();
         }
         if number + 1 < count || (index.is_none() && self.finished.iter().any(|uuid| uuid == metadata.uuid())) {
             return None;
@@ -71,6 +102,18 @@ impl Chunks {
             Some(whole) => Entry { payload: whole.payload.into(), damage: whole.damage, ..entry },
             None => Entry { damage: Some(format!("the topic has only some of its {count} chunks")), ..entry },
         })
+    }
+
+    /// Drops the oldest messages, whose producers are the most likely to have given up.
+    fn limit_memory(&mut self) {
+        let mut bytes: usize = self.partial.iter().map(|partial| partial.payload.len()).sum();
+        for partial in self.partial.iter_mut().filter(|partial| !partial.is_dropped) {
+            if bytes <= MAX_BYTES {
+                break;
+            }
+            bytes -= partial.payload.len();
+            partial.drop_chunks(CROWDED_OUT.to_owned());
+        }
     }
 
     /// The first chunk of the oldest incomplete message.
@@ -86,7 +129,9 @@ impl Chunks {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use magnetar_proto::pb::MessageMetadata;
+    use ratified_servers::memory;
 
     use super::*;
 
@@ -113,5 +158,35 @@ mod tests {
         let before = chunks.oldest();
         chunks.expire(LIFETIME_MILLIS);
         assert_eq!((before, chunks.oldest()), (Some(EntryId(1, 11)), None));
+    }
+
+    #[test]
+    fn oversized_and_abandoned_messages_take_bounded_memory() {
+        if !memory::is_alone() {
+            return;
+        }
+        let _cap = memory::cap();
+        let mut chunks = Chunks::default();
+        let payload = Bytes::from(vec![0; 5 << 20]);
+        // Returns the damage of a complete message.
+        let mut add = |producer: i32, number: i32, count: i32, stated_bytes: Option<i32>| {
+            let metadata = MessageMetadata {
+                producer_name: producer.to_string(),
+                uuid: Some(producer.to_string()),
+                chunk_id: Some(number),
+                num_chunks_from_msg: Some(count),
+                total_chunk_msg_size: stated_bytes,
+                ..Default::default()
+            };
+            let entry = Entry { id: EntryId(1, 0), metadata, payload: payload.clone(), damage: None };
+            chunks.add(entry).map(|whole| whole.damage)
+        };
+        for (producer, count, stated_bytes) in [(-1, 2, Some(i32::MAX)), (-2, 120, None)] {
+            let damage = (0..count).find_map(|number| add(producer, number, count, stated_bytes));
+            assert!(damage.flatten().unwrap().contains("the limit is 256 MiB"));
+        }
+        assert!((0..120).all(|producer| add(producer, 0, 2, None).is_none()));
+        assert_eq!(add(119, 1, 2, None), Some(None));
+        assert_eq!(add(0, 1, 2, None), Some(Some(CROWDED_OUT.to_owned())));
     }
 }

@@ -47,12 +47,24 @@ const IDLE_WAIT: Duration = Duration::from_millis(100);
 /// A delayed message is read at once, and its delivery time is part of its metadata. A new job on a compacted topic also
 /// gets the keys whose original messages are gone. A dead letter keeps its message's key and properties.
 ///
-/// Chunks are joined into messages of up to 256 MiB. The job's sink may have a lower limit: a `FileSink` takes 64 MiB by
-/// default.
-///
 /// The job acknowledges each commit, so the subscription's backlog is the job's lag. The lag is also exported in bytes and
 /// seconds. Resetting the subscription or clearing its backlog does not move the job, which reads the skipped messages if
 /// they still exist. The job waits while a topic moves or a broker restarts.
+///
+/// # Limits
+///
+/// | Subject | Limit |
+/// |---|---|
+/// | A message or a batch, after its chunks are joined and decompressed | 256 MiB |
+/// | The incomplete chunked messages of a partition | 256 MiB together. The oldest give way |
+/// | A batch | 500,000 messages and properties together |
+/// | The key and properties of a message in a batch | 5 MiB |
+///
+/// A message or batch beyond a limit is one dead letter. That of a chunked message lacks the content. The job's sink
+/// may have a lower limit: a `FileSink` takes 64 MiB by default.
+///
+/// The source reads about 16 MiB ahead, and at least one entry for each partition. A job needs several times the size
+/// of its largest message in memory.
 ///
 /// # Commands
 ///
@@ -234,8 +246,9 @@ impl<T> PulsarSource<T> {
             (self.subscription.as_ref().ok_or_else(unnamed)?, self.client.partitions(&self.topic).await?);
         if partitions.len() > MAX_PARTITIONS {
             let why = format!(
-                "{} has more than {MAX_PARTITIONS} partitions; run a job for each, on TOPIC-partition-N",
-                self.topic
+                "{} has {} partitions, more than {MAX_PARTITIONS}; run a job for each, on TOPIC-partition-N",
+                self.topic,
+                partitions.len()
             );
             return Err(Error::Permanent(why));
         }
@@ -352,7 +365,7 @@ impl<T> PulsarSource<T> {
                 let why = format!("cannot read {} as {name}: {why}. Change the type", received.place());
                 return Ok(Err(Cause::new(why.clone()).at_input(received.dead_letter(why)).after_commit()));
             }
-            self.bytes_read += received.value().len() as u64;
+            self.bytes_read += received.message.bytes() as u64;
             let value = value.map_err(|problem| problem.to_string());
             records.extend(self.reading.take().map(|received| PulsarRecord { value, received }));
         }
@@ -361,7 +374,11 @@ impl<T> PulsarSource<T> {
 }
 
 fn decoded<T>(decode: Decode<T>, received: &Received) -> Result<T, Problem> {
-    received.damage.clone().map_or_else(|| decode(received), |why| Err(Problem::Invalid(why)))
+    received
+        .damage
+        .clone()
+        .map_or_else(|| decode(received), |why| Err(Problem::Invalid(why)))
+        .map_err(Problem::shortened)
 }
 
 impl<T> fmt::Debug for PulsarSource<T> {

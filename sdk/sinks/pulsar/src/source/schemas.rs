@@ -119,7 +119,8 @@ impl Schemas {
         }
         let resolved = self.readers.resolve(writer);
         if !resolved.lacking.is_empty() {
-            tracing::warn!(%topic, fields = ?resolved.lacking, "schema version {version} lacks fields that have no default");
+            let fields = format!("{:.500}", format!("{:?}", resolved.lacking));
+            tracing::warn!(%topic, %fields, "schema version {version} lacks fields that have no default");
         }
         resolved
     }

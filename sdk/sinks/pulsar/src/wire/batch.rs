@@ -9,6 +9,10 @@ use super::frame::{put_sized, take_sized};
 use crate::PulsarMessage;
 
 pub(crate) const MAX_UNCOMPRESSED_BYTES: u32 = 256 << 20;
+/// The messages of a batch and their properties, counted together. Each takes about 500 bytes once it is unpacked.
+const MAX_BATCH_ITEMS: usize = 500_000;
+/// The key and properties of one message in a batch. They take up to 24 times as much while they are parsed.
+const MAX_METADATA_BYTES: u32 = 5 << 20;
 
 /// How a sink compresses each batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,13 +49,18 @@ impl Compression {
     }
 }
 
+/// The reason why a message or a batch of this size is unreadable.
+pub(crate) fn too_large(bytes: u64) -> String {
+    format!("it has {bytes} bytes, and the limit is 256 MiB; send smaller messages")
+}
+
 fn decompress(metadata: &MessageMetadata, payload: Bytes) -> io::Result<Bytes> {
     let kind = CompressionType::try_from(metadata.compression.unwrap_or(0)).map_err(io::Error::other)?;
     if kind == CompressionType::None {
         return Ok(payload);
     }
     if metadata.uncompressed_size() > MAX_UNCOMPRESSED_BYTES {
-        return Err(io::Error::other("it exceeds 256 MiB"));
+        return Err(io::Error::other(too_large(metadata.uncompressed_size().into())));
     }
     let mut out = vec![0; metadata.uncompressed_size() as usize];
     let length = match kind {
@@ -86,13 +95,27 @@ pub(crate) fn messages(metadata: &MessageMetadata, payload: Bytes) -> Result<Vec
     let Some(count) = metadata.num_messages_in_batch else {
         return Ok(vec![Some(PulsarMessage::from_wire(single(metadata), payload))]);
     };
-    let next = |_| {
+    let crowded = || {
+        format!(
+            "its batch of {count} has over {MAX_BATCH_ITEMS} messages and properties together; send smaller batches"
+        )
+    };
+    let count = count.max(1) as usize;
+    let mut items_left = MAX_BATCH_ITEMS.checked_sub(count).ok_or_else(crowded)?;
+    let mut messages = Vec::new();
+    for _ in 0..count {
+        if let Some(bytes) = payload.first_chunk().copied().map(u32::from_be_bytes)
+            && bytes > MAX_METADATA_BYTES
+        {
+            return Err(format!("a key and its properties have {bytes} bytes, and the limit is 5 MiB; shorten them"));
+        }
         let single: SingleMessageMetadata = take_sized(&mut payload)?;
+        items_left = items_left.checked_sub(single.properties.len()).ok_or_else(crowded)?;
         let size = usize::try_from(single.payload_size).ok().filter(|size| *size <= payload.len());
         let value = payload.split_to(size.ok_or("a message exceeds its batch")?);
-        Ok((!single.compacted_out()).then(|| PulsarMessage::from_wire(single, value)))
-    };
-    (0..count.max(1)).map(next).collect()
+        messages.push((!single.compacted_out()).then(|| PulsarMessage::from_wire(single, value)));
+    }
+    Ok(messages)
 }
 
 /// The fields of a message that is not in a batch.
@@ -111,6 +134,8 @@ pub(crate) fn single(metadata: &MessageMetadata) -> SingleMessageMetadata {
 
 #[cfg(test)]
 mod tests {
+    use ratified_servers::memory;
+
     use super::*;
 
     #[test]
@@ -136,6 +161,32 @@ mod tests {
                     "{kind:?} {length}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_batch_that_expands_beyond_a_limit_is_unreadable() {
+        if !memory::is_alone() {
+            return;
+        }
+        let _cap = memory::cap();
+        // One message with this many empty properties.
+        let with_properties = |count: u32| [&(2 * count).to_be_bytes()[..], &[0x0a, 0].repeat(count as usize)].concat();
+        for (batch, count, stated_bytes, expected) in [
+            (vec![0; 1000], 1, Some(u32::MAX), "the limit is 256 MiB"),
+            (vec![0; 20_000_000], 5_000_000, None, "send smaller batches"),
+            (with_properties(100_000).repeat(50), 50, None, "send smaller batches"),
+            (with_properties(10_000_000), 1, None, "the limit is 5 MiB"),
+        ] {
+            let (kind, payload) = Compression::Zstd.apply(&batch).unwrap();
+            let metadata = MessageMetadata {
+                compression: Some(kind.into()),
+                uncompressed_size: stated_bytes.or(Some(batch.len() as u32)),
+                num_messages_in_batch: Some(count),
+                ..Default::default()
+            };
+            let why = messages(&metadata, payload.into()).map(drop).unwrap_err();
+            assert!(why.contains(expected), "{why}");
         }
     }
 }

@@ -8,7 +8,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{command, connection::Connection};
+use super::{
+    access::{Access, LOGIN, PROXIED_LOGIN},
+    command,
+    connection::Connection,
+};
 use crate::{
     Pulsar,
     admin::Admin,
@@ -18,6 +22,8 @@ use crate::{
 };
 
 const MAX_REDIRECTS: usize = 20;
+/// A topic's metadata can state any number.
+const MAX_PARTITIONS: u32 = 100_000;
 
 /// The host to connect to, and the broker behind it if that host is a proxy.
 type Route = (String, Option<String>);
@@ -50,11 +56,17 @@ pub(crate) struct Client {
     pub(crate) pulsar: Pulsar,
     pub(crate) admin: Admin,
     connections: Mutex<HashMap<Route, Arc<Connection>>>,
+    access: Access,
 }
 
 impl Client {
     pub(crate) fn new(pulsar: &Pulsar) -> Arc<Self> {
-        Arc::new(Self { pulsar: pulsar.clone(), admin: Admin::new(pulsar.clone()), connections: Mutex::default() })
+        Arc::new(Self {
+            pulsar: pulsar.clone(),
+            admin: Admin::new(pulsar.clone()),
+            connections: Mutex::default(),
+            access: Access::default(),
+        })
     }
 
     async fn connect(&self, route: Route) -> Result<Arc<Connection>> {
@@ -63,9 +75,16 @@ impl Client {
         if let Some(connection) = connections.get(&route) {
             return Ok(connection.clone());
         }
-        let connection = Arc::new(Connection::open(&self.pulsar, &route.0, route.1.as_deref()).await?);
+        let opened = Connection::open(&self.pulsar, &route.0, route.1.as_deref()).await;
+        let scope = if route.1.is_some() { PROXIED_LOGIN } else { LOGIN };
+        let connection = Arc::new(self.access.check(scope, opened, Instant::now().into_std())?);
         connections.insert(route, connection.clone());
         Ok(connection)
+    }
+
+    /// Checks the response to a lookup of a topic's broker or metadata.
+    fn check_lookup(&self, topic: &Topic, code: Option<i32>, message: Option<&str>) -> Result<()> {
+        self.access.check(&topic.namespace, Error::check(code, message), Instant::now().into_std())
     }
 
     /// A host of the service URL, preferably one that is connected.
@@ -92,7 +111,7 @@ impl Client {
                 pb::CommandLookupTopic { topic: topic.to_string(), request_id, authoritative, ..Default::default() };
             let response = connection.request(request_id, &command!(Lookup, lookup_topic: lookup));
             let response = response.await?.lookup_topic_response.unwrap_or_default();
-            Error::check(response.error, response.message.as_deref())?;
+            self.check_lookup(topic, response.error, response.message.as_deref())?;
             let url = if self.pulsar.is_encrypted {
                 response.broker_service_url_tls()
             } else {
@@ -130,7 +149,7 @@ impl Client {
         };
         let response = connection.request(request_id, &command!(PartitionedMetadata, partition_metadata: request));
         let response = response.await?.partition_metadata_response.unwrap_or_default();
-        match Error::check(response.error, response.message.as_deref()) {
+        match self.check_lookup(topic, response.error, response.message.as_deref()) {
             Err(error) if error.is(ServerError::TopicNotFound) => Ok(None),
             checked => checked
                 .map(|()| Some(response.partitions()))
@@ -142,6 +161,11 @@ impl Client {
     pub(crate) async fn partitions(&self, topic: &Topic) -> Result<Vec<Topic>> {
         let missing =
             || Error::Permanent(format!("Pulsar topic {topic} does not exist; create it or correct the name"));
-        Ok(topic.partitions(self.partition_count(topic).await?.ok_or_else(missing)?))
+        let count = self.partition_count(topic).await?.ok_or_else(missing)?;
+        if count > MAX_PARTITIONS {
+            let why = format!("{topic} has {count} partitions; use a topic with at most {MAX_PARTITIONS}");
+            return Err(Error::Permanent(why));
+        }
+        Ok(topic.partitions(count))
     }
 }

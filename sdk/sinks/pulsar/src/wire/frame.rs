@@ -48,9 +48,10 @@ pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<(Box<B
     let closed = |error| Error::Unavailable(format!("the connection was closed: {error}"));
     let length = stream.read_u32().await.map_err(closed)?;
     if length > MAX_FRAME_BYTES {
-        return Err(Error::Permanent(
-            "the server does not speak Pulsar's protocol; check the port and the URL's scheme".to_owned(),
-        ));
+        return Err(Error::Permanent(format!(
+            "the server does not speak Pulsar's protocol, or has sent a frame of {length} bytes, above the limit of \
+             256 MiB; check the port and the URL's scheme"
+        )));
     }
     let mut frame = vec![0; length as usize];
     stream.read_exact(&mut frame).await.map_err(closed)?;

@@ -7,6 +7,7 @@
 //! the transaction's coordinator, and keeps the broker's error codes. `magnetar-driver` 1.7.4 does neither, and the `pulsar`
 //! crate has no transactions.
 
+mod access;
 pub(crate) mod batch;
 mod client;
 mod connection;
