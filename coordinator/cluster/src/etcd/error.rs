@@ -48,6 +48,10 @@ const UNAUTHENTICATED: u32 = 16;
 const TOKEN_ERRORS: [&str; 4] =
     ["revision of auth store is old", "revision in header is old", "user name is empty", "invalid auth token"];
 
+/// The messages of a member that cannot serve the request now, although another member can. etcd reports them with the
+/// code `FAILED_PRECONDITION`. Before 3.6, the first two had the code `UNAVAILABLE`.
+const MEMBER_ERRORS: [&str; 3] = ["rpc not supported for learner", "not capable", "not leader"];
+
 impl EtcdError {
     /// Returns whether a message exceeded a gRPC size limit. Up to etcd 3.4.16, the JSON gateway limits responses to
     /// 4 MiB.
@@ -74,6 +78,7 @@ impl EtcdError {
             UNKNOWN | INVALID_ARGUMENT if TOKEN_ERRORS.into_iter().any(mentions) => ErrorClass::Login,
             OUT_OF_RANGE if mentions("compacted") => ErrorClass::Compacted,
             OUT_OF_RANGE if mentions("future revision") => ErrorClass::Restored,
+            FAILED_PRECONDITION if MEMBER_ERRORS.into_iter().any(mentions) => ErrorClass::Again,
             INVALID_ARGUMENT | NOT_FOUND | PERMISSION_DENIED | FAILED_PRECONDITION | OUT_OF_RANGE => {
                 ErrorClass::Refused
             }
@@ -87,32 +92,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_errors_raised_before_a_proposal_count_as_rejections() {
-        let classify = |code, message: &str| EtcdError::Error { code, message: message.to_owned() }.classify();
+    fn each_response_has_its_class() {
+        use ErrorClass::{Again, Compacted, Login, Refused, Restored};
         // The numbers are gRPC status codes. The constants at the top of this file name them.
-        // A missing or outdated auth token needs a new login, whichever code etcd uses for it.
-        assert_eq!(classify(16, "etcdserver: invalid auth token"), ErrorClass::Login);
-        assert_eq!(classify(3, "etcdserver: revision of auth store is old"), ErrorClass::Login);
-        assert_eq!(classify(3, "etcdserver: user name is empty"), ErrorClass::Login);
-        assert_eq!(classify(2, "auth: revision in header is old"), ErrorClass::Login);
-        assert_eq!(classify(2, "auth: invalid auth token"), ErrorClass::Login);
-        // These requests were rejected without effect, and are not retried.
-        assert_eq!(classify(3, "etcdserver: request is too large"), ErrorClass::Refused);
-        assert_eq!(classify(5, "etcdserver: requested lease not found"), ErrorClass::Refused);
-        assert_eq!(classify(7, "etcdserver: permission denied"), ErrorClass::Refused);
-        assert_eq!(classify(9, "etcdserver: not leader"), ErrorClass::Refused);
-        // One code covers a revision that is too old and one that is too new, so the message distinguishes them.
-        assert_eq!(classify(11, "etcdserver: mvcc: required revision has been compacted"), ErrorClass::Compacted);
-        assert_eq!(classify(11, "etcdserver: mvcc: required revision is a future revision"), ErrorClass::Restored);
-        assert_eq!(
-            classify(8, "etcdserver: mvcc: database space exceeded"),
-            ErrorClass::Again,
-            "the write may have been applied"
-        );
-        // All other codes, such as 4 (DEADLINE_EXCEEDED) and 14 (UNAVAILABLE), leave the outcome unknown.
-        for code in [1, 2, 4, 6, 10, 12, 13, 14, 15, 17] {
-            assert_eq!(classify(code, ""), ErrorClass::Again, "{code}");
+        let cases = [
+            // A missing or outdated auth token needs a new login, whichever code etcd uses for it.
+            ("etcd", 16, "etcdserver: invalid auth token", Login),
+            ("etcd", 3, "etcdserver: revision of auth store is old", Login),
+            ("etcd", 3, "etcdserver: user name is empty", Login),
+            ("etcd 3.4", 2, "auth: revision in header is old", Login),
+            ("etcd 3.4", 2, "auth: invalid auth token", Login),
+            // These requests had no effect, and every member would reject them.
+            ("etcd", 3, "etcdserver: authentication failed, invalid user ID or password", Refused),
+            ("etcd", 3, "etcdserver: request is too large", Refused),
+            ("etcd", 3, "etcdserver: too many operations in txn request", Refused),
+            ("etcd", 5, "etcdserver: requested lease not found", Refused),
+            ("etcd", 7, "etcdserver: permission denied", Refused),
+            ("etcd", 9, "etcdserver: authentication is not enabled", Refused),
+            ("etcd", 9, "etcdserver: lease already exists", Refused),
+            ("etcd", 11, "etcdserver: too large lease TTL", Refused),
+            // One code covers a revision that is too old and one that is too new, so the message distinguishes them.
+            ("etcd", 11, "etcdserver: mvcc: required revision has been compacted", Compacted),
+            ("etcd", 11, "etcdserver: mvcc: required revision is a future revision", Restored),
+            // Another member can serve these requests.
+            ("etcd 3.5", 14, "etcdserver: rpc not supported for learner", Again),
+            ("etcd 3.6", 9, "etcdserver: rpc not supported for learner", Again),
+            ("etcd 3.5", 14, "etcdserver: not capable", Again),
+            ("etcd 3.6", 9, "etcdserver: not capable", Again),
+            ("etcd", 9, "etcdserver: not leader", Again),
+            ("etcd", 8, "etcdserver: too many requests", Again),
+            ("etcd", 14, "etcdserver: no leader", Again),
+            // These requests may have been applied.
+            ("etcd", 8, "etcdserver: mvcc: database space exceeded", Again),
+            ("etcd", 14, "etcdserver: leader changed", Again),
+            ("etcd", 14, "etcdserver: request timed out", Again),
+            ("etcd", 14, "etcdserver: server stopped", Again),
+            ("etcd", 4, "context deadline exceeded", Again),
+        ];
+        let unlisted = [1, 2, 6, 10, 12, 13, 15, 17].map(|code| ("any", code, "", Again));
+        for (server, code, message, class) in cases.into_iter().chain(unlisted) {
+            let error = EtcdError::Error { code, message: message.to_owned() };
+            assert_eq!(error.classify(), class, "{server}: {error}");
         }
-        assert_eq!(EtcdError::Unanswered("connection reset".to_owned()).classify(), ErrorClass::Again);
+        assert_eq!(EtcdError::Unanswered("connection reset".to_owned()).classify(), Again);
     }
 }

@@ -1,6 +1,6 @@
 //! Classifies the failure of one attempt at a PostgreSQL operation, which determines whether it is retried.
 
-use ratified_postgres_connect::{SetupError, describe};
+use ratified_postgres_connect::{SetupError, describe, is_gateway_outage};
 use tokio_postgres::{Error, error::SqlState};
 
 use crate::store::StoreError;
@@ -33,15 +33,14 @@ impl AttemptError {
     /// credentials, the message gives that reason instead of the generic remedy.
     pub(super) fn from_connect_error(error: &Error, missing_password_reason: Option<&str>) -> Self {
         let text = describe(error);
-        match SetupError::find(&text) {
+        match SetupError::of(error) {
             Some(setup) => {
                 let remedy = missing_password_reason.filter(|_| setup.is_of_credentials()).unwrap_or(setup.remedy());
                 Self::Setup(format!("{text}; {remedy}"))
             }
             // The driver found only read-only standbys.
             None if text.contains("does not allow writes") => Self::Temporary(format!("{text}; {USE_PRIMARY}")),
-            // An error without an SQLSTATE did not come from PostgreSQL, but for example from the network.
-            None if error.code().is_none_or(is_temporary) => Self::Temporary(text),
+            None if is_temporary(error) => Self::Temporary(text),
             None => Self::Setup(format!("{text}; check postgres_url and the role's right to connect")),
         }
     }
@@ -54,8 +53,8 @@ impl From<Error> for AttemptError {
             Some(&SqlState::UNDEFINED_TABLE | &SqlState::INVALID_SCHEMA_NAME) => Self::NoTables,
             Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => Self::Temporary(format!("{text}; {USE_PRIMARY}")),
             Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Self::Setup(format!("{text}; {GRANT_PRIVILEGES}")),
-            Some(state) if !is_temporary(state) => Self::Setup(text),
-            _ => Self::Temporary(text),
+            _ if is_temporary(&error) => Self::Temporary(text),
+            _ => Self::Setup(text),
         }
     }
 }
@@ -66,7 +65,12 @@ impl From<StoreError> for AttemptError {
     }
 }
 
-fn is_temporary(state: &SqlState) -> bool {
+fn is_temporary(error: &Error) -> bool {
+    // An error without an SQLSTATE did not come from PostgreSQL, but for example from the network.
+    error.as_db_error().is_none_or(|error| is_gateway_outage(error) || is_temporary_state(error.code()))
+}
+
+fn is_temporary_state(state: &SqlState) -> bool {
     // These occur when two coordinators create the tables at the same time.
     let creation_races =
         [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_SCHEMA, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];

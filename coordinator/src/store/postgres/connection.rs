@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ratified_postgres_connect::{cancel, connect};
+use ratified_postgres_connect::{Connected, cancel, connect};
 use tokio::{
     runtime::{Builder, Runtime},
     task::JoinHandle,
@@ -106,9 +106,14 @@ async fn open(options: &PostgresOptions) -> Result<Session, AttemptError> {
     let (driver, missing_password_reason) = options.login().map_err(AttemptError::Setup)?;
     let tls = options.tls().map_err(AttemptError::Setup)?;
     let connected = connect(&driver, tls).await;
-    let (client, task) =
+    let Connected { client, task, unsupported } =
         connected.map_err(|error| AttemptError::from_connect_error(&error, missing_password_reason.as_deref()))?;
-    Ok(Session { client, task })
+    // Dropping the session closes the connection to an unsupported server.
+    let session = Session { client, task };
+    match unsupported {
+        Some(reason) => Err(AttemptError::Setup(reason.to_owned())),
+        None => Ok(session),
+    }
 }
 
 async fn with_timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Result<T, AttemptError> {

@@ -9,7 +9,13 @@ use ratified_coordinator::store::{
     postgres::{PostgresOptions, PostgresStore},
 };
 use ratified_protocol::LoadNonce;
-use ratified_servers::{Cutter, cutter::Side, postgres::JOB_ROLE, process::wait_for};
+use ratified_servers::{
+    Cutter,
+    cutter::Side,
+    gateway::{Gateway, POSTGRES_RESPONSES, Refusal},
+    postgres::JOB_ROLE,
+    process::wait_for,
+};
 use uuid::Uuid;
 
 use super::{config, start_postgres, url};
@@ -262,4 +268,37 @@ fn a_write_waits_while_transactions_are_read_only() {
         postgres.sql(&format!("ALTER ROLE {JOB_ROLE} RESET default_transaction_read_only"));
     });
     assert_eq!(load(&mut open(&url(postgres.address())), 2).1, records(&[("a", "1")]));
+}
+
+#[test]
+fn each_response_has_its_class_at_the_login_and_in_a_statement() {
+    // The columns are those of `POSTGRES_RESPONSES`.
+    let own_responses = [
+        ("PostgreSQL", "57P01", "terminating connection due to administrator command", true),
+        ("PostgreSQL", "57P03", "the database system is starting up", true),
+        ("PostgreSQL", "53300", "sorry, too many clients already", true),
+        ("PostgreSQL", "28P01", "a message in another language", false),
+        ("PostgreSQL", "3D000", "database \"shop\" does not exist", false),
+    ];
+    let postgres = start_postgres();
+    let gateway = Gateway::start(postgres.address());
+    let mut options = PostgresOptions::new(&config(&format!("{}?sslmode=disable", url(gateway.address())))).unwrap();
+    options.retry_timeout = Duration::ZERO;
+    let new_store = || PostgresStore::new(options.clone()).unwrap();
+    for &(provider, code, message, is_temporary) in POSTGRES_RESPONSES.iter().chain(&own_responses) {
+        let mut connected = new_store();
+        connected.claim(nonce(1)).unwrap();
+        gateway.refuse(Some(Refusal::Postgres(code, message)));
+        // Only an error that was retried leaves the result unknown.
+        let expected = if is_temporary { ErrorKind::Indeterminate } else { ErrorKind::Refused };
+        for mut store in [connected, new_store()] {
+            let error = store.claim(nonce(2)).unwrap_err();
+            assert_eq!(error.kind(), expected, "{provider}: {error}");
+        }
+        gateway.refuse(None);
+    }
+
+    gateway.report_parameter("crdb_version");
+    let error = new_store().claim(nonce(3)).unwrap_err();
+    assert!(error.kind() == ErrorKind::Refused && error.to_string().contains("CockroachDB"), "{error}");
 }
