@@ -6,7 +6,7 @@
 //! A `Position` is a stream sequence. A *direct get* is a read that any replica may serve. `SinkError::rejected` is
 //! permanent, whereas `SinkError::indeterminate` is a temporary failure that may have taken effect.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use async_nats::{
     Client, HeaderMap, Message,
@@ -16,10 +16,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use ratified_topic::Position;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::timeout};
 
+use super::failure::RequestFailure;
 use crate::error::SinkError;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,59 +27,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_MESSAGES: usize = 1000;
 /// The header that makes a publish conditional.
 const EXPECTED_SEQUENCE: &str = "Nats-Expected-Last-Subject-Sequence";
-/// JetStream's error codes that a retry cannot fix: too many consumers, JetStream is off for the account or the server,
-/// an oversize message, a sealed stream, and a denied purge.
-const PERMANENT_ERRORS: [u64; 6] = [10_026, 10_039, 10_076, 10_054, 10_109, 10_110];
 const STATUS_NOT_FOUND: u16 = 404;
 const STATUS_END_OF_BATCH: u16 = 204;
-
-/// The `error` object of a JetStream response.
-#[derive(Debug, Clone, Deserialize)]
-// `expecting` keeps the text of a decoding error independent of the name of this type.
-#[serde(expecting = "struct Refused")]
-pub(super) struct ErrorResponse {
-    #[serde(default, rename = "err_code")]
-    pub(super) code: u64,
-    #[serde(default)]
-    description: String,
-}
-
-impl fmt::Display for ErrorResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.description, self.code)
-    }
-}
-
-#[derive(Debug)]
-pub(super) enum RequestFailure {
-    /// The server responded with an error.
-    Rejected(ErrorResponse),
-    /// No usable response arrived, so the request may or may not have been applied.
-    NoResponse(String),
-    /// The server reported a missing permission, with this text.
-    Denied(String),
-}
-
-impl RequestFailure {
-    pub(super) fn has_code(&self, code: u64) -> bool {
-        matches!(self, Self::Rejected(rejection) if rejection.code == code)
-    }
-}
-
-impl From<RequestFailure> for SinkError {
-    fn from(failure: RequestFailure) -> Self {
-        match failure {
-            RequestFailure::Rejected(rejection) if PERMANENT_ERRORS.contains(&rejection.code) => {
-                Self::rejected(format!("NATS rejected the request: {rejection}; check the stream and account settings"))
-            }
-            RequestFailure::Rejected(rejection) => Self::indeterminate(format!("NATS request failed: {rejection}")),
-            RequestFailure::Denied(reason) => {
-                Self::rejected(format!("NATS denied access: {reason}; grant the user this permission"))
-            }
-            RequestFailure::NoResponse(reason) => Self::indeterminate(reason),
-        }
-    }
-}
 
 /// A message that was read from the stream.
 pub(super) struct StoredMessage {
@@ -125,11 +74,22 @@ impl JetStreamApi {
             }
         };
         tokio::select! {
-            response = response => response.map_err(|error| RequestFailure::NoResponse(no_response_reason(&error))),
+            response = response => response.map_err(|error| self.to_failure(&error)),
             Ok(()) = disconnects.changed() => {
                 Err(RequestFailure::NoResponse("the connection to NATS was lost".to_owned()))
             }
             Some(text) = denied => Err(RequestFailure::Denied(text)),
+        }
+    }
+
+    fn to_failure(&self, error: &RequestError) -> RequestFailure {
+        match error.kind() {
+            RequestErrorKind::MaxPayloadExceeded => RequestFailure::TooLarge(self.client.server_info().max_payload),
+            RequestErrorKind::NoResponders => RequestFailure::NoResponse(
+                "JetStream does not respond: it is disabled (use `nats-server -js`), is starting, or lacks the stream"
+                    .to_owned(),
+            ),
+            _ => RequestFailure::NoResponse(format!("no response from NATS: {error}")),
         }
     }
 
@@ -226,15 +186,6 @@ fn is_denial(server_error: &str, subject: &str) -> bool {
     let text = server_error.to_lowercase();
     text.contains("permissions violation")
         && (text.contains("subscription") || text.contains(&format!("\"{}\"", subject.to_lowercase())))
-}
-
-fn no_response_reason(error: &RequestError) -> String {
-    if error.kind() == RequestErrorKind::NoResponders {
-        let reason =
-            "JetStream does not respond: it is disabled (use `nats-server -js`), is starting, or lacks the stream";
-        return reason.to_owned();
-    }
-    format!("no response from NATS: {error}")
 }
 
 /// Parses one response to a direct get. Returns `None` if no message matches, or if the batch has ended.

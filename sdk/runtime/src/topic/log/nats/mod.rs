@@ -5,7 +5,7 @@
 //!
 //! 1. Connect (`connect.rs`), then create the stream or validate its settings (`stream_config.rs`).
 //! 2. Append a frame by publishing it to its lane's subject (`subjects.rs`). The publish is conditional on the
-//!    subject's last sequence (`api.rs`).
+//!    subject's last sequence (`api.rs`). `failure.rs` says which errors are retried.
 //! 3. Read from any replica (`read.rs`). Messages that other NATS clients have published to the stream are skipped.
 //! 4. *Trim* the log, that is, purge its oldest frames. A trim must append before it purges, so a full stream needs
 //!    extra steps (`reclaim.rs`, `notes.rs`).
@@ -16,6 +16,7 @@
 mod api;
 mod claims;
 mod connect;
+mod failure;
 mod notes;
 mod read;
 mod reclaim;
@@ -38,8 +39,9 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use self::{
-    api::{JetStreamApi, RequestFailure},
+    api::JetStreamApi,
     claims::ClaimLane,
+    failure::{ErrorClass, RequestFailure, Stage},
     notes::Note,
 };
 pub use self::{
@@ -54,10 +56,6 @@ use crate::{
 
 /// How often a waiting read checks for new frames.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// JetStream's error codes for a publish whose expected sequence is not the subject's last one.
-const WRONG_LAST_SEQUENCE: [u64; 2] = [10_071, 10_164];
-/// JetStream's error codes for exhausted memory, disk space or stream limits. The message was not stored.
-const STORAGE_FULL: [u64; 4] = [10_002, 10_023, 10_047, 10_077];
 /// The interval at which a writer checks that the stream was not recreated.
 const ID_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -195,7 +193,7 @@ impl Log for NatsLog {
         loop {
             match self.api.publish(subject.clone(), expected_sequence, frame.clone()).await {
                 Ok(at) => return Ok(at),
-                Err(RequestFailure::Rejected(response)) if WRONG_LAST_SEQUENCE.contains(&response.code) => {
+                Err(RequestFailure::Rejected(response)) if response.classify(Stage::Use) == ErrorClass::Conflict => {
                     // The subject's last message is not the expected one. If the next message is a frame, another
                     // writer has extended the lane, which is a conflict. If it is a foreign message, retry with that as
                     // the expected last message.
@@ -204,7 +202,7 @@ impl Log for NatsLog {
                         None => return Err(AppendError::Conflict),
                     }
                 }
-                Err(RequestFailure::Rejected(response)) if STORAGE_FULL.contains(&response.code) => {
+                Err(RequestFailure::Rejected(response)) if response.classify(Stage::Use) == ErrorClass::Full => {
                     let stream = &self.api.stream;
                     let reason = format!("NATS stream {stream} is full: {response}; trim the topic or raise the limit");
                     // `determinate` is a temporary error that changed nothing.

@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 
 use super::{
     NatsLog,
-    api::{RequestFailure, StoredMessage},
+    api::StoredMessage,
+    failure::RequestFailure,
     stream_config::{self, STREAM_NOT_FOUND},
 };
 use crate::{

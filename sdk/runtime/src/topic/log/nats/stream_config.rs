@@ -9,7 +9,8 @@ use uuid::Uuid;
 
 use super::{
     Durability,
-    api::{JetStreamApi, RequestFailure},
+    api::JetStreamApi,
+    failure::{ErrorClass, RequestFailure, Stage},
     subjects::NatsTopic,
 };
 use crate::error::SinkError;
@@ -19,8 +20,6 @@ const ID_KEY: &str = "ratified-topic-id";
 pub(super) const STREAM_NOT_FOUND: u64 = 10_059;
 const STREAM_NAME_IN_USE: u64 = 10_058;
 const MAX_BYTES_REQUIRED: u64 = 10_113;
-/// The cluster is incomplete, lacks peers, is unavailable or has no leader.
-const CLUSTER_NOT_READY: [u64; 4] = [10_004, 10_005, 10_008, 10_009];
 const DEFAULT_MAX_BYTES: u64 = 1 << 30;
 /// These limits are allowed, because with `discard: new` they reject writes and remove nothing.
 const SIZE_LIMITS: [&str; 2] = ["max_bytes", "max_msg_size"];
@@ -68,9 +67,8 @@ pub(super) async fn open_or_create(
             tracing::warn!(%stream, max_bytes, "the NATS account requires a stream size limit; using a default");
             info = create(api, topic, durability, Some(max_bytes)).await;
         }
-        // A cluster that is not ready is worth a retry. Any other rejection of the new stream is permanent.
         if let Err(RequestFailure::Rejected(rejection)) = &info
-            && !CLUSTER_NOT_READY.contains(&rejection.code)
+            && rejection.classify(Stage::Create) == ErrorClass::Permanent
         {
             return Err(SinkError::rejected(format!(
                 "cannot create NATS stream {stream}: {rejection}; check max_bytes, the durability and the account's \
@@ -78,7 +76,7 @@ pub(super) async fn open_or_create(
             )));
         }
     }
-    let info = info?;
+    let info = info.map_err(|failure| failure.into_error(Stage::Open))?;
     // Validate the settings, whether the stream is new or not.
     let config = info.get("config").unwrap_or(&Value::Null);
     let problems = find_problems(config, topic, durability);
