@@ -1,6 +1,9 @@
-//! Escapes untrusted text, so that it cannot forge a log line or control a terminal.
+//! Escapes and shortens untrusted text, so that it cannot forge a log line, control a terminal or inflate an error.
 
-use std::fmt::{self, Write as _};
+use std::{
+    borrow::Cow,
+    fmt::{self, Write as _},
+};
 
 /// Displays untrusted text safely in logs, errors and terminals by escaping control, invisible and bidirectional
 /// characters, for example as `\n` and `\u{1b}`.
@@ -27,6 +30,17 @@ pub fn needs_escaping(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{feff}')
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+}
+
+/// Replaces the middle of a text that exceeds `max_bytes` with `...`. The end stays, because it has the remedy.
+pub(crate) fn shorten(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    if text.len() <= max_bytes {
+        return Cow::Borrowed(text);
+    }
+    let kept = max_bytes / 2;
+    let start = (0..=kept).rev().find_map(|at| text.get(..at)).unwrap_or_default();
+    let end = (text.len() - kept..=text.len()).find_map(|at| text.get(at..)).unwrap_or_default();
+    Cow::Owned(format!("{start}...{end}"))
 }
 
 #[cfg(test)]

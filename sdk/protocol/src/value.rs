@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::{
     ids::ParticipantName,
-    json::{UniqueStringMap, deserialize_from_str},
+    json::{UniqueStringMap, bounded_vec, deserialize_from_str},
 };
 
 /// The maximum `timeoutMs` and `preparedTimeoutMs`: one week.
@@ -101,7 +101,7 @@ impl From<TimeoutMs> for u64 {
 
 /// User-defined transaction labels: at most 16, with keys and values of at most 256 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "UniqueStringMap")]
+#[serde(try_from = "UniqueStringMap<MAX_LABELS>")]
 pub struct Labels(BTreeMap<String, String>);
 
 impl Labels {
@@ -111,9 +111,9 @@ impl Labels {
     }
 }
 
-impl TryFrom<UniqueStringMap> for Labels {
+impl TryFrom<UniqueStringMap<MAX_LABELS>> for Labels {
     type Error = ValueError;
-    fn try_from(map: UniqueStringMap) -> Result<Self, ValueError> {
+    fn try_from(map: UniqueStringMap<MAX_LABELS>) -> Result<Self, ValueError> {
         map.0.try_into()
     }
 }
@@ -133,9 +133,16 @@ impl From<Labels> for BTreeMap<String, String> {
 }
 
 /// The participants that `begin` registers, which must each acknowledge the outcome: a set of at most 100.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<ParticipantName>")]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ParticipantSet(BTreeSet<ParticipantName>);
+
+impl<'de> Deserialize<'de> for ParticipantSet {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // The list may repeat names, so it can be longer than the set.
+        let names: Vec<ParticipantName> = bounded_vec(deserializer, 2 * MAX_PARTICIPANTS, &ValueError::Participants)?;
+        Self::try_from(names).map_err(de::Error::custom)
+    }
+}
 
 impl ParticipantSet {
     /// Returns the names, sorted.

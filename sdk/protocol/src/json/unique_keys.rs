@@ -3,64 +3,94 @@
 //! Serde's maps and `serde_json::Value` silently keep the last duplicate. A batch item with `"op":"abort"` followed by
 //! `"op":"commit"` would then commit.
 
-use std::{collections::BTreeMap, fmt};
+use std::{cell::Cell, collections::BTreeMap, fmt};
 
 use serde::{
     Deserialize, Deserializer,
-    de::{Error, MapAccess, SeqAccess, Visitor},
+    de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::{Map, Number, Value};
 
-/// Deserializes an array of JSON values, and rejects a duplicate key at any depth.
-pub(crate) fn values_with_unique_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
-    let values = Vec::<Strict>::deserialize(deserializer)?;
-    Ok(values.into_iter().map(|Strict(value)| value).collect())
-}
+use super::TOO_LARGE;
 
-/// A JSON object with string values and no duplicate key.
+/// The most that a [`Strict`] value may cost. Each value in it costs 1. A valid batch operation costs less than 300.
+const MAX_COST: usize = 512;
+/// The further cost of an array or an object, which allocates room for several values.
+const CONTAINER_COST: usize = 15;
+
+/// A JSON object with string values and no duplicate key. It keeps at most `MAX + 1` entries, which is enough to show
+/// that it has too many.
 #[derive(Debug)]
-pub(crate) struct UniqueStringMap(pub(crate) BTreeMap<String, String>);
+pub(crate) struct UniqueStringMap<const MAX: usize>(pub(crate) BTreeMap<String, String>);
 
-impl<'de> Deserialize<'de> for UniqueStringMap {
+impl<'de, const MAX: usize> Deserialize<'de> for UniqueStringMap<MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(UniqueStringMapVisitor)
+        deserializer.deserialize_map(UniqueStringMapVisitor { max_entries: MAX }).map(Self)
     }
 }
 
-struct UniqueStringMapVisitor;
+struct UniqueStringMapVisitor {
+    max_entries: usize,
+}
 
 impl<'de> Visitor<'de> for UniqueStringMapVisitor {
-    type Value = UniqueStringMap;
+    type Value = BTreeMap<String, String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object with string values")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<UniqueStringMap, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
         let mut map = BTreeMap::new();
         while let Some((name, value)) = entries.next_entry::<String, String>()? {
             if map.contains_key(&name) {
                 return Err(A::Error::custom(format!("duplicate field `{name}`")));
             }
-            map.insert(name, value);
+            if map.len() <= self.max_entries {
+                map.insert(name, value);
+            }
         }
-        Ok(UniqueStringMap(map))
+        Ok(map)
     }
 }
 
-/// A JSON value in which no object has a duplicate key.
-struct Strict(Value);
+/// A small JSON value in which no object has a duplicate key.
+pub(crate) struct Strict(pub(crate) Value);
 
 impl<'de> Deserialize<'de> for Strict {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(StrictVisitor).map(Self)
+        let cost = Cell::new(0);
+        StrictVisitor { cost: &cost }.deserialize(deserializer).map(Self)
     }
 }
 
-/// Builds a `Value` as `serde_json` does, except that `visit_map` rejects duplicates.
-struct StrictVisitor;
+/// Builds a `Value` as `serde_json` does, except that it rejects duplicate keys and stops at [`MAX_COST`].
+#[derive(Clone, Copy)]
+struct StrictVisitor<'a> {
+    /// The cost of the outermost value so far.
+    cost: &'a Cell<usize>,
+}
 
-impl<'de> Visitor<'de> for StrictVisitor {
+impl StrictVisitor<'_> {
+    fn add_cost<E: Error>(self, cost: usize) -> Result<(), E> {
+        self.cost.set(self.cost.get() + cost);
+        if self.cost.get() > MAX_COST {
+            return Err(E::custom(format!("{TOO_LARGE}it has more values than any valid operation; correct it")));
+        }
+        Ok(())
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for StrictVisitor<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.add_cost::<D::Error>(1)?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,20 +122,22 @@ impl<'de> Visitor<'de> for StrictVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        self.add_cost::<A::Error>(CONTAINER_COST)?;
         let mut values = Vec::new();
-        while let Some(Strict(value)) = items.next_element()? {
+        while let Some(value) = items.next_element_seed(self)? {
             values.push(value);
         }
         Ok(Value::Array(values))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        self.add_cost::<A::Error>(CONTAINER_COST)?;
         let mut object = Map::new();
         while let Some(name) = entries.next_key::<String>()? {
             if object.contains_key(&name) {
                 return Err(A::Error::custom(format!("duplicate field `{name}`")));
             }
-            let Strict(value) = entries.next_value()?;
+            let value = entries.next_value_seed(self)?;
             object.insert(name, value);
         }
         Ok(Value::Object(object))

@@ -9,15 +9,18 @@
 //!
 //! A parse error is a `Problem`, the protocol's error response.
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 
 use super::{
     AbortRequest, AckRequest, BeginRequest, CommitRequest, EmptyRequest, PrepareRequest, RequestBody, batch_fast_path,
-    decode::decode_value, decode_body,
+    decode::{MAX_NAME_BYTES, decode_value},
+    decode_body,
 };
 use crate::{
+    escaped::shorten,
     ids::{ClientName, ParticipantName, TxnId},
+    json::{Strict, TOO_LARGE, bounded_vec},
     response::{Code, Problem},
 };
 
@@ -32,7 +35,7 @@ pub const MAX_BATCH_BYTES: usize = 8 * 1024 * 1024;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BatchRequest {
     /// The operations, not yet parsed. A batch has at most 1000.
-    #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
+    #[serde(deserialize_with = "deserialize_operations")]
     pub operations: Vec<Value>,
     /// Whether the batch stops at the first operation that fails; true when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +59,7 @@ impl BatchRequest {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ManyRequest {
     /// The operations, not yet parsed. A batch has at most 1000.
-    #[serde(deserialize_with = "crate::json::values_with_unique_keys")]
+    #[serde(deserialize_with = "deserialize_operations")]
     pub operations: Vec<Value>,
 }
 
@@ -67,14 +70,11 @@ impl ManyRequest {
     }
 }
 
-/// Rejects a batch with more than [`MAX_BATCH_OPERATIONS`] operations.
-pub(crate) fn check_operation_count(operations: &[Value]) -> Result<(), Problem> {
-    if operations.len() <= MAX_BATCH_OPERATIONS {
-        return Ok(());
-    }
-    let detail =
-        format!("operations: {} items exceed the limit of {MAX_BATCH_OPERATIONS}; split the batch", operations.len());
-    Err(Problem::new(Code::TooLarge, detail))
+/// Deserializes at most [`MAX_BATCH_OPERATIONS`] operations, and rejects a duplicate key at any depth.
+fn deserialize_operations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Value>, D::Error> {
+    let error = format!("{TOO_LARGE}the items exceed the limit of {MAX_BATCH_OPERATIONS}; split the batch");
+    let operations: Vec<Strict> = bounded_vec(deserializer, MAX_BATCH_OPERATIONS, &error)?;
+    Ok(operations.into_iter().map(|Strict(value)| value).collect())
 }
 
 /// One operation of a multi-client batch.
@@ -92,9 +92,7 @@ impl ManyItem {
     /// # Errors
     /// The body is not a [`ManyRequest`]; see [`decode_body`].
     pub fn parse_all(body: &[u8]) -> Result<Vec<Result<Self, Problem>>, Problem> {
-        if let Some(items) = batch_fast_path::try_parse_operations(body)
-            && items.len() <= MAX_BATCH_OPERATIONS
-        {
+        if let Some(items) = batch_fast_path::try_parse_operations(body) {
             return Ok(items);
         }
         // The fast path cannot describe an error. The general parser reports it for the body or for each operation.
@@ -173,6 +171,7 @@ impl BatchItem {
                 BatchOp::Get
             }
             other => {
+                let other = shorten(other, MAX_NAME_BYTES);
                 let detail = format!("op: `{other}` is not one of begin, prepare, commit, abort, ack, get");
                 return Err(Problem::new(Code::InvalidArgument, detail));
             }
@@ -356,5 +355,39 @@ mod tests {
         assert!(decode_body::<ManyRequest>(&body(1000)).is_ok());
         assert_eq!(decode_body::<ManyRequest>(&body(1001)).unwrap_err().code, Code::TooLarge);
         assert_eq!(ManyItem::parse_all(&body(1001)).unwrap_err().code, Code::TooLarge);
+    }
+
+    #[test]
+    fn parsing_stops_at_a_limit() {
+        let get = format!(r#"{{"clientName":"c","op":"get","txnId":"{ID}"}},"#);
+        let too_many = "the items exceed the limit of 1000; split the batch";
+        let too_large = "it has more values than any valid operation; correct it";
+        for (operations, reason) in [
+            ("0,".repeat(1001), too_many),
+            (get.repeat(1001), too_many),
+            (format!("[{}", "0,".repeat(500)), too_large),
+            (format!("[{}", "{},".repeat(40)), too_large),
+        ] {
+            // The end of the body is malformed, which the parser never finds out.
+            let problem = ManyItem::parse_all(format!(r#"{{"operations":[{operations}?"#).as_bytes()).unwrap_err();
+            assert_eq!(problem.code, Code::TooLarge, "{problem}");
+            assert!(problem.detail.starts_with("operations") && problem.detail.ends_with(reason), "{problem}");
+        }
+    }
+
+    #[test]
+    fn an_operation_just_above_a_limit_of_its_own_fails_alone() {
+        let begin = |participants: usize, labels: usize| {
+            let participants: Vec<_> = (0..participants).map(|n| format!("p{n}")).collect();
+            let labels: Map<_, _> = (0..labels).map(|n| (n.to_string(), json!(""))).collect();
+            json!({"clientName": "c", "op": "begin", "txnId": ID, "participants": participants, "labels": labels})
+        };
+        let body = json!({"operations": [begin(100, 16), begin(101, 0), begin(300, 0), begin(0, 17), begin(0, 300)]});
+        let results = ManyItem::parse_all(body.to_string().as_bytes()).unwrap();
+        assert!(results[0].is_ok());
+        for (result, field) in results[1..].iter().zip(["participants", "participants", "labels", "labels"]) {
+            let detail = &result.as_ref().unwrap_err().detail;
+            assert!(detail.starts_with(&format!("{field}: must be at most")), "{detail}");
+        }
     }
 }

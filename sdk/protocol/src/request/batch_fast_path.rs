@@ -16,12 +16,13 @@ use serde::{
 };
 
 use super::{
-    AbortRequest, AckRequest, BatchItem, BatchOp, BeginRequest, CommitRequest, ManyItem, PrepareRequest,
-    RequestBody as _,
+    AbortRequest, AckRequest, BatchItem, BatchOp, BeginRequest, CommitRequest, MAX_BATCH_OPERATIONS, ManyItem,
+    PrepareRequest, RequestBody as _,
 };
 use crate::{
     check_back::CheckBack,
     ids::{CheckpointId, ClientName, Epoch, ParticipantName, TxnId},
+    json::bounded_vec,
     response::Problem,
     txn_state::Outcome,
     value::{Labels, ParticipantSet, Payload, TimeoutMs},
@@ -43,7 +44,12 @@ pub(crate) fn try_parse_operations(body: &[u8]) -> Option<Vec<Result<ManyItem, P
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Operations {
+    #[serde(deserialize_with = "deserialize_operations")]
     operations: Vec<Operation>,
+}
+
+fn deserialize_operations<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Operation>, D::Error> {
+    bounded_vec(deserializer, MAX_BATCH_OPERATIONS, &"too many operations")
 }
 
 /// One parsed operation, always `Ok`. It already has the layout that the caller needs, so that a batch of hundreds is

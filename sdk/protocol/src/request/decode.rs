@@ -7,12 +7,20 @@ use serde_json::Value;
 use super::{
     AcceptRequest, AckRequest, BatchRequest, BeginRequest, CheckRequest, CommitRequest, EmptyRequest, EpochRequest,
     ForgetRequest, ManyRequest, OpenRequest, PrepareRequest, ReinstateRequest, ResolveRequest, RetireRequest,
-    batch::check_operation_count, transaction::check_payload_size,
+    transaction::check_payload_size,
 };
-use crate::response::{Code, Problem};
+use crate::{
+    escaped::shorten,
+    json::TOO_LARGE,
+    response::{Code, Problem},
+};
 
 /// The maximum size of a non-batch request body, in bytes.
 pub const MAX_BODY_BYTES: usize = 1024 * 1024;
+/// An error quotes this much of a field's name or path.
+pub(super) const MAX_NAME_BYTES: usize = 100;
+/// An error quotes this much of the parser's message, which can contain a name or a value from the request.
+const MAX_MESSAGE_BYTES: usize = 400;
 
 /// A request body with validation beyond deserialization.
 pub trait RequestBody: DeserializeOwned {
@@ -32,6 +40,8 @@ impl RequestBody for ForgetRequest {}
 impl RequestBody for RetireRequest {}
 impl RequestBody for ReinstateRequest {}
 impl RequestBody for EmptyRequest {}
+impl RequestBody for BatchRequest {}
+impl RequestBody for ManyRequest {}
 impl RequestBody for PrepareRequest {
     fn check(&self) -> Result<(), Problem> {
         check_payload_size(self.payload.as_ref())
@@ -45,16 +55,6 @@ impl RequestBody for CommitRequest {
 impl RequestBody for CheckRequest {
     fn check(&self) -> Result<(), Problem> {
         self.check_number()
-    }
-}
-impl RequestBody for BatchRequest {
-    fn check(&self) -> Result<(), Problem> {
-        check_operation_count(&self.operations)
-    }
-}
-impl RequestBody for ManyRequest {
-    fn check(&self) -> Result<(), Problem> {
-        check_operation_count(&self.operations)
     }
 }
 
@@ -90,12 +90,18 @@ pub(crate) fn decode_value<T: RequestBody>(value: Value) -> Result<T, Problem> {
     Ok(request)
 }
 
-/// Converts a deserialization error to an `INVALID_ARGUMENT` problem that names the field.
+/// Converts a deserialization error to a problem that names the field.
 fn malformed(error: &serde_path_to_error::Error<serde_json::Error>) -> Problem {
     let path = error.path().to_string();
     // The path is `.` for the top level, and `?` for an unknown location.
     let field = if path == "." || path == "?" { "body" } else { &path };
-    Problem::new(Code::InvalidArgument, format!("{field}: {}", error.inner()))
+    let field = shorten(field, MAX_NAME_BYTES);
+    let message = error.inner().to_string();
+    if let Some(reason) = message.strip_prefix(TOO_LARGE) {
+        let reason = reason.split_once(" at line ").map_or(reason, |(reason, _position)| reason);
+        return Problem::new(Code::TooLarge, format!("{field}: {reason}"));
+    }
+    Problem::new(Code::InvalidArgument, format!("{field}: {}", shorten(&message, MAX_MESSAGE_BYTES)))
 }
 
 #[cfg(test)]
@@ -153,6 +159,23 @@ mod tests {
             assert_eq!(code, Code::InvalidArgument, "{body}");
             assert!(detail.starts_with(field), "{body}: {detail}");
         }
+    }
+
+    #[test]
+    fn error_shortens_a_long_name_or_value() {
+        let long = "ä".repeat(450_000);
+        for (body, fault) in [
+            (format!(r#"{{"{long}":1}}"#), "expected one of `epoch`"),
+            (format!(r#"{{"epoch":"{long}"}}"#), "epoch: invalid type"),
+            (format!(r#"{{"labels":{{"{long}":"","{long}":""}}}}"#), "duplicate field"),
+        ] {
+            let (_, detail) = decode_error::<BeginRequest>(&body);
+            assert!(detail.len() < 600 && detail.contains(fault), "{detail}");
+        }
+        let problem = Problem::new(Code::InvalidArgument, format!("start {long} remedy"));
+        assert!(
+            problem.detail.len() < 2100 && problem.detail.starts_with("start") && problem.detail.ends_with("remedy")
+        );
     }
 
     #[test]

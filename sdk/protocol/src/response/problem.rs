@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Txn;
 use crate::{
-    escaped::Escaped,
+    escaped::{Escaped, shorten},
     ids::Epoch,
     json::{MaybeKnown, WireEnum},
 };
@@ -178,12 +178,16 @@ fn about_blank() -> String {
 
 impl Problem {
     /// Creates a problem with this code. `detail` should state what failed, and what the caller must do.
+    ///
+    /// A detail of more than 2 KiB loses its middle, because it may quote the request.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
+        const MAX_DETAIL_BYTES: usize = 2048;
+        let detail: String = detail.into();
         Self {
             kind: about_blank(),
             title: code.title().to_owned(),
             status: code.status(),
-            detail: detail.into(),
+            detail: shorten(&detail, MAX_DETAIL_BYTES).into_owned(),
             code: code.into(),
             retryable: code.is_retryable(),
             is_final: code.is_final(),
