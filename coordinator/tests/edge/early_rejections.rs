@@ -166,3 +166,39 @@ async fn malformed_request_head_gets_a_problem_response() {
         assert!(response_head.contains(&format!("content-length: {}", body.len())), "{response_head}");
     }
 }
+
+#[tokio::test]
+async fn max_head_bytes_is_exact() {
+    let mut config = config();
+    config.max_head_bytes = 20_000;
+    let handle = start(&StoreControl::new(), config).await;
+    let head_of = |bytes: usize| {
+        let first_lines = HEALTH_REQUEST.trim_end();
+        format!("{first_lines}\r\nX: {}\r\n\r\n", "x".repeat(bytes - first_lines.len() - 9))
+    };
+    assert!(send_raw(handle.local_addr(), &head_of(20_000)).await.starts_with("HTTP/1.1 200"));
+    let response = send_raw(handle.local_addr(), &head_of(20_001)).await;
+    assert_eq!(status_and_code(&response), ("431", "TOO_LARGE"), "{response}");
+    assert!(response.contains("max_head_bytes"), "{response}");
+}
+
+#[tokio::test]
+async fn a_problem_shortens_the_text_of_the_request() {
+    let handle = start(&StoreControl::new(), config()).await;
+    let long = "x".repeat(50_000);
+    let txn_path = format!("/v1/clients/c/txns/{T1}");
+    for (method, path, headers, body) in [
+        ("PUT", txn_path.clone(), String::new(), format!(r#"{{"{}":1}}"#, "x".repeat(900_000))),
+        ("POST", "/v1/clients/c/batch".to_owned(), String::new(), format!(r#"{{"operations":[],"{long}":1}}"#)),
+        ("GET", format!("/{long}"), String::new(), String::new()),
+        ("GET", format!("/v1/clients?{long}=1"), String::new(), String::new()),
+        ("GET", format!("/v1/txns?state={long}"), String::new(), String::new()),
+        (long.as_str(), "/v1".to_owned(), String::new(), String::new()),
+        ("PUT", txn_path.clone(), format!("Origin: http://{long}\r\n"), "{}".to_owned()),
+        ("PUT", txn_path.clone(), format!("Content-Type: {long}\r\n"), "{}".to_owned()),
+    ] {
+        let head = request_head(method, &path, &format!("{headers}Connection: close\r\n"), body.len());
+        let response = send_raw(handle.local_addr(), &format!("{head}{body}")).await;
+        assert!(response.starts_with("HTTP/1.1 4") && response.len() < 4096, "{head:.80}: {response:.500}");
+    }
+}

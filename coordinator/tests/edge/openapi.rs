@@ -88,6 +88,8 @@ async fn http_errors_are_documented_for_every_operation() {
     let mut config = config();
     config.max_body_bytes = 1024;
     config.max_batch_body_bytes = 1024;
+    // A URL reaches its own limit only if the request's head may be longer.
+    config.max_head_bytes = 128 * 1024;
     let handle = start(&StoreControl::new(), config).await;
     let http = Http::to(&handle);
     for operation in operations(&http).await {

@@ -108,7 +108,9 @@ pub(crate) async fn serve(
     let metrics = &frontend.metrics().http;
     let mut connections = JoinSet::new();
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout).max_buf_size(limits.max_head_bytes);
+    builder.timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout);
+    // The size of the buffer alone is no exact limit, because one read can exceed it.
+    builder.max_buf_size(limits.max_head_bytes).max_header_size(limits.max_head_bytes);
     let mut address_limit_warning = LogThrottle::default();
     let mut accept_error_warning = LogThrottle::default();
     let mut listener_stop = stop.clone();
