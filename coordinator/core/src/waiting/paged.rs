@@ -42,8 +42,11 @@ impl PagedRequest {
     /// Returns whether both requests apply the same operation to the same client or participant.
     fn does_same_work_as(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Open { client, .. }, Self::Open { client: other, .. })
-            | (Self::Forget { client, .. }, Self::Forget { client: other, .. }) => client == other,
+            (Self::Open { client, .. }, Self::Open { client: other, .. }) => client == other,
+            // A dry run deletes nothing, so it must not replace a real request.
+            (Self::Forget { client, request, .. }, Self::Forget { client: other, request: other_request, .. }) => {
+                client == other && request.is_dry_run == other_request.is_dry_run
+            }
             (Self::Retire { participant, .. }, Self::Retire { participant: other, .. }) => participant == other,
             _ => false,
         }

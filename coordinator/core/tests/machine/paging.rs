@@ -23,8 +23,8 @@ use ratified_protocol::{Outcome, TxnState};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Driver, WireResponse, ack, batch, begin, commit, epoch, forget, get, id_text, list_outcomes, open, prepare,
-    register, reinstate, retire,
+    Driver, WireResponse, ack, batch, begin, commit, dry_run, epoch, forget, get, id_text, list_outcomes, open,
+    prepare, register, reinstate, retire,
 };
 
 /// Makes a `batch` request stop at its first failed operation.
@@ -346,4 +346,20 @@ fn forget_beyond_max_waiting_gets_429_but_completes_in_the_background() {
     driver.sync();
     assert_eq!(driver.call_read_only(forget("c")).field("forgotten"), true, "a retry gets the result");
     assert_eq!(driver.call_read_only(get("c", 3)).summary(), "410 OUTCOME_EXPIRED");
+}
+
+#[test]
+fn dry_run_does_not_replace_a_forget_in_the_background() {
+    let mut driver = Driver::opened_with(Limits { page: PAGE_SIZE, max_waiting: 0, ..Limits::default() });
+    let item = |n| json!({"op": "begin", "txnId": id_text(n), "epoch": 1, "timeoutMs": 50});
+    driver.call(batch("c", (1..=12).map(item).collect(), ORDERED));
+    driver.advance_time(50);
+    for request in [forget("c"), dry_run(forget("c"))] {
+        let (ticket, _) = run_first_step(&mut driver, request);
+        assert_eq!(driver.take_response(ticket).unwrap().summary(), "429 OVERLOADED");
+    }
+    driver.finish_paged_requests();
+    driver.seal();
+    driver.sync();
+    assert_eq!(driver.call_read_only(get("c", 12)).summary(), "410 OUTCOME_EXPIRED");
 }
