@@ -9,7 +9,7 @@
 
 use crate::{
     requests::Step,
-    state::{InvariantView, State},
+    state::{InvariantView, MemoryLimit, State},
     types::{Effect, Gauges, Input, Key, Now, Record, Revision, Stats, Uptime},
     waiting::{InterruptedRequest, PagedQueue, ParkedRequests},
 };
@@ -65,6 +65,18 @@ impl StateMachine {
     /// but existing transactions can still finish.
     pub const fn set_low_on_space(&mut self, is_low: bool) {
         self.state.set_low_on_space(is_low);
+    }
+
+    /// Limits the sum of [`StateMachine::memory_bytes`] and `used_elsewhere`, the memory of the process's other state
+    /// machines. Near the limit, requests that need more memory are rejected, but prepared transactions can still
+    /// finish. There is no limit by default.
+    pub const fn set_memory_limit(&mut self, max_bytes: u64, used_elsewhere: u64) {
+        self.state.set_memory_limit(MemoryLimit { max_bytes, used_elsewhere });
+    }
+
+    /// Returns the estimated memory of the unfinished transactions and of all payloads.
+    pub fn memory_bytes(&self) -> u64 {
+        self.state.memory_bytes()
     }
 
     /// Returns the revision of the latest step that changed stored data.

@@ -95,6 +95,8 @@ pub struct Config {
     pub max_discard_bytes: usize,
     /// `discard_timeout_ms`: timeout for draining a rejected request.
     pub discard_timeout_ms: u64,
+    /// `max_transaction_bytes`: maximum memory of unfinished transactions and payloads, over all partitions.
+    pub max_transaction_bytes: usize,
     // Requests wait in a queue for the *writer*, the thread that applies them and makes them durable. It writes many
     // requests at once (group commit), and `max_batch_requests` and `max_batch_bytes` limit such a write.
     /// `max_queue`: maximum requests queued for the writer.
@@ -200,6 +202,7 @@ impl Default for Config {
             max_reading_bytes_per_address: 0,
             max_discard_bytes: 16 * 1024 * 1024,
             discard_timeout_ms: 2_000,
+            max_transaction_bytes: 128 * 1024 * 1024,
             max_queue: 10_000,
             max_queue_bytes: 256 * 1024 * 1024,
             max_batch_requests: 1024,

@@ -67,7 +67,8 @@ fn load_and_serve(
     let inbox = Inbox::new(clock.clone(), config.max_queue, config.max_queue_bytes)
         .with_shared_usage(registration.queue_usage());
     let inbox = Arc::new(inbox);
-    let writer = Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config);
+    let writer = Writer::new(loaded, store, inbox.clone(), clock, metrics.clone(), config)
+        .with_shared_memory(registration.memory_bytes());
     let threads =
         WriterThreads::start(writer).map_err(|e| Failure::Defect(format!("cannot start the writer threads: {e}")))?;
     let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -94,6 +94,8 @@ pub(crate) struct PartitionTable {
     next_registration_id: AtomicU64,
     /// The total of queued requests, which the inboxes of all local partitions share.
     queue_usage: Arc<QueueUsage>,
+    /// The memory that all local partitions count against `max_transaction_bytes`.
+    memory_bytes: Arc<AtomicU64>,
     /// Set if the store is in etcd.
     etcd_health: OnceLock<Arc<EtcdHealth>>,
     /// Set if the store is not in etcd.
@@ -140,6 +142,7 @@ impl PartitionTable {
             slots: partitions.all().map(empty_slot).collect(),
             next_registration_id: AtomicU64::new(1),
             queue_usage: Arc::default(),
+            memory_bytes: Arc::default(),
             etcd_health: OnceLock::new(),
             store_status: OnceLock::new(),
         })
@@ -280,6 +283,11 @@ impl RouteRegistration {
     /// Returns the process-wide total of queued requests, for the partition's inbox to share.
     pub(crate) fn queue_usage(&self) -> Arc<QueueUsage> {
         self.table.queue_usage.clone()
+    }
+
+    /// Returns the process-wide memory of transactions and payloads, for the partition's writer to share.
+    pub(crate) fn memory_bytes(&self) -> Arc<AtomicU64> {
+        self.table.memory_bytes.clone()
     }
 
     pub(crate) fn partition(&self) -> Partition {

@@ -15,7 +15,7 @@
 use std::{
     collections::HashMap,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
+    sync::{Arc, atomic::AtomicU64},
     time::{Duration, Instant},
 };
 
@@ -28,6 +28,7 @@ use super::{
     linger,
     linger::Linger,
     load::Loaded,
+    memory_share::MemoryShare,
     pipeline::{BatchCapacity, Pipeline, Release},
     sweeps::Sweeps,
 };
@@ -121,6 +122,8 @@ pub(crate) struct Writer {
     /// write is expensive.
     linger: Option<Linger>,
     storage_timeout: Duration,
+    memory: MemoryShare,
+    max_transaction_bytes: u64,
     /// Whether routine changes are logged at `debug` instead of `info`.
     is_quiet: bool,
     phase: Phase,
@@ -152,9 +155,17 @@ impl Writer {
             job_started: None,
             is_checking_ownership: false,
             storage_timeout: Duration::from_millis(config.storage_timeout_ms),
+            memory: MemoryShare::default(),
+            max_transaction_bytes: config.max_transaction_bytes as u64,
             is_quiet: config.is_quiet,
             phase: Phase::Serving,
         }
+    }
+
+    /// Applies `max_transaction_bytes` to the sum over all writers that share `total`.
+    pub(crate) fn with_shared_memory(mut self, total: Arc<AtomicU64>) -> Self {
+        self.memory = MemoryShare::within(total);
+        self
     }
 
     pub(super) fn inbox(&self) -> Arc<Inbox> {
@@ -249,6 +260,7 @@ impl Writer {
             let Some(request) = requests.next() else { break };
             self.apply(request)?;
         }
+        self.share_memory();
         // `capacity` was computed before this turn applied anything, so the batch may have filled up early.
         self.inbox.requeue(requests);
         self.respond_and_log();
@@ -312,6 +324,12 @@ impl Writer {
         Ok(())
     }
 
+    /// Publishes this partition's memory, and tells the state machine how much the other partitions use.
+    fn share_memory(&mut self) {
+        let used_elsewhere = self.memory.update(self.pipeline.machine().memory_bytes());
+        self.pipeline.set_memory_limit(self.max_transaction_bytes, used_elsewhere);
+    }
+
     /// Applies one request to the state machine, under a new ticket that identifies its response.
     fn apply(&mut self, queued: QueuedRequest) -> Result<(), StoreError> {
         let ticket = Ticket(self.next_ticket);
@@ -320,6 +338,7 @@ impl Writer {
         let callers = linger::caller_count(&queued.request);
         let steps_before = self.pipeline.staged_steps();
         let input = Input::Request { ticket, request: queued.request };
+        self.share_memory();
         self.pipeline.step_with_trace(queued.sender.trace, queued.now, input, queued.bytes)?;
         let joined_batch = self.pipeline.staged_steps() > steps_before;
         if joined_batch && let Some(linger) = &mut self.linger {

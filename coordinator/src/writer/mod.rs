@@ -28,6 +28,7 @@
 // 2. Take. One of the two threads locks the writer and starts a turn (`threads.rs`, `driver.rs`). It first runs the
 //    sweeps that are due: the periodic scans for timeouts and expired outcomes (`sweeps.rs`).
 // 3. Apply. `Pipeline::step` applies the request to the state machine and holds back the response (`pipeline.rs`).
+//    The state machines of all partitions share one limit on their memory (`memory_share.rs`).
 // 4. Linger. On a replicated store, the batch may wait briefly for more requests (`linger.rs`).
 // 5. Seal. `Pipeline::seal` closes the batch, and adds some live records during a compaction (`compaction.rs`).
 // 6. Sync. The thread writes and syncs the batch, while the other thread applies new requests (`driver.rs`).
@@ -42,6 +43,7 @@ mod fair_queue;
 mod inbox;
 mod linger;
 mod load;
+mod memory_share;
 mod pipeline;
 mod queue_usage;
 mod sweeps;

@@ -232,6 +232,11 @@ impl Pipeline {
         Ok(())
     }
 
+    /// See [`StateMachine::set_memory_limit`].
+    pub(super) const fn set_memory_limit(&mut self, max_bytes: u64, used_elsewhere: u64) {
+        self.machine.set_memory_limit(max_bytes, used_elsewhere);
+    }
+
     /// Closes the staged batch and returns it. Returns `None` if there is nothing to write or a batch is in flight. The
     /// caller must write and sync the batch, and then call [`Pipeline::synced`] or [`Pipeline::fail`].
     ///

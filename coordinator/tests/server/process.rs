@@ -13,7 +13,10 @@ use std::{
     time::Duration,
 };
 
-use ratified_servers::launcher::{Launcher, Signal};
+use ratified_servers::{
+    launcher::{Launcher, Signal},
+    memory,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -68,6 +71,23 @@ impl Process {
     async fn open(&self) {
         let body = json!({"incarnation": "6ba7b810-9dad-41d1-80b4-00c04fd430c8", "create": true});
         assert_eq!(self.send("POST", "/v1/clients/c/open", body).await.unwrap().0, 200);
+    }
+
+    /// Starts the server with [`memory::CAP_BYTES`], and waits until it is ready.
+    async fn start_capped(dir: &Path) -> Self {
+        let cap = memory::cap();
+        let process = Self::start(dir);
+        drop(cap);
+        process.wait_until_ready().await;
+        process
+    }
+
+    /// Posts a batch of these operations. They are text, because a parsed form would be far larger.
+    async fn post_batch(&self, path: &str, operations: &str) -> (u16, Value) {
+        let client = ratified_servers::http::client().build().unwrap();
+        let request = client.post(format!("{}{path}", self.base)).header("content-type", "application/json");
+        let response = request.body(format!(r#"{{"operations":[{operations}]}}"#)).send().await.unwrap();
+        (response.status().as_u16(), response.json().await.unwrap())
     }
 }
 
@@ -444,4 +464,58 @@ fn configuration_must_be_a_regular_file_of_at_most_1_mib() {
 fn version_flag_prints_the_package_version() {
     let output = run(&["--version"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), format!("ratifyd {}\n", env!("CARGO_PKG_VERSION")));
+}
+
+#[tokio::test]
+async fn prepared_payloads_are_rejected_before_the_memory_ends_and_survive_a_restart() {
+    if !memory::is_alone() {
+        return;
+    }
+    let dir = dir();
+    let process = Process::start_capped(dir.path()).await;
+    process.open().await;
+    let id = |number: usize| format!("0190f2c4-7a61-7c3e-9d0a-{number:012x}");
+    let payload = "AAAA".repeat(21_845);
+    let begin_and_prepare = |number: usize| {
+        let fields = format!(r#""txnId":"{}","epoch":1"#, id(number));
+        format!(r#"{{"op":"begin",{fields}}},{{"op":"prepare",{fields},"payload":"{payload}"}}"#)
+    };
+    let mut sent = 0;
+    let problem = loop {
+        let operations: Vec<_> = (sent..sent + 50).map(begin_and_prepare).collect();
+        let (status, batch) = process.post_batch("/v1/clients/c/batch", &operations.join(",")).await;
+        assert_eq!(status, 200, "{batch}");
+        sent += 50;
+        if !batch["stoppedAt"].is_null() {
+            break batch["results"].as_array().unwrap().last().unwrap()["problem"].clone();
+        }
+    };
+    assert_eq!((sent, problem["code"].as_str()), (1050, Some("OVERLOADED")), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("max_transaction_bytes"), "{problem}");
+    drop(process);
+
+    let process = Process::start_capped(dir.path()).await;
+    let txn = |number| format!("/v1/clients/c/txns/{}", id(number));
+    assert_eq!(process.send("PUT", &txn(sent), json!({"epoch": 1})).await.unwrap().0, 429);
+    for number in 0..2 {
+        assert_eq!(process.send("POST", &format!("{}/commit", txn(number)), json!({})).await.unwrap().0, 200);
+    }
+    assert_eq!(process.send("PUT", &txn(sent), json!({"epoch": 1})).await.unwrap().0, 201);
+}
+
+#[tokio::test]
+async fn an_oversized_batch_is_rejected_before_it_fills_the_memory() {
+    if !memory::is_alone() {
+        return;
+    }
+    let dir = dir();
+    let process = Process::start_capped(dir.path()).await;
+    let objects = format!("{}0", r#"{"":0},"#.repeat(1_190_000));
+    for operations in [format!("[{objects}]"), objects] {
+        for path in ["/v1/clients/c/batch", "/v1/batch"] {
+            let (status, problem) = process.post_batch(path, &operations).await;
+            assert_eq!((status, problem["code"].as_str()), (413, Some("TOO_LARGE")), "{problem}");
+            assert!(problem["detail"].as_str().unwrap().starts_with("operations"), "{problem}");
+        }
+    }
 }

@@ -122,9 +122,17 @@ impl Step<'_> {
         Err(self.reject_fenced_open(name, request, detail))
     }
 
-    /// Checks that the store has the space and the quota for one more client.
+    /// Checks that the store has the space, the memory and the quota for one more client.
     fn check_client_capacity(&self, name: &ClientName) -> Result<(), Rejection> {
         self.check_store_space(name)?;
+        if !self.state().has_memory_for_client() {
+            let (total, max) = (self.state().process_memory_bytes(), self.state().max_memory_bytes());
+            let detail = format!(
+                "transactions and payloads use {total} of {max} bytes (max_transaction_bytes), and the rest is \
+                 reserved for existing clients; raise the limit or remove unused clients with `ratify forget`"
+            );
+            return Err(self.reject(name, Code::TooManyClients, detail));
+        }
         let clients = self.state().client_count();
         if clients < self.state().limits().max_clients {
             return Ok(());

@@ -34,6 +34,8 @@ pub(crate) struct Client {
     pub(super) last_payload: Option<Bytes>,
     /// The number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     pub(super) unfinished_counts: [u64; 4],
+    /// The estimated memory of the unfinished transactions, with their payloads.
+    pub(super) unfinished_bytes: u64,
     /// The number of transactions that an older epoch left OPEN. They have yet to be aborted.
     pub(super) superseded_open_count: u64,
     /// The number of the state machine's newest step that changed the client, its transactions or its outcomes.
@@ -92,6 +94,7 @@ impl Client {
             unfinished: BTreeMap::new(),
             last_payload: None,
             unfinished_counts: [0; 4],
+            unfinished_bytes: 0,
             superseded_open_count: 0,
             revision: Revision::default(),
             last_changed,
@@ -116,6 +119,11 @@ impl Client {
     /// Returns the number of transactions that are OPEN, PREPARED, COMMITTING and ABORTING.
     pub(crate) const fn unfinished_counts(&self) -> [u64; 4] {
         self.unfinished_counts
+    }
+
+    /// Returns the estimated memory of the unfinished transactions, with their payloads.
+    pub(crate) const fn unfinished_bytes(&self) -> u64 {
+        self.unfinished_bytes
     }
 
     pub(crate) const fn open_count(&self) -> u64 {

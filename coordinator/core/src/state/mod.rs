@@ -9,7 +9,8 @@
 //! Other modules change the state only through the methods of [`State`]. Each update does four things:
 //!
 //! 1. It changes a transaction, a client or an outcome (`*_updates.rs`).
-//! 2. It adjusts the derived data: counts, byte totals and indexes (`timers.rs`, `*_index.rs`, `idle_clients.rs`).
+//! 2. It adjusts the derived data: counts, byte totals and indexes (`memory.rs`, `timers.rs`, `*_index.rs`,
+//!    `idle_clients.rs`).
 //! 3. It marks the changed keys (`dirty_keys.rs`). At the end of the batch, `persistence.rs` turns them into writes.
 //! 4. It queues a [`StateEvent`] if a transition must be logged or a waiting long poll woken.
 //!
@@ -24,6 +25,7 @@ mod dirty_keys;
 mod idle_clients;
 mod invariants;
 mod load;
+mod memory;
 mod outcome_updates;
 mod participant_index;
 mod persistence;
@@ -47,6 +49,7 @@ use self::{
 pub(crate) use self::{
     client::{Client, MAX_INCARNATIONS},
     invariants::InvariantView,
+    memory::{MemoryLimit, estimate_participant, estimate_txn},
     timers::TimedTxn,
     transaction::Transaction,
 };
@@ -107,6 +110,9 @@ pub(crate) struct State {
     unfinished_counts: [u64; 4],
     /// The total size of all payloads. A payload that a transaction shares with its client's last commit counts once.
     payload_bytes: u64,
+    /// The sum of [`Transaction::estimated_bytes`] over all unfinished transactions.
+    transaction_bytes: u64,
+    memory_limit: MemoryLimit,
     stats: Stats,
     /// The position of the current compaction round, or `None` between rounds.
     compaction_cursor: Option<CompactionCursor>,
@@ -137,6 +143,8 @@ impl State {
             next_decision_number: 1,
             unfinished_counts: [0; 4],
             payload_bytes: 0,
+            transaction_bytes: 0,
+            memory_limit: MemoryLimit::NONE,
             stats: Stats::default(),
             compaction_cursor: None,
             is_low_on_space: false,

@@ -183,7 +183,7 @@ impl State {
             waiting: 0,
             payload_bytes: self.payload_bytes,
             outcome_bytes: self.preserver.bytes(),
-            transaction_bytes: self.unfinished_counts.iter().sum::<u64>() * size_of::<Transaction>() as u64,
+            transaction_bytes: self.unfinished_bytes(),
             client_bytes: self.clients.len() as u64 * Client::BYTES,
             oldest_open_ms: age(self.timers.oldest_open()),
             oldest_prepared_ms: age(self.timers.oldest_prepared()),

@@ -10,6 +10,8 @@
 //! `mark_dirty(key, may_be_stored)` adds a record to the current batch: as a put if the record is still in memory when
 //! the batch ends, and otherwise as a delete. `may_be_stored` is false for a new record.
 
+use std::collections::BTreeMap;
+
 use ratified_protocol::{BeginRequest, ClientName, EndReason, Outcome, ParticipantName, TxnId, TxnState};
 
 use super::{
@@ -28,6 +30,7 @@ use crate::{
 struct IndexedValues {
     state: TxnState,
     payload_bytes: u64,
+    estimated_bytes: u64,
     /// The participants that have not been retired.
     participants: Vec<ParticipantName>,
     /// The decision's number and the participants that have yet to acknowledge it. `None` if undecided.
@@ -41,10 +44,15 @@ impl IndexedValues {
         Self {
             state: txn.record.state,
             payload_bytes: payload_len(txn),
+            estimated_bytes: txn.estimated_bytes(),
             participants: txn.active_participants().cloned().collect(),
             awaited,
             next_check: txn.next_check(),
         }
+    }
+
+    const fn memory_bytes(&self) -> u64 {
+        self.estimated_bytes + self.payload_bytes
     }
 }
 
@@ -156,6 +164,8 @@ impl State {
         if was_superseded && !txn.is_superseded_by(epoch) {
             client.superseded_open_count -= 1;
         }
+        client.unfinished_bytes = client.unfinished_bytes - before.memory_bytes() + after.memory_bytes();
+        self.transaction_bytes = self.transaction_bytes - before.estimated_bytes + after.estimated_bytes;
         self.payload_bytes = self.payload_bytes - before.payload_bytes + after.payload_bytes;
         self.mark_txn_dirty(name, id, writes);
         if before != after {
@@ -290,6 +300,8 @@ impl State {
         let Some(client) = self.clients.get_mut(name) else { return };
         let indexed = IndexedValues::of(&txn);
         self.timers.add(name, id, TxnTimes::of(&txn));
+        client.unfinished_bytes += indexed.memory_bytes();
+        self.transaction_bytes += indexed.estimated_bytes;
         self.payload_bytes += indexed.payload_bytes;
         // A transaction is inserted with an old epoch only at startup, if the restart interrupted the `open` that was
         // about to abort it.
@@ -309,15 +321,19 @@ impl State {
         let client = self.clients.get_mut(name)?;
         let txn = client.unfinished.remove(&id)?;
         if client.unfinished.is_empty() {
+            // An emptied B-tree keeps its last node, which is several times larger than the rest of the client.
+            client.unfinished = BTreeMap::new();
             self.clients_with_unfinished.remove(name);
         }
+        let indexed = IndexedValues::of(&txn);
+        client.unfinished_bytes -= indexed.memory_bytes();
+        self.transaction_bytes -= indexed.estimated_bytes;
         // The payload of the client's last commit outlives its transaction, so it stays counted.
         if !client.is_last_committed(id) {
-            self.payload_bytes -= payload_len(&txn);
+            self.payload_bytes -= indexed.payload_bytes;
         }
         self.timers.remove(name, id, TxnTimes::of(&txn));
         self.adjust_counts(name, txn.record.state, -1);
-        let indexed = IndexedValues::of(&txn);
         self.unindex_participants(name, id, &indexed);
         self.reschedule_check(name, id, indexed.next_check.as_ref(), None);
         Some(txn)

@@ -97,7 +97,7 @@ pub struct Gauges {
     pub payload_bytes: u64,
     /// Memory used by outcomes, in bytes.
     pub outcome_bytes: u64,
-    /// Memory used by unfinished transactions, in bytes, excluding their strings and payloads.
+    /// Estimated memory of unfinished transactions, in bytes, excluding their payloads.
     pub transaction_bytes: u64,
     /// Memory used by clients, in bytes, excluding their strings and payloads.
     pub client_bytes: u64,

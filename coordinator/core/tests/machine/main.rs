@@ -15,6 +15,7 @@ mod durability;
 mod effects;
 mod failure_cases;
 mod listing;
+mod memory;
 mod metrics;
 mod migration;
 mod open_and_forget;

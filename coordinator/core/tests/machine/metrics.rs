@@ -217,7 +217,7 @@ fn memory_gauges_follow_the_clients_transactions_and_outcomes() {
     driver.call(begin("d", 1, &epoch(1)));
     let two_clients = driver.machine.gauges(driver.now().uptime);
     assert_eq!((two_clients.client_bytes, two_clients.outcome_bytes), (2 * one_client.client_bytes, 0));
-    assert!((200..=1000).contains(&two_clients.transaction_bytes), "{}", two_clients.transaction_bytes);
+    assert!((2000..=10_000).contains(&two_clients.transaction_bytes), "{}", two_clients.transaction_bytes);
     driver.call(commit("d", 1, &epoch(1)));
     let after_commit = driver.machine.gauges(driver.now().uptime);
     // The first commit allocates capacity for two outcomes of 68 bytes.

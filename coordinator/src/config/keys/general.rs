@@ -265,6 +265,13 @@ pub(super) const KEYS: &[Key] = &[
         discard_timeout_ms,
         "timeout for draining a rejected request"
     ),
+    integer!(
+        "max_transaction_bytes",
+        1_048_576..=1024 * GIB,
+        "bytes",
+        max_transaction_bytes,
+        "maximum memory of unfinished transactions and payloads"
+    ),
     // The *writer* is the thread that takes requests from a queue, applies them and makes them durable.
     integer!("max_queue", 1..=10_000_000, "requests", max_queue, "maximum requests queued for the writer"),
     integer!(

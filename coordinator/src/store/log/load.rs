@@ -217,7 +217,7 @@ impl ReplayedLog {
     /// allocates and frees the buffers, because an allocator retains memory that another thread allocated.
     fn replay_segments(&mut self, segments: &[(u64, PathBuf)]) -> Result<ReplayedSegment, StoreError> {
         let identity = self.identity;
-        let mut latest = None;
+        let mut latest: Option<ReplayedSegment> = None;
         thread::scope(|scope| {
             let (request_sender, requests) = mpsc::channel::<(&Path, io::Result<SegmentBuffer>)>();
             let (content_sender, contents) = mpsc::channel();
@@ -238,6 +238,10 @@ impl ReplayedLog {
             // Stay one segment ahead. `contents` yields the segments' bytes in the order in which they were requested.
             prefetch(0);
             for (index, ((first_batch, path), content)) in segments.iter().zip(contents).enumerate() {
+                // Only the last segment's contents are needed later. Free the others before the next allocation.
+                if let Some(previous) = &mut latest {
+                    previous.bytes = Vec::new();
+                }
                 prefetch(index + 1);
                 let bytes = content.map_err(file_error("read", path))?;
                 latest = Some(self.replay_segment(latest.take(), path, *first_batch, bytes)?);

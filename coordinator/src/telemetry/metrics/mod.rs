@@ -475,7 +475,7 @@ fn state_machine_counters() -> Vec<CounterRow> {
 #[expect(clippy::cast_precision_loss, reason = "metric values may be approximate")]
 fn state_machine_gauges() -> Vec<GaugeRow> {
     let memory = "ratified_memory_bytes";
-    metrics::describe_gauge!(memory, "Memory use by kind; transactions and clients exclude their strings.");
+    metrics::describe_gauge!(memory, "Memory use by kind; transactions are estimated, and clients exclude strings.");
     vec![
         (metrics::gauge!(memory, "kind" => "payload"), |_, g| g.payload_bytes as f64),
         (metrics::gauge!(memory, "kind" => "outcome"), |_, g| g.outcome_bytes as f64),

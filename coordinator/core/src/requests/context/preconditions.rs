@@ -1,9 +1,9 @@
-//! Checks that handlers share: the client exists and is writable, its epoch is current, and the store has space.
+//! Checks that handlers share: the client exists and is writable, its epoch is current, and its work fits.
 //!
 //! A client is a named writer, like Kafka's transactional id. Each new owner `open`s it and gets a higher epoch, which
 //! fences the previous owner.
 
-use ratified_protocol::{ClientName, Code, Epoch};
+use ratified_protocol::{ClientName, Code, Epoch, Payload};
 
 use super::{Step, response::Rejection};
 use crate::{state::Client, types::OwnershipEvent};
@@ -44,6 +44,26 @@ impl Step<'_> {
         let detail = "the store is out of space and accepts no new work, but existing transactions can finish; free \
              space and retry";
         Err(self.reject(name, Code::Overloaded, detail))
+    }
+
+    /// Rejects a request that adds `bytes` to the client's unfinished transactions, unless they fit in memory.
+    pub(crate) fn check_memory(&self, name: &ClientName, bytes: u64) -> Result<(), Rejection> {
+        let used = self.client(name).map_or(0, Client::unfinished_bytes);
+        if self.state.has_memory_for(used, bytes) {
+            return Ok(());
+        }
+        let (total, max) = (self.state.process_memory_bytes(), self.state.max_memory_bytes());
+        let detail = format!(
+            "transactions and payloads use {total} of {max} bytes (max_transaction_bytes), and the unfinished ones of \
+             {name} use {used}. A client gets half of what the others leave; finish transactions, remove unused \
+             clients with `ratify forget`, or raise the limit"
+        );
+        Err(self.reject(name, Code::Overloaded, detail))
+    }
+
+    /// Rejects a payload that does not fit in memory. A request without one always passes.
+    pub(crate) fn check_payload_fits(&self, name: &ClientName, payload: Option<&Payload>) -> Result<(), Rejection> {
+        payload.map_or(Ok(()), |payload| self.check_memory(name, payload.as_bytes().len() as u64))
     }
 
     /// Rejects the request unless it carries the client's current epoch. A match also updates when the client was last

@@ -3,11 +3,11 @@
 //! An id identifies one transaction forever. A repeated `begin` therefore returns the existing transaction or its
 //! outcome, and never starts a second one. Its response has the flag `replayed`.
 
-use ratified_protocol::{BeginRequest, ClientName, Code, TxnId};
+use ratified_protocol::{BeginRequest, ClientName, Code, MAX_PAYLOAD_BYTES, TxnId};
 
 use crate::{
     requests::context::{Rejection, Step, TxnResponse, TxnResult},
-    state::Transaction,
+    state::{Transaction, estimate_txn},
     types::Success,
 };
 
@@ -56,6 +56,8 @@ impl Step<'_> {
         }
         self.check_txn_limits(name)?;
         self.check_store_space(name)?;
+        // Require room for the largest payload too, so that a client is rejected here rather than after its work.
+        self.check_memory(name, estimate_txn(&request.labels, participants.iter()) + MAX_PAYLOAD_BYTES as u64)?;
         self.update(|state| state.begin(name, id, request));
         self.txn_response(name, id, Success::Created)
     }

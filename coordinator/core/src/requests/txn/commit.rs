@@ -26,6 +26,7 @@ impl Step<'_> {
                 let detail = "the transaction was begun with requirePrepare; prepare it first";
                 return Err(self.reject_with_txn(name, id, Code::TxnNotPrepared, detail));
             }
+            self.check_payload_fits(name, request.payload.as_ref())?;
             let set_data = |txn: &mut Transaction| txn.set_commit_data(request.checkpoint_id, request.payload.as_ref());
             self.update(|state| state.decide_with(name, id, (Outcome::Committed, EndReason::Client), set_data));
         } else {

@@ -29,6 +29,7 @@ impl Step<'_> {
             }
             return self.replayed_response(name, id);
         }
+        self.check_payload_fits(name, request.payload.as_ref())?;
         let now = self.now();
         self.update(|state| state.update_txn(name, id, |txn| txn.prepare(request, now)));
         self.txn_response(name, id, Success::Ok)

@@ -6,6 +6,7 @@ use ratified_protocol::{ClientName, Code, EpochRequest, MAX_PARTICIPANTS, Partic
 
 use crate::{
     requests::context::{Step, TxnResult},
+    state::estimate_participant,
     types::Success,
 };
 
@@ -49,6 +50,7 @@ impl Step<'_> {
                 format!("participant: the transaction already has the maximum of {MAX_PARTICIPANTS} participants");
             return Err(self.reject(name, Code::InvalidArgument, detail));
         }
+        self.check_memory(name, estimate_participant(participant))?;
         self.update(|state| state.update_txn(name, id, |txn| txn.add_participant(participant)));
         self.txn_response(name, id, Success::Created)
     }

@@ -297,25 +297,31 @@ fn tombstones_are_empty(view: &InvariantView<'_>) -> CheckResult {
     ensure(tombstones == view.state.tombstone_count, || format!("found {tombstones} tombstones"))
 }
 
-/// Recomputes the counts and the payload total. Also checks that the state machine has never met a stray index entry,
+/// Recomputes the counts and the byte totals. Also checks that the state machine has never met a stray index entry,
 /// which is one that matches no transaction or client.
 fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
     // The four counts are those of OPEN, PREPARED, COMMITTING and ABORTING transactions.
     let mut totals = [0; 4];
     let mut payload_bytes = 0;
+    let mut transaction_bytes = 0;
     for (name, client) in view.state.clients.iter() {
         let mut counts = [0; 4];
+        let mut unfinished_bytes = 0;
         for (id, txn) in &client.unfinished {
             if let Some(count) = unfinished_index(txn.record.state).and_then(|i| counts.get_mut(i)) {
                 *count += 1;
             }
+            let payload_len = txn.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+            transaction_bytes += txn.estimated_bytes();
+            unfinished_bytes += txn.estimated_bytes() + payload_len;
             // The last commit's payload is counted once, below.
             if !client.is_last_committed(*id) {
-                payload_bytes += txn.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+                payload_bytes += payload_len;
             }
         }
         payload_bytes += client.last_payload.as_ref().map_or(0, |payload| payload.len() as u64);
         ensure(client.unfinished_counts == counts, || format!("{name} has {counts:?} transactions by state"))?;
+        ensure(client.unfinished_bytes == unfinished_bytes, || format!("the memory of {name}"))?;
         // An OPEN transaction is superseded once its client has a newer epoch.
         let superseded = client.unfinished.values().filter(|txn| client.has_superseded(txn)).count() as u64;
         ensure(client.superseded_open_count == superseded, || {
@@ -327,6 +333,7 @@ fn counts_match_contents(view: &InvariantView<'_>) -> CheckResult {
     }
     ensure(view.state.unfinished_counts == totals, || format!("found {totals:?} transactions by state"))?;
     ensure(view.state.payload_bytes == payload_bytes, || format!("found {payload_bytes} payload bytes"))?;
+    ensure(view.state.transaction_bytes == transaction_bytes, || "the memory of transactions".to_owned())?;
     ensure(view.state.stats.stray_index_entries == 0, || "stray index entries".to_owned())
 }
 

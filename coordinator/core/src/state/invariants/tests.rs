@@ -380,6 +380,8 @@ fn detects_a_wrong_count() {
     });
     // The two payloads have 4 bytes each. 12 would count the last commit's payload twice.
     assert_violation(counts_match_contents, "found 8 payload bytes", |state| state.payload_bytes = 12);
+    assert_violation(counts_match_contents, "the memory of c", |state| client(state, "c").unfinished_bytes += 1);
+    assert_violation(counts_match_contents, "the memory of transactions", |state| state.transaction_bytes += 1);
     assert_violation(counts_match_contents, "stray index entries", |state| state.stats.stray_index_entries = 1);
 }
 
