@@ -113,3 +113,20 @@ async fn superseded_coordinator_does_not_report_its_successor_as_a_changed_store
     let for_other_store = Http::to(&second).request("GET", "/v1/preserver/c").header("ratified-known", other_store);
     assert_eq!(Response::read(for_other_store.send().await.unwrap()).await.rejection(), (409, "STORE_CHANGED"));
 }
+
+#[tokio::test]
+async fn superseded_coordinator_does_not_report_a_changed_store_to_a_backup() {
+    let shared = StoreControl::new();
+    shared.make_shared();
+    let first = start(&shared, config()).await;
+    let second = start(&shared, config()).await;
+    let opened = Http::to(&second).open("c").await;
+    let load = opened.header("ratified-load").unwrap();
+    for (coordinator, known, expected) in [
+        (&first, format!("{}.{load}", opened.header("ratified-store").unwrap()), (503, "STORAGE_UNAVAILABLE")),
+        (&second, format!("{}.1.{load}", uuid::Uuid::nil()), (409, "STORE_CHANGED")),
+    ] {
+        let request = Http::to(coordinator).request("POST", "/v1/backup").header("ratified-known", known);
+        assert_eq!(Response::read(request.send().await.unwrap()).await.rejection(), expected);
+    }
+}

@@ -24,7 +24,10 @@ use ratified_core::Answer;
 use ratified_protocol::{BACKUP_MEDIA_TYPE, BackupHeader, Code, KnownStore, Problem};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::{operators, submit::submit};
+use super::{
+    operators,
+    submit::{confirm_mismatch, submit},
+};
 use crate::{
     backup,
     backup::StreamControl,
@@ -60,7 +63,7 @@ pub(crate) async fn start(
     // `known_store` identifies the store that the caller last used. Reject the request if the store was replaced or
     // rolled back since then.
     if let Some(known_store) = known_store {
-        partition.history.check(known_store)?;
+        confirm_mismatch(&partition, partition.history.check(known_store)).await?;
     }
     let permit = frontend
         .try_acquire_backup_permit()

@@ -113,7 +113,10 @@ pub(crate) async fn execute(
 ///
 /// Another coordinator may have taken over the store without our noticing, and the caller may have used it since. Our
 /// history then lacks the caller's load although nothing was lost, and `STORE_CHANGED` would be wrong.
-async fn confirm_mismatch<T>(partition: &ServingPartition, store_check: Result<T, Problem>) -> Result<T, Problem> {
+pub(super) async fn confirm_mismatch<T>(
+    partition: &ServingPartition,
+    store_check: Result<T, Problem>,
+) -> Result<T, Problem> {
     if store_check.is_err() && partition.is_shared {
         Box::pin(confirm_ownership(partition)).await?;
     }
