@@ -19,7 +19,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use crate::{
     access::Authenticator,
     clock::{Clock, SystemClock},
-    cluster::{Node, PeerClient},
+    cluster::{Node, NodeKey, PeerClient},
     config::{Config, StoreKind},
     error::{ClusterError, Failure, StartError},
     http::{ConnectionLimits, Forwarder, Frontend, route_labels, sample_overview, serve_connections},
@@ -160,11 +160,14 @@ impl Coordinator {
         let Components { partition_table, frontend, metrics, credentials, phase } = components;
         let start_error = |error: ClusterError| StartError::Failed(Arc::new(error.into()));
         metrics.enable_cluster_metrics();
+        let node_key = NodeKey::generate();
+        let node_id = node_key.node_id();
         // Enable the forwarding of requests for partitions that other coordinators own.
-        let peer_client = PeerClient::new(config, frontend.tls(), url.starts_with("https:"));
+        let peer_client = PeerClient::new(config, node_key, frontend.tls(), url.starts_with("https:"));
         let peer_client = peer_client.map_err(|e| start_error(e.into()))?;
         frontend.enable_forwarding(peer_client, config.etcd.peers.clone());
-        let node = Node::new(config, url, partition_table, metrics, handle.stop.subscribe()).map_err(start_error)?;
+        let stop = handle.stop.subscribe();
+        let node = Node::new(config, node_id, url, partition_table, metrics, stop).map_err(start_error)?;
         // The gateway is the etcd client. Storing it here lets the reloader refresh its TLS files.
         credentials.etcd.get_or_init(|| node.gateway());
         tokio::spawn(async move {

@@ -10,6 +10,7 @@
 //! 4. Own. Each claimed partition gets a thread, which runs it as a single coordinator would (`owned_partition.rs`,
 //!    then `partitions/run.rs`). The claim fences earlier owners. The lease only signals when others may take over.
 //! 5. Forward. A request for another node's partition goes to that node (`http/forwarding/`, `peer_client.rs`).
+//!    It carries a secret that proves that a member sent it (`node_key.rs`).
 //! 6. Release. A node that stops or rebalances releases its claims, so that others need not wait for its lease.
 //!
 //! `etcd_maintenance.rs` compacts etcd's history and watches its quota. `context.rs` has what these steps share.
@@ -18,8 +19,10 @@ mod context;
 mod etcd_maintenance;
 mod membership;
 mod node;
+mod node_key;
 mod owned_partition;
 mod peer_client;
 
 pub(crate) use node::Node;
+pub(crate) use node_key::{NODE_KEY, NodeKey};
 pub(crate) use peer_client::{ForwardedRequest, PeerClient, PeerResponse};

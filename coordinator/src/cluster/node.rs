@@ -81,6 +81,7 @@ impl Node {
     /// [`ClusterError::Gateway`].
     pub(crate) fn new(
         config: &Config,
+        id: NodeId,
         url: String,
         partition_table: Arc<PartitionTable>,
         metrics: Arc<Metrics>,
@@ -101,7 +102,7 @@ impl Node {
             gateway,
             health,
             keys: config.etcd.prefix.clone(),
-            node: NodeId::new(Uuid::new_v4()),
+            node: id,
             url,
             partition_table,
             metrics,
@@ -358,8 +359,8 @@ impl Node {
                 tracing::debug!(%partition, %failure, "not claimed");
                 return Ok(());
             }
-            Err(Failure::LostOwnership(error)) => {
-                tracing::warn!(%partition, %error, "another coordinator has taken over the partition");
+            Err(failure) if failure.is_lost_ownership() => {
+                tracing::warn!(%partition, error = %failure, "another coordinator has taken over the partition");
                 return Ok(());
             }
             Err(failure) => {
@@ -398,7 +399,7 @@ impl Node {
 /// Returns the category under which the metrics count a failure.
 fn failure_kind(failure: &Failure) -> PartitionFailure {
     match failure {
-        Failure::LostOwnership(_) => PartitionFailure::LostOwnership,
+        _ if failure.is_lost_ownership() => PartitionFailure::LostOwnership,
         Failure::Load(_) => PartitionFailure::Load,
         _ => PartitionFailure::Other,
     }

@@ -92,7 +92,7 @@ impl OwnedPartition {
             // Stop routing requests here before another node can claim the partition.
             drop(registration);
             if let Some(token) = fencing_token.get()
-                && !matches!(result, Err(Failure::LostOwnership(_)))
+                && !result.as_ref().is_err_and(Failure::is_lost_ownership)
             {
                 runtime.block_on(release(&context, token.clone()));
             }

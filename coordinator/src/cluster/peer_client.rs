@@ -16,6 +16,7 @@ use ratified_cluster::routing::{ForwardFailure, Owner};
 use ratified_protocol::{HOPS_HEADER, NOT_OWNER_HEADER, PARTITION_HEADER, StoreId};
 use tokio::time::{Instant, sleep};
 
+use super::node_key::{NODE_KEY, NodeKey};
 use crate::{
     config::Config,
     store::etcd::GatewayError,
@@ -55,6 +56,7 @@ pub(crate) struct PeerResponse {
 /// Sends requests to the other coordinators, over pooled connections.
 #[derive(Debug)]
 pub(crate) struct PeerClient {
+    node_key: NodeKey,
     tls_files: TlsFiles,
     uses_https: bool,
     http: Mutex<ReloadingClient>,
@@ -80,7 +82,12 @@ impl PeerClient {
     ///
     /// # Errors
     /// The system's CAs or a TLS file cannot be read.
-    pub(crate) fn new(config: &Config, tls: Option<&ServerTls>, uses_https: bool) -> Result<Self, GatewayError> {
+    pub(crate) fn new(
+        config: &Config,
+        node_key: NodeKey,
+        tls: Option<&ServerTls>,
+        uses_https: bool,
+    ) -> Result<Self, GatewayError> {
         let tls_files = if config.etcd.peers.is_empty() {
             TlsFiles::default()
         } else {
@@ -89,6 +96,7 @@ impl PeerClient {
         };
         let client = build_client(&tls_files, uses_https)?;
         Ok(Self {
+            node_key,
             tls_files,
             uses_https,
             http: Mutex::new(ReloadingClient { client, tls_reloads: tls.map(ServerTls::watch_reloads) }),
@@ -160,6 +168,7 @@ impl PeerClient {
         let request = self.client().request(forwarded.method.clone(), url).headers(forwarded.headers.clone());
         // `Ratified-Hops` marks the request as forwarded, which stops the peer from forwarding it again.
         let request = request.header(HOPS_HEADER, "1").header(PARTITION_HEADER, store_id.to_string());
+        let request = request.header(&NODE_KEY, self.node_key.as_str());
         let response = request.body(forwarded.body.clone()).send().await.map_err(|error| {
             // `Unreached` means that the request was not sent. After any other error (`Cut`), the peer may have applied
             // it.

@@ -77,6 +77,11 @@ impl Failure {
         }
     }
 
+    /// Returns whether another coordinator has taken over the store, during the load or later.
+    pub(crate) fn is_lost_ownership(&self) -> bool {
+        matches!(self, Self::LostOwnership(_) | Self::Load(LoadError::Store(StoreError::LostOwnership { .. })))
+    }
+
     /// Returns whether the store has lost acknowledged writes, as after a restore from an older snapshot.
     pub(crate) fn is_lost_writes(&self) -> bool {
         matches!(

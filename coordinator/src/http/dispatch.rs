@@ -141,7 +141,7 @@ async fn serve_api(
 
     let caller = permissions::authenticate(frontend, route.permission, parts)?;
     // The forwarding coordinator has already counted the request, which may have fanned out to every partition.
-    if !forwarded::is_forwarded(frontend, parts) && !caller.try_admit_request() {
+    if !forwarded::is_from_member(frontend, parts) && !caller.try_admit_request() {
         let detail = "the caller exceeded its requests_per_second in token_file; retry later or raise the limit";
         return Err(Problem::new(Code::Overloaded, detail).into());
     }

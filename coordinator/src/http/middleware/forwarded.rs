@@ -11,6 +11,7 @@ use axum::http::{HeaderName, request::Parts};
 use ratified_protocol::{CALLER_HEADER, HOPS_HEADER};
 
 use crate::{
+    cluster::{NODE_KEY, NodeKey},
     http::{
         connection::{ConnectionInfo, RemoteAddress},
         frontend::Frontend,
@@ -23,11 +24,21 @@ pub(crate) static HOPS: HeaderName = HeaderName::from_static(HOPS_HEADER);
 /// Marks the value of the caller header that holds the caller's IP address.
 pub(crate) const ADDRESS_PREFIX: &str = "addr:";
 
-/// Returns whether another coordinator forwarded the request. If `peers` is set, the sender must be listed in it.
+/// Returns whether the request is routed as a forwarded one. If `peers` is set, the sender must be listed in it.
 pub(crate) fn is_forwarded(frontend: &Frontend, parts: &Parts) -> bool {
     let sender_names = ConnectionInfo::of(parts).and_then(|connection| connection.certificate_names.as_ref());
     let is_listed = |peers: &[String]| sender_names.is_some_and(|names| names.has_any_of(peers));
     claims_to_be_forwarded(frontend, parts) && frontend.peer_names().is_none_or(is_listed)
+}
+
+/// Returns whether the sender has proved that it is a coordinator of this cluster, by its certificate or its node key.
+pub(crate) fn is_from_member(frontend: &Frontend, parts: &Parts) -> bool {
+    if frontend.peer_names().is_some() {
+        return is_from_listed_peer(frontend, parts);
+    }
+    let Some(key) = parts.headers.get(&NODE_KEY) else { return false };
+    let sender = NodeKey::sender_of(key);
+    frontend.partition_table().observation().is_some_and(|observation| observation.view.members.contains_key(&sender))
 }
 
 /// Returns the names in the original caller's certificate; `None` if it presented none.

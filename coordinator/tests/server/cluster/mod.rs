@@ -333,3 +333,49 @@ fn a_forwarded_open_keeps_its_epoch_condition() {
     assert_eq!(open(2, 1)["epoch"], 2);
     assert_eq!(open(3, 1)["code"], "FENCED");
 }
+
+#[test]
+fn only_a_member_can_skip_the_rate_limit_by_forwarding() {
+    const PER_SECOND: usize = 4;
+    let dir = tempfile::tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let issue = |name: &str| {
+        let entry = ratified_coordinator::issue_token(&name.parse().unwrap(), &dir.path().join(name)).unwrap();
+        (entry, fs::read_to_string(dir.path().join(name)).unwrap().trim().to_owned())
+    };
+    let ((free_entry, free), (limited_entry, limited)) = (issue("free"), issue("c"));
+    let entries = format!("{free_entry}{limited_entry}requests_per_second = {PER_SECOND}\n");
+    fs::write(dir.path().join("tokens.toml"), entries).unwrap();
+    let start = |index| Node::start_with(dir.path(), index, &etcd, &["partitions=1", "token_file=tokens.toml"]);
+    let runtime = Runtime::new().unwrap();
+    let client = ratified_servers::http::client().build().unwrap();
+    let get = |node: &Node, path: &str, token: &str, headers: &[(&str, &str)]| -> StatusAndBody {
+        let request = client.get(format!("{}{path}", node.base)).bearer_auth(token);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        runtime.block_on(async {
+            let response = request.send().await.unwrap();
+            (response.status().as_u16(), response.json().await.unwrap())
+        })
+    };
+    let wait_until_it_knows = |node: &Node, state: &str, members: usize| {
+        wait_for("the cluster", || {
+            let cluster = get(node, "/v1/cluster", &free, &[]).1;
+            let has_members = cluster["members"].as_array().is_some_and(|found| found.len() == members);
+            (has_members && cluster["owners"][0]["state"] == state).then_some(cluster)
+        })
+    };
+    let owner = start(0);
+    wait_until_it_knows(&owner, "SERVING", 1);
+    let other = start(1);
+    wait_until_it_knows(&other, "HELD", 2);
+    let cluster = wait_until_it_knows(&owner, "SERVING", 2);
+
+    let path = txn(&id(1));
+    let partition = format!("{}.0:1", cluster["clusterId"].as_str().unwrap());
+    let imitation = [("ratified-hops", "1"), ("ratified-partition", partition.as_str()), ("ratified-node-key", "x")];
+    assert!((0..200).any(|_| get(&owner, &path, &limited, &imitation).0 == 429));
+    // The owner has no requests left for this token, but the other node has, and it counts its requests itself.
+    for _ in 0..PER_SECOND {
+        assert_eq!(get(&other, &path, &limited, &[]).1["code"], "CLIENT_NOT_FOUND");
+    }
+}

@@ -4,6 +4,7 @@
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
+    mpsc,
 };
 
 use axum::http::StatusCode;
@@ -142,4 +143,53 @@ fn a_large_partition_loads_through_a_gateway_with_a_4_mib_limit() {
         assert_eq!(node.state(number), "PREPARED");
     }
     assert!(has_rejected.load(Ordering::SeqCst));
+}
+
+#[test]
+fn a_learners_rejection_is_retried_without_releasing_the_partition() {
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let rejects_next_write = Arc::new(AtomicBool::new(false));
+    let proxy_rejects = rejects_next_write.clone();
+    let proxy = Proxy::start(&etcd, move |_, request, response| {
+        if request.contains("request_put") && proxy_rejects.swap(false, Ordering::SeqCst) {
+            return error(StatusCode::BAD_REQUEST, 9, "etcdserver: rpc not supported for learner");
+        }
+        response
+    });
+    let node = start(&dir, 0, &etcd, &[&proxy.setting()]);
+    node.commit_retrying(1);
+    rejects_next_write.store(true, Ordering::SeqCst);
+    node.commit_retrying(2);
+    assert!(!rejects_next_write.load(Ordering::SeqCst));
+    assert!(!node.log().contains("released the partition"), "{}", node.log());
+}
+
+#[test]
+fn a_partition_that_was_taken_over_during_its_load_is_not_declined() {
+    // The start of a write to a key below `ratified/claims`, in base64.
+    const CLAIM: &str = r#""request_put":{"key":"cmF0aWZpZWQvY2xhaW1z"#;
+    let dir = tempdir().unwrap();
+    let etcd = Etcd::start(1);
+    let (release, released) = mpsc::channel::<()>();
+    let has_claimed = Arc::new(AtomicBool::new(false));
+    let proxy_saw_claim = has_claimed.clone();
+    // The proxy holds the response to the claim, and all later ones, until `release` is dropped.
+    let proxy = Proxy::start(&etcd, move |_, request, response| {
+        if request.contains(CLAIM) {
+            proxy_saw_claim.store(true, Ordering::SeqCst);
+            let _dropped = released.recv();
+        }
+        response
+    });
+    // Declared after the proxy, so that a failing test drops it first.
+    let release = Some(release);
+    let slow = start(&dir, 0, &etcd, &[&proxy.setting(), "etcd_request_timeout_ms=30000"]);
+    until("the claim", || has_claimed.load(Ordering::SeqCst));
+    let other = start(&dir, 1, &etcd, &[]);
+    until("the takeover", || other.served() == 1);
+    drop(release);
+    other.signal(Signal::TERM);
+    until("the partition to return", || slow.served() == 1);
+    assert!(!slow.log().contains("released the partition after a failure"), "{}", slow.log());
 }
