@@ -242,6 +242,41 @@ fn fenced_owner_cannot_write_but_can_still_commit() {
 }
 
 #[test]
+fn fence_after_a_reset_is_stored() {
+    let fenced = LaneResponse::Refused(Rejection::Fenced(Epoch::new(3)));
+    let mut log = Log::default();
+    let mut writer = buffer(1);
+    // The reset and the requests that follow it are queued together.
+    log.request(&mut writer, LaneRequest::Fence(Epoch::new(10)));
+    writer.submit(0, LaneRequest::ResetFence);
+    writer.submit(0, LaneRequest::Fence(Epoch::new(3)));
+    writer.submit(0, LaneRequest::CheckFence(Epoch::new(3)));
+    writer.submit(0, LaneRequest::Begin(id(1), Epoch::new(3)));
+    assert_eq!(log.run_until_idle(&mut writer), vec![LaneResponse::Done; 4]);
+    assert_eq!(log.request(&mut buffer(2), LaneRequest::CheckFence(Epoch::new(2))), fenced);
+    // Another process resets the fence, which the writer has not seen.
+    assert_eq!(log.request(&mut buffer(3), LaneRequest::ResetFence), LaneResponse::Done);
+    assert_eq!(log.request(&mut writer, LaneRequest::Fence(Epoch::new(3))), LaneResponse::Done);
+    assert_eq!(log.request(&mut buffer(4), LaneRequest::CheckFence(Epoch::new(2))), fenced);
+}
+
+#[test]
+fn frames_of_a_transaction_are_limited_to_what_its_prepare_record_can_list() {
+    let mut log = Log::default();
+    let mut writer = Buffer::new(Uuid::from_u128(1), Limits { max_item_bytes: 200, ..limits() });
+    log.request(&mut writer, LaneRequest::Begin(id(1), EPOCH));
+    let mut chunks = Chunks::new(id(1), EPOCH, limits());
+    let rejection = (0..200).find_map(|_| {
+        chunks.push(Message::new("x")).unwrap();
+        let response = log.request(&mut writer, LaneRequest::Data(chunks.take().unwrap()));
+        (response != LaneResponse::Done).then_some(response)
+    });
+    assert_eq!(rejection, Some(LaneResponse::Refused(Rejection::TooManyFrames)));
+    // Each frame takes one byte of the record, of which 84 bytes are reserved.
+    assert_eq!(log.frames.len(), 117);
+}
+
+#[test]
 fn ongoing_transactions_are_limited_and_fit_in_one_snapshot() {
     let mut log = Log::default();
     let mut writer = buffer(1);

@@ -108,10 +108,16 @@ use crate::error::SinkError;
 ///
 /// | Item | Limit |
 /// |---|---|
-/// | Message, with key and headers | 256 KiB minus 64 bytes; less if the log's frame limit is below 528 KiB. A larger message is a dead letter |
+/// | Message | 256 KiB minus 75 bytes. That includes its key with 5 more bytes, and each header with 10 more. A larger message is a dead letter |
 /// | Undecided transactions per client | 10,000; then `begin` waits |
 /// | Frames per transaction | At least 26,000; then the job checkpoints early |
-/// | Reader memory | 16 MiB; about 20 MiB more in log order |
+/// | Reader memory | 16 MiB of cached frames; about 20 MiB more in log order |
+///
+/// The first three shrink if the log's frame limit is below 528 KiB. At the minimum of 64 KiB, they are about 24 KiB,
+/// 925 and 2,400.
+///
+/// The number of names has no limit. Each client or named reader that this process writes for keeps a task and its
+/// recent outcomes until the topic is dropped, so do not use a new name for each message.
 #[derive(Clone)]
 pub struct Topic(Arc<Shared>);
 
@@ -155,6 +161,8 @@ impl Topic {
 
     /// Writes messages without a transaction, and returns when all are durable. Readers see them at once, with `client`
     /// as the sender.
+    ///
+    /// It holds all messages in memory and checks their sizes before it writes any, so pass a large input in parts.
     ///
     /// # Errors
     /// Some messages may have been written, so a retry can duplicate them. Use a transaction where that matters.

@@ -128,8 +128,18 @@ impl Limits {
     /// # Errors
     /// The message does not fit in an item.
     pub fn check(&self, message: &Message) -> Result<(), TooLarge> {
-        // Add a copy to an empty, temporary item, only to run the size check in `push`.
-        PendingMessages::default().push(message.clone(), self).map(drop)
+        self.checked_bytes(message).map(drop)
+    }
+
+    /// Returns the space that a message needs in an item, unless it fits in none.
+    fn checked_bytes(&self, message: &Message) -> Result<usize, TooLarge> {
+        let (bytes, max_bytes) = (max_encoded_bytes(message), self.max_message_bytes());
+        if bytes > max_bytes { Err(TooLarge { max_bytes, bytes }) } else { Ok(bytes) }
+    }
+
+    /// Returns the space that an item has for its messages.
+    const fn max_message_bytes(&self) -> usize {
+        self.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES)
     }
 }
 
@@ -144,13 +154,10 @@ struct PendingMessages {
 impl PendingMessages {
     /// Adds a message. If it does not fit with the earlier messages, removes and returns those.
     fn push(&mut self, message: Message, limits: &Limits) -> Result<Option<Vec<Message>>, TooLarge> {
-        let bytes = max_encoded_bytes(&message);
-        let max_bytes = limits.max_item_bytes.saturating_sub(ITEM_OVERHEAD_BYTES);
-        if bytes > max_bytes {
-            return Err(TooLarge { max_bytes, bytes });
-        }
+        let bytes = limits.checked_bytes(&message)?;
         // An item is full when it reaches the limit on its bytes or on its number of messages.
-        let is_full = self.bytes + bytes > max_bytes || self.messages.len() >= limits.max_item_messages;
+        let is_full =
+            self.bytes + bytes > limits.max_message_bytes() || self.messages.len() >= limits.max_item_messages;
         let full = if is_full { self.take() } else { None };
         self.messages.push(message);
         self.bytes += bytes;
@@ -208,6 +215,13 @@ mod tests {
         assert!(largest.bytes() <= limits().max_item_bytes, "{}", largest.bytes());
         // Nothing is pending, and the totals exclude the rejected message.
         assert_eq!((chunks.take(), chunks.chunks(), chunks.messages()), (None, 2, 2));
+    }
+
+    #[test]
+    fn empty_headers_count_towards_the_size_of_a_message() {
+        let with_headers = |count| Message { headers: vec![Default::default(); count], ..Message::new("") };
+        assert_eq!(limits().check(&with_headers(26_206)), Ok(()));
+        assert_eq!(limits().check(&with_headers(26_207)), Err(TooLarge { max_bytes: 262_080, bytes: 262_081 }));
     }
 
     #[test]

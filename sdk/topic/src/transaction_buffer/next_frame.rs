@@ -70,8 +70,8 @@ pub(crate) struct NextFrame {
     /// The transactions that this frame prepares or ends. Their further chunks, prepares and markers must wait.
     closed_txns: BTreeSet<TxnId>,
     /// The frame holds a *fence*: an item with the epoch of the writer's newest process. Once it is appended, requests
-    /// with an older epoch must be rejected. The cached state lacks the fence until then, so the chunks, prepares and
-    /// markers of all transactions wait for the following frame.
+    /// with an older epoch must be rejected. The cached state lacks the fence until then, so other fences and the
+    /// requests of all transactions wait for the following frame.
     has_fence: bool,
 }
 
@@ -101,6 +101,10 @@ impl NextFrame {
 
     pub(crate) const fn is_empty(&self) -> bool {
         self.writer.item_count() == 0
+    }
+
+    pub(crate) const fn has_fence(&self) -> bool {
+        self.has_fence
     }
 
     /// Returns whether this transaction's requests must wait for the following frame.

@@ -53,10 +53,13 @@ pub(crate) struct Validator<'a> {
 impl Validator<'_> {
     pub(crate) fn validate(&self, queued: &QueuedRequest) -> Action {
         match &queued.request {
-            // A fence stores the epoch of the client's newest process, so that older processes are rejected. `owner()`
-            // returns the stored epoch. If that is already high enough, nothing needs to be written.
-            LaneRequest::Fence(epoch) if self.lane.state.owner() >= *epoch => Action::Respond(LaneResponse::Done),
-            LaneRequest::Fence(epoch) => append(&Item::Fence(self.lane.state.fence_for_owner(*epoch))),
+            // These requests depend on the stored epoch, which a fence in the next frame raises or resets.
+            LaneRequest::Fence(_) | LaneRequest::CheckFence(_) | LaneRequest::Begin(..)
+                if self.next_frame.has_fence() =>
+            {
+                Action::WaitForNextFrame
+            }
+            LaneRequest::Fence(epoch) => self.fence(queued, *epoch),
             LaneRequest::CheckFence(epoch) => match self.check_fence(*epoch) {
                 Ok(()) => Action::Respond(LaneResponse::Done),
                 Err(rejection) => reject(rejection),
@@ -82,6 +85,15 @@ impl Validator<'_> {
     /// Returns whether the view may be older than the request: no refresh that started after the request has completed.
     const fn needs_refresh(&self, queued: &QueuedRequest) -> bool {
         self.last_completed_refresh <= queued.refreshes_at_submit
+    }
+
+    /// Stores the epoch of the client's newest process, so that older processes are rejected.
+    fn fence(&self, queued: &QueuedRequest, epoch: Epoch) -> Action {
+        if self.lane.state.owner() < epoch {
+            return append(&Item::Fence(self.lane.state.fence_for_owner(epoch)));
+        }
+        // The stored epoch is already high enough, unless another process has reset it since the view was read.
+        if self.needs_refresh(queued) { Action::Refresh } else { Action::Respond(LaneResponse::Done) }
     }
 
     /// Rejects a writer whose epoch is older than that of the client's newest process, its *owner*.
