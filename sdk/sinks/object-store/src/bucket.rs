@@ -18,6 +18,7 @@ use tokio::sync::OnceCell;
 use super::{
     errors::read_error,
     listing::{Key, visit_all},
+    shown::excerpt,
 };
 
 const PROGRESS_BYTES: u64 = 1 << 30;
@@ -33,7 +34,7 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 ///
 /// The URL names a glob, a folder or one object. Keys are literal, without percent-encoding. Every key below the folder that
 /// precedes the first wildcard is listed, and up to [`MAX_BUCKET_OBJECTS`](ratified_runtime::job::MAX_BUCKET_OBJECTS) may
-/// match.
+/// match. Their keys are kept in memory.
 ///
 /// Each object is downloaded to the temporary directory, which needs space for the largest one and 64 MiB more.
 ///
@@ -249,7 +250,7 @@ impl Transfer<'_> {
             self.file.write_all(&chunk).map_err(full)?;
             self.written += chunk.len() as u64;
             if self.written % PROGRESS_BYTES < chunk.len() as u64 {
-                tracing::info!(key = %path, done = self.written, total = meta.size, "downloading an object");
+                tracing::info!(key = %excerpt(path), done = self.written, total = meta.size, "downloading an object");
             }
         }
     }

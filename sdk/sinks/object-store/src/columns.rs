@@ -37,8 +37,11 @@ pub const DEFAULT_ROW_GROUP_BYTES: usize = 32 * 1024 * 1024;
 /// The largest row group size: 1 GiB.
 pub const MAX_ROW_GROUP_BYTES: usize = 1024 * 1024 * 1024;
 
-/// Small batches wait until they reach this size, so that a sparse partition allocates no column encoders until it closes.
+/// Small batches wait until they reach this size. A row group starts only at this size per column, which is about what
+/// a column's encoder takes, so that sparse partitions allocate no encoders until they close.
 const MAX_PENDING_BYTES: usize = 64 * 1024;
+/// While they wait, batches with fewer rows are joined, because each array has a fixed cost.
+const MIN_PENDING_ROWS: usize = 256;
 
 /// The uncompressed size of a checkpoint, unless the job sets its own limits.
 const CHECKPOINT_BYTES: u64 = 128 * 1024 * 1024;
@@ -74,6 +77,9 @@ struct Schemas {
 /// A record is also rejected for a null in a required column, and for a value that its column would change.
 ///
 /// `Job::named` checkpoints Parquet output after 128 MiB of uncompressed data or 10 seconds.
+///
+/// Each open file takes a few KiB per column, and about 100 KiB per column once it has that much data.
+/// `max_buffer_bytes` does not count this memory.
 pub struct Parquet<R> {
     /// Shows a record in a dead letter.
     content: fn(&R) -> Option<Vec<u8>>,
@@ -109,7 +115,7 @@ impl<R: Serialize> Parquet<R> {
     }
 
     /// Like [`from_type`](Self::from_type), with declared types for some fields, such as
-    /// `&[("amount", DataType::Decimal128(12, 2))]`. See [`schema_with`].
+    /// `&[("amount", DataType::Decimal128(12, 2))]`, or `DataType::Binary` for a `Vec<u8>`. See [`schema_with`].
     ///
     /// # Errors
     /// A declared field does not exist, or another one does not reveal its type.
@@ -246,6 +252,7 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
         check_codecs(&self.schema.stored, &self.properties)?;
         let projection = self.projection()?;
         let written = Arc::new(self.schema.stored.project(&projection).map_err(misconfigured)?);
+        let columns = written.flattened_fields().iter().filter(|field| !field.data_type().is_nested()).count();
         let writer = FileWriter::new(written, &self.properties, self.dictionaries.clone());
         Ok(Box::new(ParquetEncoder {
             writer: writer.map_err(Cause::new)?,
@@ -259,6 +266,7 @@ impl<R: Send + 'static> Format<R> for Parquet<R> {
             pending: Vec::new(),
             pending_rows: 0,
             pending_bytes: 0,
+            group_start_bytes: (MAX_PENDING_BYTES * columns).min(self.row_group_bytes).max(MAX_PENDING_BYTES),
             batch_rows: self.batch_rows,
             row_group_bytes: self.row_group_bytes,
         }))
@@ -357,6 +365,8 @@ struct ParquetEncoder<R> {
     pending: Vec<RecordBatch>,
     pending_rows: usize,
     pending_bytes: usize,
+    /// The `pending_bytes` at which a row group starts.
+    group_start_bytes: usize,
     batch_rows: usize,
     row_group_bytes: usize,
 }
@@ -377,10 +387,29 @@ impl<R> ParquetEncoder<R> {
         self.pending_bytes += batch.get_array_memory_size();
         self.pending_rows += batch.num_rows();
         self.pending.push(batch);
-        if self.pending_bytes < MAX_PENDING_BYTES && self.pending_rows < self.batch_rows {
-            return Ok(());
+        let has_encoders = self.writer.open_group_bytes() > 0;
+        let max_bytes = if has_encoders { MAX_PENDING_BYTES } else { self.group_start_bytes };
+        if self.pending_bytes >= max_bytes || self.pending_rows >= self.batch_rows {
+            return self.write_pending();
         }
-        self.write_pending()
+        if !has_encoders {
+            self.join_pending();
+        }
+        Ok(())
+    }
+
+    /// Joins only batches of similar sizes, so that a row is copied a few times at most.
+    fn join_pending(&mut self) {
+        while let [.., earlier, last] = self.pending.as_slice()
+            && last.num_rows() < MIN_PENDING_ROWS
+            && earlier.num_rows() <= 2 * last.num_rows()
+            && let Ok(joined) = arrow_select::concat::concat_batches(last.schema_ref(), [earlier, last])
+        {
+            self.pending_bytes -= earlier.get_array_memory_size() + last.get_array_memory_size();
+            self.pending_bytes += joined.get_array_memory_size();
+            self.pending.truncate(self.pending.len() - 2);
+            self.pending.push(joined);
+        }
     }
 
     fn write_pending(&mut self) -> Result<(), Cause> {

@@ -5,6 +5,8 @@ use std::{error::Error, io, iter};
 use object_store::Error as StoreError;
 use ratified_runtime::{Cause, ErrorScope, SinkError};
 
+use crate::shown::excerpt;
+
 const PERMISSIONS: &str =
     "check the credentials, and grant read, write, list, delete and abort permissions on the prefix";
 const REGION: &str = "correct the region or the endpoint; AWS_REGION must be the bucket's own region";
@@ -19,11 +21,28 @@ const BULK_DELETE: &str =
 const LOST_PARTS: &str =
     "the store has lost staged parts, unless the checksum settings have changed since they were staged";
 
-/// S3 error codes that no retry fixes, with their remedies.
+/// Codes of passing trouble, which are retried even with status 401 or 403.
+const TEMPORARY_CODES: [&str; 8] = [
+    // A process that was paused after signing a request gets one of these once.
+    "RequestTimeTooSkewed",
+    "RequestExpired",
+    "ExpiredRequest",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+    "KMS.ThrottlingException",
+    "RequestLimitExceeded",
+];
+
+/// Statuses of passing trouble, which are retried with any code.
+const TEMPORARY_STATUSES: [u16; 6] = [408, 429, 500, 502, 503, 504];
+
+/// S3 error codes that no retry fixes, with their remedies. A client renews a role's token before it expires, so an
+/// expired token is a fixed one.
 const PERMANENT_CODES: [(&[&str], &str); 8] = [
     (&["NoSuchBucket", "InvalidBucketName"], "create the bucket or correct its name"),
     (
-        &["InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken"],
+        &["InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken", "TokenRefreshRequired"],
         "correct or renew the credentials",
     ),
     (&["InvalidObjectState", "BlobArchived"], ARCHIVED),
@@ -86,8 +105,8 @@ pub(super) fn is_upload_gone(error: &StoreError) -> bool {
 pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
     let text = full_text(error);
     let has_code = |code: &&str| names_code(&text, code);
-    // A process that was paused after signing a request gets this 403 once.
-    if has_code(&"RequestTimeTooSkewed") {
+    let has_status = |status: &u16| text.contains(&format!("status code: {status}"));
+    if TEMPORARY_CODES.iter().any(has_code) || TEMPORARY_STATUSES.iter().any(has_status) {
         return None;
     }
     if text.contains("?delete") && ["NotImplemented", "MethodNotAllowed", "InvalidArgument"].iter().any(has_code) {
@@ -114,13 +133,12 @@ pub(super) fn remedy(error: &StoreError) -> Option<&'static str> {
 /// Unless an error is known to be permanent, it is retried and the operation may have happened.
 pub fn failed(action: &'static str, path: &impl ToString) -> impl FnOnce(StoreError) -> SinkError {
     let path = Some(path.to_string()).filter(|path| !path.is_empty()).unwrap_or_else(|| "the bucket".to_owned());
-    move |source| match remedy(&source) {
-        Some(remedy) => {
-            let error = Failed { context: format!("cannot {action} {path} ({remedy})"), source };
-            let error = if remedy == LOST_PARTS { SinkError::lost(error) } else { SinkError::rejected(error) };
-            error.with_scope(ErrorScope::Sink)
-        }
-        None => SinkError::indeterminate(Failed { context: format!("cannot {action} {path}"), source }),
+    move |source| {
+        let context = format!("cannot {action} {}", excerpt(path));
+        let Some(remedy) = remedy(&source) else { return SinkError::indeterminate(Failed { context, source }) };
+        let error = Failed { context: format!("{context} ({remedy})"), source };
+        let error = if remedy == LOST_PARTS { SinkError::lost(error) } else { SinkError::rejected(error) };
+        error.with_scope(ErrorScope::Sink)
     }
 }
 
@@ -144,40 +162,86 @@ fn denied(why: String) -> Cause {
 
 #[cfg(test)]
 mod tests {
+    use ratified_runtime::Certainty;
+
     use super::*;
 
-    #[test]
-    fn a_store_without_bulk_delete_gets_the_name_of_the_option() {
-        let source = "POST http://store/bucket?delete: status code: 400: <Error><Code>NotImplemented</Code></Error>";
-        assert_eq!(remedy(&StoreError::Generic { store: "S3", source: source.into() }), Some(BULK_DELETE));
-    }
+    const CREDENTIALS: &str = "correct or renew the credentials";
 
-    #[test]
-    fn a_source_names_the_true_cause() {
-        for (code, message, remedy) in [
-            ("InvalidObjectState", "", "it is archived"),
-            ("AccessDenied", "not authorized to perform: kms:Decrypt", "KMS key is enabled, and grant kms:Decrypt"),
-            ("AccessDenied", "", "AWS_REQUEST_PAYER=true"),
-            ("AuthorizationHeaderMalformed", "", "AWS_REGION"),
-        ] {
-            let source = format!("status code: 403: <Code>{code}</Code><Message>{message}</Message>").into();
-            let error = read_error("read")(StoreError::Generic { store: "S3", source });
-            assert!(error.to_string().contains(remedy) && !error.is_temporary(), "{error}");
+    /// The provider, the status, the error code and the remedy. `None` is retried.
+    const CASES: &[(&str, u16, &str, Option<&str>)] = &[
+        ("S3", 503, "SlowDown", None),
+        ("S3", 500, "InternalError", None),
+        ("S3", 400, "RequestTimeout", None),
+        ("S3", 400, "IncompleteBody", None),
+        ("S3", 400, "BadDigest", None),
+        ("S3", 409, "OperationAborted", None),
+        ("S3", 409, "ConditionalRequestConflict", None),
+        ("S3", 403, "RequestTimeTooSkewed", None),
+        ("S3", 400, "KMS.ThrottlingException", None),
+        ("S3", 400, "ThrottlingException", None),
+        ("S3", 400, "KMS.DisabledException", Some(KMS)),
+        ("S3", 400, "ExpiredToken", Some(CREDENTIALS)),
+        ("S3", 400, "TokenRefreshRequired", Some(CREDENTIALS)),
+        ("S3", 403, "SignatureDoesNotMatch", Some(CREDENTIALS)),
+        ("S3", 403, "AccessDenied", Some(PERMISSIONS)),
+        ("S3", 403, "InvalidObjectState", Some(ARCHIVED)),
+        ("S3", 400, "AuthorizationHeaderMalformed", Some(REGION)),
+        ("S3", 400, "InvalidPart", Some(LOST_PARTS)),
+        ("STS", 400, "Throttling", None),
+        ("STS", 400, "IDPCommunicationError", None),
+        ("STS", 403, "AccessDenied", Some(PERMISSIONS)),
+        ("R2", 429, "TooManyRequests", None),
+        ("R2", 400, "ExpiredRequest", None),
+        ("R2", 401, "Unauthorized", Some(PERMISSIONS)),
+        ("MinIO", 503, "XMinioServerNotInitialized", None),
+        ("MinIO", 503, "RequestTimeout", None),
+        ("MinIO", 507, "XMinioStorageFull", None),
+        ("MinIO", 403, "InvalidTokenId", Some(PERMISSIONS)),
+        ("GCS", 429, "SlowDown", None),
+        ("GCS", 408, "", None),
+        ("Azure", 503, "ServerBusy", None),
+        ("Azure", 500, "OperationTimedOut", None),
+        ("Azure", 403, "AuthenticationFailed", Some(PERMISSIONS)),
+        ("Azure", 409, "BlobArchived", Some(ARCHIVED)),
+        ("a gateway", 403, "SlowDown", None),
+        ("a gateway", 503, "AccessDenied", None),
+        ("a gateway", 429, "InvalidRequest", None),
+        ("a gateway", 403, "UnheardOf", Some(PERMISSIONS)),
+    ];
+
+    /// The error that the client makes of a response.
+    fn response(status: u16, code: &str, message: &str) -> StoreError {
+        let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
+        let source = format!("Server returned non-2xx status code: {status}: {body}").into();
+        let path = "key".to_owned();
+        match status {
+            401 => StoreError::Unauthenticated { path, source },
+            403 => StoreError::PermissionDenied { path, source },
+            409 => StoreError::AlreadyExists { path, source },
+            _ => StoreError::Generic { store: "S3", source },
         }
     }
 
     #[test]
-    fn throttling_and_timeouts_are_retried_and_other_client_errors_are_not() {
-        for (status, code, is_permanent) in [
-            (503, "SlowDown", false),
-            (500, "InternalError", false),
-            (400, "RequestTimeout", false),
-            (403, "RequestTimeTooSkewed", false),
-            (400, "ExpiredToken", true),
-            (403, "UnheardOf", true),
-        ] {
-            let source = format!("status code: {status}: <Error><Code>{code}</Code></Error>").into();
-            assert_eq!(remedy(&StoreError::Generic { store: "S3", source }).is_some(), is_permanent, "{code}");
+    fn passing_trouble_is_retried_and_other_errors_have_a_remedy() {
+        for &(provider, status, code, expected) in CASES {
+            let error = || response(status, code, "");
+            assert_eq!(remedy(&error()), expected, "{provider} {status} {code}");
+            let of_sink = failed("write", &"key")(error());
+            let may_have_happened = matches!(of_sink, SinkError::Retry { certainty: Certainty::Indeterminate, .. });
+            assert_eq!(may_have_happened, expected.is_none(), "{of_sink}");
+            assert_eq!(read_error("read")(error()).is_temporary(), expected.is_none(), "{provider} {code}");
+        }
+    }
+
+    #[test]
+    fn the_remedy_fits_the_request() {
+        let source = "POST http://store/bucket?delete: status code: 400: <Error><Code>NotImplemented</Code></Error>";
+        assert_eq!(remedy(&StoreError::Generic { store: "S3", source: source.into() }), Some(BULK_DELETE));
+        for (message, remedy) in [("not authorized to perform: kms:Decrypt", KMS), ("", "AWS_REQUEST_PAYER=true")] {
+            let error = read_error("read")(response(403, "AccessDenied", message));
+            assert!(error.to_string().contains(remedy), "{error}");
         }
     }
 }

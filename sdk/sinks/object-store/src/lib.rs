@@ -57,6 +57,8 @@ mod multipart;
 mod names;
 mod read;
 mod route;
+#[doc(hidden)]
+pub mod shown;
 #[cfg(feature = "parquet")]
 mod source;
 mod staging;
@@ -116,7 +118,7 @@ pub use self::{
 ///
 /// * In a versioned bucket, expire noncurrent versions and delete markers under `_ratified/`, or its listings become slow.
 /// * On a store without `DeleteObjects`, such as the S3 endpoint of Google Cloud Storage, set `with_disable_bulk_delete(true)`.
-/// * Set timeouts and retries on the store client.
+/// * Set timeouts and retries on the store client. For a long job, give it a role instead of a fixed session token.
 ///
 /// Some stores return status 500 forever for an aborted upload, which stalls the job. If the upload is gone, delete
 /// `_ratified/<client>/<txn id>/<number>`. The job then reports that its staged data is lost, and names the remedy.

@@ -205,6 +205,7 @@ impl Backend for Local {
             let Some(("", _)) = Folder::parse(&folder) else { continue };
             let files = match entries(root.join(&folder)).await? {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    let error = crate::shown::excerpt(error);
                     tracing::warn!(%error, "skipping an unreadable folder in the check for existing output");
                     continue;
                 }

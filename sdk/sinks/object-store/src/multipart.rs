@@ -31,6 +31,7 @@ use super::{
     handle::{ObjectFile, ObjectHandle, Staged},
     listing::{Visit, visit_folder},
     names::{FileNumber, Layout, MANIFEST, ObjectKey},
+    shown::excerpt,
 };
 
 const CLIENT: &str = "ratified-client";
@@ -269,7 +270,7 @@ impl<S: ObjectStore + MultipartStore> Backend for Multipart<S> {
         match visit_folder(&*self.store, &root, visit).await {
             Err(StoreError::InvalidPath { source }) => {
                 tracing::warn!(
-                    error = %source,
+                    error = %excerpt(source),
                     "cannot list past a foreign key, so existing output is not checked; remove the key, or give the sink \
                      an unwrapped AmazonS3 store"
                 );

@@ -18,6 +18,7 @@ use super::{
     nested::Nested,
     temporal::Temporal,
 };
+use crate::shown::{excerpt, quoted};
 
 /// The settings and the outcome of converting one batch.
 pub(super) struct Conversion {
@@ -84,7 +85,11 @@ impl<'a> Column<'a> {
         Err(match self.field.name().as_str() {
             // A `serde_json::Value` that is not an object is a bad record.
             "" => E::custom(format_args!("the record is {found}; use a struct or a map with named fields")),
-            name => self.mismatch(format_args!("column {name:?} is {}, but the value is {found}", self.data_type())),
+            name => self.mismatch(format_args!(
+                "column {} is {}, but the value is {found}",
+                quoted(name),
+                excerpt(self.data_type())
+            )),
         })
     }
 
@@ -95,9 +100,9 @@ impl<'a> Column<'a> {
 
     #[cold]
     fn invalid<E: Error>(self, value: impl ToString, remedy: &str) -> E {
-        let (name, kind, value) = (self.field.name(), self.data_type(), value.to_string());
-        let value: String = value.chars().take(100).collect();
-        E::custom(format_args!("column {name:?} is {kind} and cannot hold {value:?}; {remedy}"))
+        let name = quoted(self.field.name());
+        let value = quoted(&value.to_string());
+        E::custom(format_args!("column {name} is {} and cannot hold {value}; {remedy}", self.data_type()))
     }
 }
 
@@ -246,8 +251,8 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         if self.column.field.is_nullable() {
             return self.inner.serialize_none();
         }
-        let name = self.column.field.name();
-        Err(Error::custom(format_args!("column {name:?} cannot be null; provide a value, or make it nullable")))
+        let name = quoted(self.column.field.name());
+        Err(Error::custom(format_args!("column {name} cannot be null; provide a value, or make it nullable")))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {

@@ -22,6 +22,9 @@ const DECIMAL: DataType = DataType::Decimal128(38, 18);
 /// `DateTime<Utc>` is a timestamp in UTC, and `NaiveDateTime` one without a zone. A struct or a tuple is a struct, a `Vec`
 /// is a list, and a map is a map.
 ///
+/// A `Vec<u8>` is a list too. For a binary column, declare it as `DataType::Binary` with [`schema_with`], or mark it
+/// with `#[serde(with = "serde_bytes")]`.
+///
 /// # Errors
 /// A field does not reveal its type, as with `serde_json::Value` and enums with data, or the struct does not reveal its
 /// fields, as with `#[serde(flatten)]`.

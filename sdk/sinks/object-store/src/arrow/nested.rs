@@ -13,6 +13,7 @@ use super::{
     checked::Column,
     table_rules::{Verdict, apply_policy, default_of, static_name},
 };
+use crate::shown::{listed, quoted};
 
 /// The serializer of a struct, list or map.
 pub(super) struct Nested<'a, C> {
@@ -51,8 +52,8 @@ impl<'a, C> Nested<'a, C> {
     #[cold]
     fn unknown<T: Serialize + ?Sized, E: Error>(&self, name: &str, value: &T) -> Result<(), E> {
         let fact = || {
-            let names: Vec<_> = self.children.iter().map(|field| field.name()).collect();
-            format!("field {name:?} has no column among {names:?}")
+            let names = listed(self.children.iter().map(|field| field.name()));
+            format!("field {} has no column among {names}", quoted(name))
         };
         let Some(policy) = self.column.conversion.unknown_fields else { return Err(self.column.mismatch(fact())) };
         match apply_policy(policy, || Shape::of(value)) {

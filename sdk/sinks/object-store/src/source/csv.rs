@@ -1,6 +1,6 @@
 //! Builds Arrow columns from CSV cells.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
 use arrow_array::{
     ArrayRef, ArrowPrimitiveType, PrimitiveArray, RecordBatch,
@@ -20,29 +20,34 @@ use ratified_runtime::{
 use serde::de::DeserializeOwned;
 
 use super::{ArrowFormat, convert_records};
-use crate::arrow::temporal::Temporal;
+use crate::{arrow::temporal::Temporal, shown::quoted};
 
 pub(super) fn convert(format: &ArrowFormat, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
     let fields = format.schema.fields();
     let (mut bound, mut arrays) = (Vec::with_capacity(fields.len()), vec![None; fields.len()]);
+    let by_name = || fields.iter().enumerate().rev().map(|(slot, field)| (field.name().as_str(), (slot, field)));
+    let mut slots: Option<HashMap<&str, (usize, &FieldRef)>> = None;
+    let mut is_bound = vec![false; fields.len()];
     for (index, name) in rows.columns() {
         // The schema usually has the file's order.
         let in_place = fields.get(index).filter(|field| field.name() == name).map(|field| (index, field));
-        match in_place.or_else(|| fields.find(name)) {
+        match in_place.or_else(|| slots.get_or_insert_with(|| by_name().collect()).get(name).copied()) {
             Some((slot, field)) => {
+                if let Some(is_bound) = is_bound.get_mut(slot) {
+                    *is_bound = true;
+                }
                 bound.push((slot, Column { rows, index, field, keeps_empty_text: format.keeps_empty_text }))
             }
             None if format.unknown_fields == UnknownFields::Ignore => {}
             None => {
                 return Err(BatchError::Unusable(format!(
-                    "column {name:?} is not in the schema; add it, or set ignore_column"
+                    "column {} is not in the schema; add it, or set ignore_column",
+                    quoted(name)
                 )));
             }
         }
     }
-    let is_missing =
-        |(slot, field): &(usize, &FieldRef)| !field.is_nullable() && bound.iter().all(|(other, _)| other != slot);
-    if let Some((_, field)) = fields.iter().enumerate().filter(|_| bound.len() < fields.len()).find(is_missing) {
+    if let Some((field, _)) = fields.iter().zip(is_bound).find(|(field, is_bound)| !is_bound && !field.is_nullable()) {
         return Err(BatchError::MissingColumn(field.name().clone()));
     }
     // In the file's order, so that a row with two bad cells gets the reason that a struct gives.
@@ -51,8 +56,11 @@ pub(super) fn convert(format: &ArrowFormat, rows: &CsvRows<'_>) -> Result<Record
             *array = Some(column.build()?);
         }
     }
+    // Absent columns share their nulls, because the size of the input does not bound them.
+    let mut nulls: HashMap<DataType, ArrayRef> = HashMap::new();
     let or_null = |(array, field): (Option<ArrayRef>, &FieldRef)| {
-        array.unwrap_or_else(|| new_null_array(field.data_type(), rows.count()))
+        let new = || new_null_array(field.data_type(), rows.count());
+        array.unwrap_or_else(|| nulls.entry(field.data_type().clone()).or_insert_with(new).clone())
     };
     RecordBatch::try_new(format.schema.clone(), arrays.into_iter().zip(fields).map(or_null).collect())
         .map_err(|error| BatchError::Unusable(format!("cannot build a batch of this schema: {error}")))

@@ -17,7 +17,10 @@ use ratified_runtime::{Cause, UnknownFields};
 
 pub(crate) use self::leaves::{STORED_INTERVAL, counts, from_counts};
 use super::{COLUMN_DEFAULT, Origin, to_record_batch};
-use crate::format::{invalid_record, misconfigured};
+use crate::{
+    format::{invalid_record, misconfigured},
+    shown::{excerpt, listed, quoted},
+};
 
 /// Converts a batch to this schema. Columns and nested fields match by name, and an absent nullable one is null.
 ///
@@ -86,7 +89,7 @@ impl Cast {
                 None if self.allows_missing && field.is_nullable() => new_null_array(field.data_type(), array.len()),
                 None => {
                     return Err(self.mismatch(
-                        format!("the table requires column {path:?}; add it to the batch"),
+                        format!("the table requires column {}; add it to the batch", quoted(&path)),
                         array,
                         wanted,
                         prefix,
@@ -100,8 +103,8 @@ impl Cast {
             return Ok(columns);
         };
         let why = format!(
-            "the batch has an extra column {:?}; {}",
-            format!("{prefix}{}", extra.name()),
+            "the batch has an extra column {}; {}",
+            quoted(&format!("{prefix}{}", extra.name())),
             UnknownFields::REMEDY
         );
         Err(self.mismatch_of_extra(why, array, wanted, prefix))
@@ -129,9 +132,9 @@ impl Cast {
         if self.unknown_fields.is_some() {
             return misconfigured(why);
         }
-        let names = |fields: &Fields| Vec::from_iter(fields.iter().map(|field| format!("{prefix}{}", field.name())));
+        let names = |fields: &Fields| listed(fields.iter().map(|field| format!("{prefix}{}", field.name())));
         misconfigured(format!(
-            "the batch has columns {:?} but the Parquet schema has {:?}; use the same names",
+            "the batch has columns {} but the Parquet schema has {}; use the same names",
             names(array.fields()),
             names(wanted)
         ))
@@ -186,7 +189,10 @@ impl Cast {
             (own, _) => leaves::cast(array, found, wanted, path).unwrap_or_else(|| {
                 let place = if self.unknown_fields.is_some() { "the table" } else { "the Parquet schema" };
                 Err(misconfigured(format!(
-                    "column {path:?} is {own} but {place} has {wanted}; convert it before writing"
+                    "column {} is {} but {place} has {}; convert it before writing",
+                    quoted(path),
+                    excerpt(own),
+                    excerpt(wanted)
                 )))
             }),
         }
@@ -219,7 +225,8 @@ fn check_nulls(column: &ArrayRef, field: &Field, parent: Option<&StructArray>, p
         && !parent.and_then(Array::nulls).is_some_and(|parent| parent.contains(&nulls))
     {
         return Err(invalid_record(format!(
-            "column {path:?} contains a null; provide a value, or make the column nullable"
+            "column {} contains a null; provide a value, or make the column nullable",
+            quoted(path)
         )));
     }
     Ok(())
@@ -244,5 +251,9 @@ fn convert(array: &ArrayRef, to: &DataType, path: &str) -> Result<ArrayRef, Caus
 }
 
 fn invalid_value(path: &str, error: impl Display) -> Cause {
-    invalid_record(format!("a value does not fit column {path:?}: {error}; correct it or change the column"))
+    invalid_record(format!(
+        "a value does not fit column {}: {}; correct it or change the column",
+        quoted(path),
+        excerpt(error)
+    ))
 }

@@ -14,7 +14,7 @@ use ratified_runtime::{RecordSize, job::RowFile};
 
 use super::{
     footer::{damaged, decode},
-    partitions,
+    limits, partitions,
     sizing::{Sizing, batch_bytes},
     types::Types,
 };
@@ -47,7 +47,7 @@ struct Group {
 }
 
 impl ParquetFile {
-    /// `given` is the path or glob of the source.
+    /// `given` is the path or glob of the source. Call [`checked`](Self::checked) before reading rows.
     pub(super) fn open(path: &Path, file: File, given: &Path) -> io::Result<Self> {
         if let Some(table) = partitions::table_of(path) {
             return Err(io::Error::other(format!(
@@ -62,6 +62,11 @@ impl ParquetFile {
         let fields = types.returned.fields().iter().cloned().chain(added.into_iter().map(Arc::new));
         let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         Ok(Self { file, types, schema, constants, group: None })
+    }
+
+    pub(super) fn checked(self, max_page_bytes: u64) -> io::Result<Self> {
+        limits::check(&self.file, &self.types.metadata, max_page_bytes)?;
+        Ok(self)
     }
 
     fn group_at(&self, row: u64) -> Result<Group, ParquetError> {

@@ -12,7 +12,8 @@ use parquet::{
 };
 use ratified_runtime::job::{RowLayout, RowSummary};
 
-use crate::arrow::row::json_rows;
+use super::limits::{self, DEFAULT_MAX_PAGE_BYTES};
+use crate::{arrow::row::json_rows, shown::excerpt};
 
 const MAGIC: &[u8; 4] = b"PAR1";
 const MAX_FOOTER_BYTES: u32 = 256 << 20;
@@ -30,7 +31,7 @@ pub(super) fn decode<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> io:
 }
 
 pub(super) fn damaged(why: &str) -> io::Error {
-    io::Error::other(format!("cannot read this Parquet file: {why}; restore the file"))
+    io::Error::other(format!("cannot read this Parquet file: {}; restore the file", excerpt(why)))
 }
 
 /// The file's metadata, which has the size and the bounds of every column chunk. `None` if it has no such end.
@@ -40,8 +41,14 @@ pub(super) fn footer(mut file: &File) -> io::Result<Option<Vec<u8>>> {
     file.read_exact(&mut tail)?;
     let [a, b, c, d, magic @ ..] = tail;
     let length = u32::from_le_bytes([a, b, c, d]);
-    if magic != *MAGIC || length > MAX_FOOTER_BYTES || u64::from(length) > end {
+    if magic != *MAGIC || u64::from(length) > end {
         return Ok(None);
+    }
+    if length > MAX_FOOTER_BYTES {
+        return Err(io::Error::other(format!(
+            "its footer has {length} bytes, and the limit is {MAX_FOOTER_BYTES}; write it with fewer row groups or \
+             columns"
+        )));
     }
     file.seek(SeekFrom::Start(end - u64::from(length)))?;
     let mut footer = vec![0; length as usize];
@@ -69,9 +76,10 @@ fn summarize(mut file: &File, may_be_incomplete: bool) -> io::Result<Option<RowS
 }
 
 fn first_row(file: &File) -> Option<Vec<u32>> {
-    let file = file.try_clone().ok()?;
+    let copy = file.try_clone().ok()?;
+    let builder = decode(|| ParquetRecordBatchReaderBuilder::try_new(copy)).ok()?;
+    limits::check(file, builder.metadata(), DEFAULT_MAX_PAGE_BYTES).ok()?;
     let mut reader = decode(|| {
-        let builder = ParquetRecordBatchReaderBuilder::try_new(file)?;
         let roots = 0..builder.schema().fields().len().min(COMPARED_COLUMNS + ADDED_COLUMNS);
         let columns = ProjectionMask::roots(builder.parquet_schema(), roots);
         builder.with_projection(columns).with_batch_size(1).build()

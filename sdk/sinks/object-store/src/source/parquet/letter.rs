@@ -17,10 +17,13 @@ use serde::{
 };
 use serde_json::{Value, json, value::RawValue};
 
-use crate::arrow::{
-    Origin,
-    cast::{cast_column, from_counts, item_of},
-    exact::{fits_scale, plain_decimal},
+use crate::{
+    arrow::{
+        Origin,
+        cast::{cast_column, from_counts, item_of},
+        exact::{fits_scale, plain_decimal},
+    },
+    shown::quoted,
 };
 
 /// A larger schema is not repeated in each letter, which then needs its file.
@@ -49,11 +52,11 @@ fn members(object: &str, fields: &Fields) -> Parsed<Vec<ArrayRef>> {
     let mut take = |field: &FieldRef| {
         let text =
             members.iter().position(|(name, _)| name == field.name()).map_or("null", |at| members.remove(at).1.get());
-        value(text, field).map_err(|error| format!("field {:?}: {error}", field.name()).into())
+        value(text, field).map_err(|error| format!("field {}: {error}", quoted(field.name())).into())
     };
     let columns = fields.iter().map(&mut take).collect::<Parsed<_>>()?;
     match members.first() {
-        Some((name, _)) => Err(format!("field {name:?} is repeated, or its file had no such column").into()),
+        Some((name, _)) => Err(format!("field {} is repeated, or its file had no such column", quoted(name)).into()),
         None => Ok(columns),
     }
 }
@@ -104,7 +107,7 @@ fn value(json: &str, field: &Field) -> Parsed<ArrayRef> {
                 DataType::Interval(_) => strictly(texts(&text))?,
                 DataType::Decimal256(_, scale) => {
                     let exact = plain_decimal(&text).filter(|plain| fits_scale(plain, *scale));
-                    strictly(texts(&exact.ok_or_else(|| format!("{kind} cannot hold {text:?}"))?))?
+                    strictly(texts(&exact.ok_or_else(|| format!("{kind} cannot hold {}", quoted(&text)))?))?
                 }
                 // Like the value of a partition, this text may be a number.
                 _ => cast_column(&texts(&text), &Origin::Partition.mark(field.clone()), kind, field.name())?,

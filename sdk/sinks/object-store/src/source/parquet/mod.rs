@@ -3,6 +3,7 @@
 mod file;
 mod footer;
 mod letter;
+mod limits;
 mod partitions;
 mod position;
 mod sizing;
@@ -12,7 +13,10 @@ use std::{
     fmt,
     fs::File,
     path::{Path, PathBuf},
-    sync::{Arc, LazyLock},
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -49,8 +53,11 @@ use crate::{InBucket, arrow::row::json_rows};
 ///
 /// # Batches
 ///
-/// A batch has about 512 KiB of decoded values, or 1 KiB per column if that is more. The reader also holds one page of each
-/// column.
+/// A batch has about 512 KiB of decoded values, or 1 KiB per column if that is more. It has at least one whole row. The
+/// reader also holds the file's metadata, and the dictionary and one page of each column.
+///
+/// A file is a bad file if it has more than 100,000 columns, a footer above 256 MiB, or a page above
+/// [`max_page_bytes`](Self::max_page_bytes).
 ///
 /// | In the file or its path | In the batch |
 /// |---|---|
@@ -73,6 +80,8 @@ pub struct ParquetSource {
     path: PathBuf,
     files: DirectorySource<RecordBatch>,
     follows: bool,
+    /// Shared with the function that opens the files.
+    max_page_bytes: Arc<AtomicU64>,
     /// A position of version 1, and its equivalent.
     migrated: Option<(ParquetPosition, DirectoryPosition)>,
     /// Nothing was read since a seek to that position. The job then sees its equivalent as progress, and commits it.
@@ -122,10 +131,12 @@ impl ParquetSource {
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let given = path.clone();
-        let open = move |path: &Path, file| ParquetFile::open(path, file, &given);
+        let max_page_bytes = Arc::new(AtomicU64::new(limits::DEFAULT_MAX_PAGE_BYTES));
+        let limit = max_page_bytes.clone();
+        let open = move |path: &Path, file| ParquetFile::open(path, file, &given)?.checked(limit.load(Relaxed));
         let files = DirectorySource::of_rows(path.clone(), &footer::LAYOUT, open);
         let files = if path.to_string_lossy().contains("://") && !path.exists() { files.s3() } else { files };
-        Self { path, files, follows: false, migrated: None, is_unmigrated: false }
+        Self { path, files, follows: false, max_page_bytes, migrated: None, is_unmigrated: false }
     }
 
     /// Waits for more files instead of ending.
@@ -150,6 +161,13 @@ impl ParquetSource {
     #[must_use]
     pub fn set_aside_bad_files(self, sets_aside: bool) -> Self {
         Self { files: self.files.set_aside_bad_files(sets_aside), ..self }
+    }
+
+    /// Limits the uncompressed size of a page or a dictionary, which is decoded whole. Default: 256 MiB.
+    #[must_use]
+    pub fn max_page_bytes(self, bytes: u64) -> Self {
+        self.max_page_bytes.store(bytes, Relaxed);
+        self
     }
 
     /// Sets the pause between listings. See [`DirectorySource::poll_interval`].
