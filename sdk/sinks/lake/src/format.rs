@@ -149,8 +149,8 @@ pub trait Table: Send + Sync {
     /// # Errors
     /// As for [`append`](Self::append). The default always fails.
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {
-        let names: Vec<_> = columns.iter().map(|column| column.field.name()).collect();
-        Err(SinkError::unusable(format!("this table format cannot add columns; add {names:?} with another tool")))
+        let names = crate::shown::listed(columns.iter().map(|column| column.field.name()));
+        Err(SinkError::unusable(format!("this table format cannot add columns; add {names} with another tool")))
     }
 
     /// Optional upkeep, such as a log checkpoint, on a state loaded after a successful append.

@@ -46,12 +46,13 @@ mod statistics;
 mod storage;
 mod stored;
 mod unknown;
+mod vended;
 mod view;
 mod worker;
 mod writer;
 
 #[doc(hidden)]
-pub use ratified_object_store::{arrow::COLUMN_DEFAULT, store_error};
+pub use ratified_object_store::{arrow::COLUMN_DEFAULT, shown, store_error};
 
 pub use self::{committer::LakeCommitter, sink::LakeSink, storage::Storage, stored::LakeHandle, writer::LakeWriter};
 

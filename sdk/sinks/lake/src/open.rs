@@ -3,12 +3,14 @@
 use std::{mem, sync::Arc};
 
 use futures_util::future::{self, BoxFuture};
-use ratified_runtime::{SinkError, TxnId, author::Version};
+use object_store::PutPayload;
+use ratified_runtime::{SinkError, TxnContext, author::Version};
 
 use crate::{
     encoder::Encoder,
     format::Layout,
     partitions::{Partitions, Rows},
+    settings::Target,
     staging::Staging,
     stored::{Content, Note},
     worker::Worker,
@@ -18,7 +20,8 @@ use crate::{
 const PENDING_BYTES_PER_PARTITION: usize = 1 << 20;
 
 pub(crate) struct Open {
-    txn: TxnId,
+    txn: TxnContext,
+    target: Target,
     staging: Staging,
     pub(crate) partitions: Partitions,
     pub(crate) pending: Vec<Rows>,
@@ -32,10 +35,10 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    pub(crate) fn new(txn: TxnId, staging: Staging, encoder: Encoder, worker: Worker) -> Self {
+    pub(crate) fn new(txn: TxnContext, target: Target, staging: Staging, encoder: Encoder, worker: Worker) -> Self {
         let (partitions, pending, pending_bytes, undo_length, closed_files) = Default::default();
         let encoder = Box::pin(future::ok(encoder));
-        Self { txn, staging, partitions, pending, pending_bytes, undo_length, encoder, worker, closed_files }
+        Self { txn, target, staging, partitions, pending, pending_bytes, undo_length, encoder, worker, closed_files }
     }
 
     /// Closes the files so far, and writes later ones in a layout that only has more columns.
@@ -51,7 +54,7 @@ impl Open {
     async fn idle_encoder(&mut self, memory_bytes: usize) -> Result<Encoder, SinkError> {
         let mut encoder = (&mut self.encoder).await?;
         while encoder.is_unspilling {
-            self.staging.write_files(self.txn, mem::take(&mut encoder.closed)).await?;
+            self.upload(mem::take(&mut encoder.closed), None).await?;
             let partitions = self.partitions.all.clone();
             encoder = self.worker.run(move || encoder.unspill(&partitions, memory_bytes).map(|()| encoder)).await?;
         }
@@ -61,7 +64,7 @@ impl Open {
 
     async fn start_encoding(&mut self, memory_bytes: usize, is_last: bool) -> Result<(), SinkError> {
         let mut encoder = self.idle_encoder(memory_bytes).await?;
-        self.staging.write_files(self.txn, mem::take(&mut encoder.closed)).await?;
+        self.upload(mem::take(&mut encoder.closed), None).await?;
         let (rows, partitions) = (mem::take(&mut self.pending), self.partitions.all.clone());
         self.pending_bytes = 0;
         self.encoder =
@@ -89,9 +92,39 @@ impl Open {
             return Ok((Content::Empty, None));
         }
         let note = Note { version: Version, layout: layout.stored(), files: files.into() };
-        // The note need not wait for the files: it is not read before the handle has its checksum.
-        let (uploaded, crc32) =
-            future::join(self.staging.write_files(self.txn, closed), self.staging.write_note(self.txn, &note)).await;
-        uploaded.and(crc32).map(|crc32| (Content::Note { crc32 }, Some(note)))
+        let content = self.upload(closed, Some(&note)).await?;
+        Ok((content, Some(note)))
     }
+
+    /// Stages files and their note, and returns the content that the handle then has. A transaction can outlast the
+    /// credentials from a catalog, so a failure is retried once with new ones.
+    async fn upload(&mut self, files: Vec<(usize, PutPayload)>, note: Option<&Note>) -> Result<Content, SinkError> {
+        if !self.staging.storage.is_vended {
+            return stage(&self.staging, &self.txn, files, note).await;
+        }
+        let error = match stage(&self.staging, &self.txn, files.clone(), note).await {
+            Err(error @ SinkError::Retry { .. }) => error,
+            staged => return staged,
+        };
+        let Ok(table) = self.target.load().await else { return Err(error) };
+        let renewed = Staging::new(table.storage(), &self.target.settings, &self.txn.client)?;
+        if renewed.storage.url() != self.staging.storage.url() {
+            return Err(error);
+        }
+        self.staging = renewed;
+        stage(&self.staging, &self.txn, files, note).await
+    }
+}
+
+async fn stage(
+    staging: &Staging,
+    txn: &TxnContext,
+    files: Vec<(usize, PutPayload)>,
+    note: Option<&Note>,
+) -> Result<Content, SinkError> {
+    let upload = staging.write_files(txn.txn_id, files);
+    let Some(note) = note else { return upload.await.map(|()| Content::Open) };
+    // The note need not wait for the files: it is not read before the handle has its checksum.
+    let (uploaded, crc32) = future::join(upload, staging.write_note(txn.txn_id, note)).await;
+    uploaded.and(crc32).map(|crc32| Content::Note { crc32 })
 }

@@ -11,6 +11,7 @@ use crate::format::{Layout, Partition};
 
 /// The memory of an array apart from its values.
 const ARRAY_BYTES: usize = 1024;
+const MAX_PARTITIONS: usize = 100_000;
 
 /// A validated batch in the schema of the data files.
 pub(crate) struct Rows {
@@ -26,11 +27,20 @@ pub(crate) struct Rows {
 pub(crate) struct Partitions {
     indexes: HashMap<Box<[u8]>, usize>,
     pub(crate) all: Vec<Arc<Partition>>,
+    /// The size of their values, which stay in memory until the commit.
+    pub(crate) key_bytes: usize,
 }
 
 impl Partitions {
     pub(crate) fn assign(&mut self, layout: &dyn Layout, batch: RecordBatch) -> Result<Rows, SinkError> {
-        let keys = layout.partition_keys(&batch)?;
+        let partitions = self.of_rows(layout, &batch)?;
+        let batch = layout.to_file(batch)?;
+        Ok(Rows { bytes: memory_size(&batch) + partitions.len() * 32, batch, partitions })
+    }
+
+    /// See [`Rows::partitions`].
+    pub(crate) fn of_rows(&mut self, layout: &dyn Layout, batch: &RecordBatch) -> Result<Vec<usize>, SinkError> {
+        let keys = layout.partition_keys(batch)?;
         let mut partitions = Vec::new();
         if !keys.is_empty() {
             let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
@@ -49,8 +59,7 @@ impl Partitions {
         } else {
             self.index(&[], || layout.partition(&[], 0))?;
         }
-        let batch = layout.to_file(batch)?;
-        Ok(Rows { bytes: memory_size(&batch) + partitions.len() * 32, batch, partitions })
+        Ok(partitions)
     }
 
     fn index(
@@ -62,7 +71,13 @@ impl Partitions {
             return Ok(*index);
         }
         let index = self.all.len();
+        if index >= MAX_PARTITIONS {
+            return Err(SinkError::capacity(format!(
+                "a transaction spans more than {MAX_PARTITIONS} partitions; commit more often or use coarser partitions"
+            )));
+        }
         self.all.push(Arc::new(describe()?));
+        self.key_bytes += key.len();
         self.indexes.insert(key.into(), index);
         Ok(index)
     }

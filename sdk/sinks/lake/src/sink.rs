@@ -43,7 +43,8 @@ const CHECKPOINT_BYTES: u64 = 1 << 30;
 /// | `Binary` | `binary` | `binary` |
 /// | `FixedSizeBinary` | `binary` | `fixed`, or `uuid` with the extension type `arrow.uuid` |
 ///
-/// `Vec<u8>` is a list unless [`column_type`](Self::column_type) declares it as `Binary`.
+/// A new column for a `Vec<u8>` is a list unless [`column_type`](Self::column_type) declares it as `Binary`. An
+/// existing column keeps its type, and a `Vec<u8>` fills either.
 ///
 /// A struct or batch with a wrong type, or without a required column, stops the job. So does an omitted column whose default
 /// the sink cannot evaluate, such as `current_timestamp()`.
@@ -155,6 +156,8 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     ///   own type.
     /// - An array or object that is empty or holds only nulls reveals no type. Its record is a dead letter until the column
     ///   exists or is declared.
+    /// - A record or batch is rejected if it would add more than 100 undeclared columns, counting nested ones, or a
+    ///   name of more than 255 characters. A rejected record adds no column.
     /// - The job stops if a name differs from a column's only in case.
     /// - The job stops if the table would exceed 1,000 columns, counting nested ones, or 16 levels of nesting.
     /// - In Delta Lake, the sink cannot add a `timestamp_ntz` column to a table without that feature.
@@ -225,7 +228,10 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     /// partition per 32 MiB stays in memory; the rows of others wait in a temporary file. Default: 96 MiB.
     ///
     /// A job commits early after 1 GiB of uncompressed rows. It also does so after 2,000 to 20,000 files, depending on this
-    /// setting. Committing needs additional memory for each file's metadata.
+    /// setting, and when the partition values fill an eighth of it. A transaction may span 100,000 partitions.
+    ///
+    /// This does not count the batch that is being converted, or the metadata of the table and of each committed file.
+    /// The file that is being encoded also needs about 100 KiB per column, and up to 600 KiB with Zstandard.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.target.settings.memory_bytes = bytes;
         self

@@ -24,7 +24,7 @@ use ratified_runtime::{
 };
 use url::Url;
 
-use crate::{copies::ConfirmingConnector, store_error};
+use crate::{copies::ConfirmingConnector, store_error, vended::VendedConnector};
 
 /// An older copy is refreshed before it is committed, so that cleanup does not take it for an orphan.
 const RECENT: Duration = Duration::from_secs(5 * 60);
@@ -40,6 +40,8 @@ pub struct Storage {
     url: Url,
     options: Arc<[(String, String)]>,
     bulk: Arc<BulkDeletes>,
+    /// Whether the credentials are temporary ones from a catalog.
+    pub(crate) is_vended: bool,
 }
 
 /// A client that uses DeleteObjects, until that fails. Some compatible stores lack it.
@@ -83,14 +85,35 @@ impl Storage {
                     url,
                     options: Arc::default(),
                     bulk: Arc::default(),
+                    is_vended: false,
                 })
             }
             ("s3" | "s3a", Some(bucket)) => {
                 let store = Arc::new(s3(bucket, options)?);
-                Ok(Self { store, local: None, root, url, options: options.into(), bulk: Arc::default() })
+                Ok(Self {
+                    store,
+                    local: None,
+                    root,
+                    url,
+                    options: options.into(),
+                    bulk: Arc::default(),
+                    is_vended: false,
+                })
             }
             _ => Err(invalid(format!("{url} is not supported"))),
         }
+    }
+
+    /// Declares that the options hold temporary credentials, which each load of the table renews.
+    ///
+    /// # Errors
+    /// An option is invalid.
+    #[doc(hidden)]
+    pub fn vended(self) -> Result<Self, SinkError> {
+        let Some(bucket) = self.url.host_str() else { return Ok(self) };
+        let builder = s3_builder(bucket, &self.options)?.with_http_connector(VendedConnector);
+        let store = Arc::new(builder.build().map_err(invalid_options)?);
+        Ok(Self { store, is_vended: true, ..self })
     }
 
     /// The AWS credentials that [`open`](Self::open) would use with these options.
@@ -309,13 +332,20 @@ fn parse_location(location: &str) -> Result<Url, String> {
     Url::from_directory_path(path).map_err(|()| format!("{location:?} is not a directory name"))
 }
 
+fn invalid_options(error: StoreError) -> SinkError {
+    SinkError::unusable(format!("cannot configure S3; correct the storage options: {error}"))
+}
+
 fn s3(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3, SinkError> {
+    s3_builder(bucket, options)?.build().map_err(invalid_options)
+}
+
+fn s3_builder(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3Builder, SinkError> {
     use AmazonS3ConfigKey::{AccessKeyId, Endpoint, S3Endpoint, Token};
 
-    let invalid = |error| SinkError::unusable(format!("cannot configure S3; correct the storage options: {error}"));
     let parse = |(key, value): &(String, String)| Ok((key.to_ascii_lowercase().parse()?, value.clone()));
     let explicit: Vec<(AmazonS3ConfigKey, String)> =
-        options.iter().map(parse).collect::<Result<_, StoreError>>().map_err(invalid)?;
+        options.iter().map(parse).collect::<Result<_, StoreError>>().map_err(invalid_options)?;
     let is_set = |wanted| explicit.iter().any(|(key, _)| *key == wanted);
     let inherited = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
@@ -331,5 +361,5 @@ fn s3(bucket: &str, options: &[(String, String)]) -> Result<AmazonS3, SinkError>
         .with_disable_bulk_delete(true)
         .with_retry(RetryConfig { max_retries: 5, ..RetryConfig::default() });
     let builder = all.into_iter().fold(builder, |builder, (key, value)| builder.with_config(key, value));
-    builder.with_bucket_name(bucket).build().map_err(invalid)
+    Ok(builder.with_bucket_name(bucket))
 }

@@ -6,10 +6,14 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 use ratified_object_store::arrow::type_of;
 use ratified_runtime::{SinkError, value::Shape};
 
-use crate::{columns::Declared, format::NewColumn};
+use crate::{columns::Declared, format::NewColumn, shown::quoted};
 
 /// A map whose keys are data would otherwise add columns without end.
 const MAX_COLUMNS: usize = 1000;
+/// A column stays for good, so one stray record must not use them up.
+const MAX_NEW_COLUMNS: usize = 100;
+/// The limit of AWS Glue and Unity Catalog. Every file and every version of the schema repeats the name.
+const MAX_NAME_CHARS: usize = 255;
 /// Readers limit the depth of a schema, and one that exceeds the limit makes the table unreadable.
 const MAX_DEPTH: usize = 16;
 
@@ -109,6 +113,36 @@ impl Unknown {
         }
     }
 
+    /// Rejects the fields of one record if they are too many, or a name is too long. Declared fields do not count.
+    pub(crate) fn check_size(&self, declared: Declared<'_>) -> Result<(), SinkError> {
+        let mut count = 0;
+        for (Position { steps, path }, found) in &self.fields {
+            let kind = match found {
+                Found::Values(shape) => type_of(shape),
+                Found::Column(field) => Some(field.data_type().clone()).filter(|kind| !kind.is_null()),
+            };
+            let (Some(name), Some(kind), None) = (steps.last(), kind, declared.field_at(path)) else { continue };
+            let added = Schema::new(vec![Field::new(name, kind, true)]);
+            for field in added.flattened_fields() {
+                if field.name().chars().nth(MAX_NAME_CHARS).is_some() {
+                    return Err(SinkError::invalid_record(format!(
+                        "the name of the new field {} exceeds {MAX_NAME_CHARS} characters; rename or drop the field",
+                        quoted(field.name())
+                    )));
+                }
+                count += usize::from(!field.data_type().is_nested());
+            }
+            if count > MAX_NEW_COLUMNS {
+                return Err(SinkError::invalid_record(format!(
+                    "the record would add more than {MAX_NEW_COLUMNS} columns, such as {}; create them first, declare \
+                     them with column_type, or put the fields in a map column",
+                    quoted(path)
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// A nullable column for each field whose type is declared or evident.
     pub(crate) fn columns(&self, table: &Schema, declared: Declared<'_>) -> Result<Vec<NewColumn>, SinkError> {
         let mut columns: Vec<NewColumn> = Vec::new();
@@ -116,7 +150,8 @@ impl Unknown {
         for (Position { steps, path }, found) in &self.fields {
             let Some((name, parent)) = steps.split_last() else { continue };
             let Some(field) = new_field(name, path, found, declared) else { continue };
-            let reject = |why: &str| SinkError::unusable(format!("cannot add a column for field {path:?}: {why}"));
+            let reject =
+                |why: &str| SinkError::unusable(format!("cannot add a column for field {}: {why}", quoted(path)));
             if steps.len() + depth(field.data_type()) > MAX_DEPTH {
                 return Err(reject(&format!(
                     "it is nested over {MAX_DEPTH} levels deep; drop it, or store it as text"
@@ -130,8 +165,9 @@ impl Unknown {
             }
             let added = columns.iter().filter(|other| other.parent == parent).map(|other| other.field.name());
             let mut siblings = siblings(table.fields(), parent).iter().map(|field| field.name()).chain(added);
-            if let Some(other) = siblings.find(|other| other.to_lowercase() == name.to_lowercase()) {
-                return Err(reject(&format!("it differs from {other:?} only in case; rename the field")));
+            let lowercase = name.to_lowercase();
+            if let Some(other) = siblings.find(|other| other.to_lowercase() == lowercase) {
+                return Err(reject(&format!("it differs from {} only in case; rename the field", quoted(other))));
             }
             if name.is_empty() {
                 return Err(reject("its name is empty; rename or drop the field"));
@@ -247,6 +283,24 @@ mod tests {
         let records = [json!({"a": 1, "b": null, "c": [], "d": "x"}), json!({"a": 1.5, "items": [{"n": true}]})];
         let expected = ["/a Float64", "/d Date32", "items/element/n Boolean"];
         assert_eq!(columns(&records, &[("d".to_owned(), DataType::Date32)]).unwrap(), expected);
+    }
+
+    #[test]
+    fn one_record_adds_a_limited_number_of_undeclared_columns() {
+        let fits = |record: Value, columns: &[(String, DataType)]| {
+            let mut unknown = Unknown::default();
+            unknown.add_record(Shape::of(&record), &Fields::empty());
+            unknown.check_size(Declared { schema: None, columns, may_be_missing: true }).is_ok()
+        };
+        let wide = |count: usize, value: Value| (0..count).map(|n| (format!("f{n}"), value.clone())).collect::<Value>();
+        let long = |chars: usize| json!({"a": {"é".repeat(chars): 1}});
+        assert!(fits(wide(MAX_NEW_COLUMNS, json!([1])), &[]));
+        assert!(fits(wide(MAX_NEW_COLUMNS + 1, Value::Null), &[]));
+        assert!(fits(wide(MAX_NEW_COLUMNS + 1, json!(1)), &[("f0".to_owned(), DataType::Int32)]));
+        assert!(fits(long(MAX_NAME_CHARS), &[]));
+        assert!(!fits(wide(MAX_NEW_COLUMNS + 1, json!(1)), &[]));
+        assert!(!fits(json!({"a": [wide(MAX_NEW_COLUMNS + 1, json!(1))]}), &[]));
+        assert!(!fits(long(MAX_NAME_CHARS + 1), &[]));
     }
 
     #[test]

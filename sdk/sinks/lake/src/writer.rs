@@ -13,6 +13,7 @@
 
 use std::{fmt, slice, sync::Arc, time::Instant};
 
+use arrow_array::RecordBatch;
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use futures_util::future;
@@ -30,6 +31,7 @@ use crate::{
     open::Open,
     partitions::{Partitions, Rows},
     settings::{MAX_TABLE_AGE, MIN_MEMORY_BYTES, Target},
+    shown::{listed, quoted},
     staging::{Staging, head_key},
     stored::{Content, LakeHandle},
     unknown::with_column,
@@ -38,7 +40,6 @@ use crate::{
 
 /// The estimated memory for committing one file.
 const COMMIT_BYTES_PER_FILE: usize = 16 << 10;
-const MAX_PARTITIONS: usize = 100_000;
 
 /// The writer of a [`LakeSink`](crate::LakeSink).
 pub struct LakeWriter<R> {
@@ -100,9 +101,10 @@ impl<R> LakeWriter<R> {
         self.table.check(&self.layout.stored())?;
         match reassigned_name(self.layout.schema().fields(), self.table.layout()?.schema().fields()) {
             Some(name) => Err(SinkError::unusable(format!(
-                "another column of {} took the name {name:?} during the checkpoint; restart the job to write the \
+                "another column of {} took the name {} during the checkpoint; restart the job to write the \
                  checkpoint's rows under the new schema",
-                self.target.format.place()
+                self.target.format.place(),
+                quoted(&name)
             ))),
             None => Ok(()),
         }
@@ -133,26 +135,45 @@ impl<R> LakeWriter<R> {
         let unknown = || self.convert.unknown(&schema, records);
         match settings.unknown_fields {
             UnknownFields::Add => {
-                !unknown().columns(&schema, settings.declared()).is_ok_and(|columns| columns.is_empty())
+                self.check_size(records).is_err()
+                    || !unknown().columns(&schema, settings.declared()).is_ok_and(|columns| columns.is_empty())
             }
             UnknownFields::Stop => error.scope() == ErrorScope::Sink && !unknown().is_empty(),
             _ => false,
         }
     }
 
-    /// Checks the records as if their new columns existed, so that a rejected record does not choose a column's type.
-    fn check_with_columns(&self, records: &[R]) -> Result<(), SinkError> {
+    /// Rejects a record that would add too many columns, or one with too long a name.
+    fn check_size(&self, records: &[R]) -> Result<(), SinkError> {
         let (settings, schema) = (&self.target.settings, self.layout.schema());
-        if settings.unknown_fields != UnknownFields::Add || self.convert.is_batch {
+        if settings.unknown_fields != UnknownFields::Add {
             return Ok(());
         }
+        for (index, record) in records.chunks(1).enumerate() {
+            let unknown = self.convert.unknown(&schema, record);
+            unknown.check_size(settings.declared()).map_err(|error| error.at_record(index))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the records as if their new columns existed, so that a rejected record adds none.
+    fn check_with_columns(&self, records: &[R]) -> Result<(), SinkError> {
+        let (settings, schema) = (&self.target.settings, self.layout.schema());
+        if settings.unknown_fields != UnknownFields::Add {
+            return Ok(());
+        }
+        self.check_size(records)?;
         let Ok(columns) = self.convert.unknown(&schema, records).columns(&schema, settings.declared()) else {
             return Ok(());
         };
         let fields =
             columns.iter().fold(schema.fields().to_vec(), |fields, new| with_column(&fields, &new.parent, &new.field));
         let batches = (self.convert.to_batches)(&Arc::new(Schema::new(fields)), settings, records);
-        match batches.and_then(|batches| batches.iter().try_for_each(|batch| self.layout.validate(batch))) {
+        let check = |(index, batch): (usize, &RecordBatch)| {
+            let rows = self.layout.validate(batch).and_then(|()| Partitions::default().of_rows(&*self.layout, batch));
+            rows.map(drop).map_err(|error| if self.convert.is_batch { error.at_record(index) } else { error })
+        };
+        match batches.and_then(|batches| batches.iter().enumerate().try_for_each(check)) {
             Err(error) if error.scope() == ErrorScope::Record => Err(error),
             _ => Ok(()),
         }
@@ -179,11 +200,19 @@ impl<R> LakeWriter<R> {
                 return Ok(table);
             }
             // The next load shows the result, whichever process was first.
-            if table.add_columns(&columns).await? == Attempt::Conflict {
-                back_off(round).await;
-            } else {
-                let names: Vec<_> = columns.iter().map(|column| column.field.name()).collect();
-                tracing::info!(table = %place, ?names, "added columns for new fields");
+            match table.add_columns(&columns).await {
+                Ok(Attempt::Applied) => {
+                    let names = listed(columns.iter().map(|column| column.field.name()));
+                    tracing::info!(table = %place, %names, "added columns for new fields");
+                }
+                Ok(Attempt::Conflict) => back_off(round).await,
+                Err(error) => {
+                    // Some catalogs report a conflict as an invalid request.
+                    let revision = table.revision();
+                    if !target.load().await.is_ok_and(|now| now.revision() != revision) {
+                        return Err(error);
+                    }
+                }
             }
         }
         Err(SinkError::indeterminate(format!("{place} changed during each of {MAX_ROUNDS} attempts to add columns")))
@@ -214,9 +243,15 @@ impl<R> LakeWriter<R> {
         R: Send,
     {
         match self.add(open, records) {
-            Err(error) if self.may_need_columns(&error, records) => self.check_with_columns(records)?,
+            Err(error) if self.may_need_columns(&error, records) => {}
             added => return added,
         }
+        // Another process may have added those columns since the transaction began.
+        if self.check_size(records).is_err() {
+            let table = self.target.load().await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+            self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
+        }
+        self.check_with_columns(records)?;
         let loaded = Self::load_with_columns(&self.target, self.convert, records).await;
         let table = loaded.map_err(|error| error.with_scope(ErrorScope::Sink))?;
         self.adopt(open, table).await.map_err(|error| error.with_scope(ErrorScope::Sink))?;
@@ -228,17 +263,13 @@ impl<R> LakeWriter<R> {
         open.undo_length = open.pending.len();
         let rows = self.validate(&mut open.partitions, records)?;
         let partitions = open.partitions.all.len();
-        if partitions > MAX_PARTITIONS {
-            return Err(SinkError::capacity(format!(
-                "a transaction spans more than {MAX_PARTITIONS} partitions; commit more often or use coarser partitions"
-            )));
-        }
         let bytes: usize = rows.iter().map(|rows| rows.bytes).sum();
         open.pending.extend(rows);
         open.pending_bytes += bytes;
         self.staged_bytes += bytes as u64;
         let max_files = (self.memory_bytes() / COMMIT_BYTES_PER_FILE).clamp(2_000, 20_000);
-        self.is_full = open.closed_files + partitions >= max_files;
+        let has_long_keys = open.partitions.key_bytes >= self.memory_bytes() / 8;
+        self.is_full = open.closed_files + partitions >= max_files || has_long_keys;
         Ok(())
     }
 
@@ -264,7 +295,7 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         let staging = Staging::new(self.table.storage(), &self.target.settings, &txn.client)?;
         let encoder = Encoder::new(self.layout.clone(), &self.target.settings, staging.file_stem(txn.txn_id));
         let location = staging.location.clone();
-        self.current.begin(txn, Open::new(txn.txn_id, staging, encoder, self.worker.clone()));
+        self.current.begin(txn, Open::new(txn.clone(), self.target.clone(), staging, encoder, self.worker.clone()));
         let place = Some(self.target.format.place().to_string());
         Ok(LakeHandle { version: Version, table: self.table.id(), staging: location, content: Content::Open, place })
     }
@@ -289,6 +320,8 @@ impl<R: Send + 'static> SinkWriter for LakeWriter<R> {
         let records = slice::from_ref(record);
         match self.validate(&mut Partitions::default(), records) {
             Err(error) if self.may_need_columns(&error, records) => self.check_with_columns(records),
+            // `write` reports that, so that the job can divide the transaction.
+            Err(error) if error.scope() == ErrorScope::Capacity => Ok(()),
             checked => checked.map(drop),
         }
     }

@@ -48,11 +48,12 @@ macro_rules! tests {
             continuity::recreated_table, continuity::another_table);
         $crate::suite::tests!($fixture, false, readers_see_the_values_that_were_written:
             data::types_and_statistics, data::batches_by_name, data::file_sizes, data::invalid_settings,
-            values::declared_types, values::undeclared_units, values::characters);
+            values::declared_types, values::undeclared_units, values::characters, values::bytes);
         $crate::suite::tests!($fixture, false, unknown_fields_follow_the_policy:
             unknown_fields::stop_reject_or_ignore, unknown_fields::columns_are_added_within_a_transaction,
             unknown_fields::structs_and_batches_keep_their_types, unknown_fields::workers_race_to_add_columns,
-            unknown_fields::an_open_transaction_follows_an_added_column);
+            unknown_fields::an_open_transaction_follows_an_added_column,
+            unknown_fields::a_rejected_record_adds_no_column);
         $crate::suite::tests!($fixture, false, memory_is_bounded: data::large_partitions, data::many_partitions);
         $crate::suite::tests!($fixture, false, works_under_every_driver:
             drivers::composite_job_with_dead_letters, drivers::rescaled_engine, drivers::copy_with_another_record_type);

@@ -8,6 +8,7 @@ use ratified_lake::{
         array::{ArrayRef, Int16Array, Int64Array, RecordBatch},
         schema::{DataType, Field, Schema},
     },
+    format::TableFormat as _,
 };
 use ratified_runtime::{Committed, ErrorScope, SinkError, SinkWriter as _, TwoPhaseSink as _, UnknownFields};
 use serde::{Deserialize, Serialize};
@@ -128,4 +129,36 @@ pub(crate) async fn an_open_transaction_follows_an_added_column<X: Fixture>(lake
         }
     }
     assert_eq!(sorted_lines(lake), ["1,l1,None,None", "2,x,None,None", "3,x,5,None"]);
+}
+
+pub(crate) async fn a_rejected_record_adds_no_column<X: Fixture>(lake: &Lake<X>) {
+    let fields = |numbers: std::ops::Range<u32>| {
+        let names = numbers.map(|number| format!("f{number}")).chain(["id".to_owned()]);
+        names.map(|name| (name, 1)).collect::<Value>()
+    };
+    let columns = async || lake.table().load().await.unwrap().unwrap().layout().unwrap().schema().fields().len();
+    let adding = sink(lake, UnknownFields::Add);
+    for (record, reason) in [
+        (fields(0..900), "more than 100 columns"),
+        (fields(0..5000), "more than 100 columns"),
+        (json!({"id": 1, "items": [fields(0..900)]}), "more than 100 columns"),
+        (json!({"id": 1, "\n".repeat(900_000): 1}), "255 characters"),
+    ] {
+        let error = stage(&adding, vec![json!({"id": 1, "good": 1}), record]).await.unwrap_err();
+        let text = error.to_string();
+        assert!(error.scope() == ErrorScope::Record && text.contains(reason) && text.len() < 500, "{text}");
+    }
+    let without_id: [(_, ArrayRef); 2] =
+        [("id", Arc::new(Int64Array::from(vec![None]))), ("n", Arc::new(Int16Array::from(vec![7])))];
+    let batches = LakeSink::<X::Format, _>::batches(lake.table()).unknown_fields(UnknownFields::Add);
+    let error = stage(&batches, vec![RecordBatch::try_from_iter(without_id).unwrap()]).await.unwrap_err();
+    assert_eq!(error.scope(), ErrorScope::Record, "{error}");
+    assert_eq!(columns().await, 2);
+
+    // Columns that another writer adds during the transaction do not count.
+    let (mut writer, txn) = (adding.writer().await.unwrap(), new_txn());
+    let mut handle = writer.begin(&txn).await.unwrap();
+    stage(&sink(lake, UnknownFields::Add), vec![fields(0..100)]).await.unwrap();
+    writer.write(&txn, &mut handle, vec![fields(0..101)]).await.unwrap();
+    assert_eq!(columns().await, 103);
 }

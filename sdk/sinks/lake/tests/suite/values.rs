@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ratified_lake::{
     LakeSink,
     arrow::schema::{
-        DataType::{self, Date32, Date64, FixedSizeBinary, Int64, Time32, Timestamp, Utf8},
+        DataType::{self, Binary, Date32, Date64, FixedSizeBinary, Int64, Time32, Timestamp, Utf8},
         Field, Schema,
         TimeUnit::{Microsecond, Millisecond, Nanosecond, Second},
     },
@@ -91,6 +91,20 @@ pub(crate) async fn characters<X: Fixture>(lake: &Lake<X>) {
     }
     append(&LakeSink::<X::Format, _>::records(lake.table()).create_table(), vec![Grade { id: 1, letter: 'é' }]).await;
     assert_eq!(lake.tool.lines(), ["1,é"]);
+}
+
+/// A declaration chooses the type of a new column only.
+pub(crate) async fn bytes<X: Fixture>(lake: &Lake<X>) {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Message {
+        declared: Option<Vec<u8>>,
+        undeclared: Vec<u8>,
+    }
+    let open = || LakeSink::<X::Format, Message>::records(lake.table()).create_table();
+    for sink in [open().column_type("declared", Binary), open(), open().column_type("undeclared", Binary)] {
+        append(&sink, vec![Message { declared: Some(vec![0, 255]), undeclared: vec![0, 255] }]).await;
+    }
+    assert_eq!(lake.tool.lines(), [r"b'\x00\xff',[0, 255]"; 3]);
 }
 
 /// SeaweedFS's table buckets validate directory names.
