@@ -2,7 +2,7 @@
 //!
 //! The Delta kernel rejects any protocol that allows CHECK constraints, generated columns or identity columns, which
 //! includes writer versions 3 to 6. The sink enforces constraints and defaults itself, and rejects the other features. It
-//! then gives the kernel a state without them.
+//! then gives the kernel a state without them, and without `checkpointProtection`, which the kernel does not know.
 //!
 //! That state is never stored. No commit has a protocol action, a schema change restores the constraints, and a log
 //! checkpoint copies both from the log. A note lists the constraints that its rows have passed, and a commit fails if the
@@ -28,6 +28,9 @@ const VALUE_RULES: [TableFeature; 4] = [
     TableFeature::GeneratedColumns,
     TableFeature::IdentityColumns,
 ];
+/// Restricts only the cleanup of the log, and checkpoints of versions whose protocol the writer does not support. The
+/// sink deletes no log file, and checkpoints only a version that it can write to.
+const CHECKPOINT_PROTECTION: &str = "checkpointProtection";
 /// The other features of writer versions up to 6.
 const LEGACY_FEATURES: [TableFeature; 4] =
     [TableFeature::AppendOnly, TableFeature::Invariants, TableFeature::ChangeDataFeed, TableFeature::ColumnMapping];
@@ -48,16 +51,21 @@ pub(crate) fn unsupported_feature(snapshot: &SnapshotRef) -> Option<String> {
     for_writing(snapshot).and_then(check).err().map(|error| without_backtrace(error).to_string())
 }
 
-/// The same state without `VALUE_RULES` and CHECK constraints. It is never stored: no commit has a protocol action, a
-/// schema change restores the constraints, and a log checkpoint copies both from the log.
+fn is_hidden(feature: &TableFeature) -> bool {
+    VALUE_RULES.contains(feature) || matches!(feature, TableFeature::Unknown(name) if name == CHECKPOINT_PROTECTION)
+}
+
+/// The same state without the hidden features and CHECK constraints. It is never stored.
 pub(crate) fn for_writing(snapshot: &SnapshotRef) -> KernelResult<SnapshotRef> {
     let table = snapshot.table_configuration();
     let (stored, is_allowed) = (table.protocol(), |feature: &TableFeature| table.is_feature_supported(feature));
-    if stored.min_writer_version() > LISTING_VERSION || !VALUE_RULES.iter().any(is_allowed) {
+    let lists_hidden = stored.writer_features().is_some_and(|listed| listed.iter().any(is_hidden));
+    let has_hidden = lists_hidden || VALUE_RULES.iter().any(is_allowed);
+    if stored.min_writer_version() > LISTING_VERSION || !has_hidden {
         return Ok(snapshot.clone());
     }
     let writer: Vec<_> = match stored.writer_features() {
-        Some(listed) => listed.iter().filter(|feature| !VALUE_RULES.contains(feature)).cloned().collect(),
+        Some(listed) => listed.iter().filter(|feature| !is_hidden(feature)).cloned().collect(),
         None => LEGACY_FEATURES.into_iter().filter(is_allowed).collect(),
     };
     let reader = stored.reader_features().map(<[_]>::to_vec);

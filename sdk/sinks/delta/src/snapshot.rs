@@ -18,6 +18,7 @@ use delta_kernel::{
 use ratified_lake::{
     Storage,
     format::{Append, Attempt, Layout, NewColumn, RecentAppends, Table},
+    shown::{excerpt, listed},
 };
 use ratified_runtime::{SinkError, TxnId};
 use serde::Deserialize as _;
@@ -199,12 +200,13 @@ impl Table for DeltaSnapshot {
     }
 
     async fn add_columns(&self, columns: &[NewColumn]) -> Result<Attempt, SinkError> {
-        let names: Vec<_> = columns.iter().map(|column| column.field.name()).collect();
+        let names = listed(columns.iter().map(|column| column.field.name()));
         let reject = |why: String| {
             SinkError::unusable(format!(
-                "cannot add the columns {names:?} to the Delta table {}: {why}. Add them with another tool. This sink cannot \
-                 enable a table feature, or alter a table whose old or new column names need column mapping",
-                self.storage().url()
+                "cannot add the columns {names} to the Delta table {}: {}. Add them with another tool. This sink \
+                 cannot enable a table feature, or alter a table whose old or new column names need column mapping",
+                self.storage().url(),
+                excerpt(why)
             ))
         };
         let (snapshot, additions) = (self.snapshot.clone(), alter::additions(columns).map_err(reject)?);

@@ -69,8 +69,8 @@ const LISTING_ATTEMPTS: u32 = 5;
 /// # Table features
 ///
 /// The sink never changes a table's protocol. It supports writer versions up to 7, the change data feed, column mapping,
-/// column defaults, deletion vectors, row tracking and in-commit timestamps. It rejects these by name, when it opens and
-/// before each commit:
+/// column defaults, deletion vectors, row tracking, in-commit timestamps and checkpoint protection. It rejects these by
+/// name, when it opens and before each commit:
 ///
 /// - Invariants, generated and identity columns, and CHAR or VARCHAR lengths. A protocol that allows them is accepted while
 ///   the table uses none.
@@ -191,9 +191,15 @@ async fn create_file(storage: &Storage, name: &str, content: String) -> Result<b
     let path = storage.path(name);
     match storage.store().put_opts(&path, content.into(), PutMode::Create.into()).await {
         Ok(_) => Ok(true),
-        Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+        Err(error @ object_store::Error::AlreadyExists { .. }) if !is_overlap(&error) => Ok(false),
         Err(error) => Err(store_error("conditionally write", &path)(error)),
     }
+}
+
+/// Whether S3 has only met another request for the same key. The client reports that as an existing file.
+fn is_overlap(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    ["ConditionalRequestConflict", "OperationAborted"].iter().any(|code| text.contains(code))
 }
 
 /// Reads only the log files after `previous`. Returns `None` if the log may no longer continue that state.

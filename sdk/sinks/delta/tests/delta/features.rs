@@ -230,8 +230,10 @@ fn map_columns(table: &Path, version: u64, names: [&str; 3]) {
 
 #[tokio::test]
 async fn unused_features_allow_appends_and_log_checkpoints_keep_the_protocol() {
-    let listed = ["invariants", "checkConstraints", "generatedColumns", "identityColumns"];
-    for (reader, writer, features) in [(1, 4, None), (2, 5, None), (2, 6, None), (1, 7, Some(listed))] {
+    let listed: &[&str] = &["invariants", "checkConstraints", "generatedColumns", "identityColumns"];
+    let protected: &[&str] = &["appendOnly", "checkpointProtection"];
+    let protocols = [(1, 4, None), (2, 5, None), (2, 6, None), (1, 7, Some(listed)), (1, 7, Some(protected))];
+    for (reader, writer, features) in protocols {
         let table = tempfile::tempdir().unwrap();
         let (table, sink) = (table.path(), DeltaSink::records(table.path()).create_table().partition_by(["label"]));
         sink.writer().await.unwrap();

@@ -1,17 +1,23 @@
 //! Credentials, lost responses and conditional writes on SeaweedFS.
 
-use std::net::SocketAddr;
+use std::{
+    net::SocketAddr,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use ratified_delta::{DeltaSink, DeltaTable};
 use ratified_runtime::{
-    Committed, TwoPhaseSink as _,
+    Committed, SinkError, TwoPhaseSink as _,
     job::{Job, MemorySource},
 };
-use ratified_servers::{Cutter, SeaweedFs, proxy::HttpProxy};
+use ratified_servers::{
+    Cutter, SeaweedFs,
+    proxy::{HttpProxy, Response},
+};
 
 use crate::{
     Delta,
-    suite::{Lake, Row, assert_stops, commit, copies, row},
+    suite::{Lake, Row, append, assert_stops, commit, copies, row},
 };
 
 pub(crate) fn server() -> SeaweedFs {
@@ -71,6 +77,30 @@ async fn unusable_stores_are_rejected_at_open_and_lost_responses_are_resolved() 
     network.lose_responses("PUT /lake/t0/_delta_log/");
     assert_eq!(commit(&DeltaSink::<Row>::records(at(network.address())), &staged).await.unwrap(), Committed::Already);
     assert_eq!(lake.ids(), [1]);
+}
+
+#[tokio::test]
+async fn a_conflict_with_another_request_does_not_mean_that_the_file_exists() {
+    let server = server();
+    let address = server.address();
+    for (name, key, code) in [
+        ("probed", "/probe-", "OperationAborted"),
+        ("created", "0000.json", "ConditionalRequestConflict"),
+        ("appended", "0001.json", "ConditionalRequestConflict"),
+    ] {
+        let has_failed = AtomicBool::new(false);
+        let proxy = HttpProxy::start(move |request| {
+            if request.method == "PUT" && request.path.contains(key) && !has_failed.swap(true, Ordering::Relaxed) {
+                return Ok(Response::new(409, "application/xml", format!("<Error><Code>{code}</Code></Error>")));
+            }
+            request.send(address)
+        });
+        let table = table(&format!("s3://lake/{name}"), proxy.address()).storage_option("aws_skip_signature", "true");
+        let sink = DeltaSink::<Row>::records(table).create_table();
+        let opened = sink.writer().await;
+        assert_eq!(matches!(opened, Err(SinkError::Retry { .. })), name != "appended", "{name}: {opened:?}");
+        append(&sink, vec![row(1)]).await;
+    }
 }
 
 #[tokio::test]
