@@ -1,6 +1,9 @@
 //! Extends a table's schema with optional columns.
 
-use ratified_lake::format::NewColumn;
+use ratified_lake::{
+    format::NewColumn,
+    shown::{excerpt, quoted},
+};
 use ratified_runtime::SinkError;
 use serde_json::{Value, json};
 
@@ -14,8 +17,9 @@ use crate::{
 pub(crate) fn commit(table: &Metadata, columns: &[NewColumn]) -> Result<Commit, SinkError> {
     let (mut schema, mut last_id) = (table.schema_json()?.clone(), table.last_column_id);
     for NewColumn { parent, field, .. } in columns {
-        let column = create::optional_column(field, &mut last_id)
-            .map_err(|why| SinkError::unusable(format!("cannot add a column to the Iceberg table: {why}")))?;
+        let column = create::optional_column(field, &mut last_id).map_err(|why| {
+            SinkError::unusable(format!("cannot add a column to the Iceberg table: {}", excerpt(why)))
+        })?;
         let fields = parent.iter().try_fold(&mut schema, |kind, name| child(kind, name));
         let fields = fields.and_then(|kind| kind.get_mut("fields")?.as_array_mut());
         fields.ok_or_else(|| invalid(format!("{parent:?} is not a struct")))?.push(json!(column));
@@ -27,8 +31,9 @@ pub(crate) fn commit(table: &Metadata, columns: &[NewColumn]) -> Result<Commit, 
     names.sort_unstable();
     if let Some([name, _]) = names.windows(2).find(|pair| pair.first() == pair.last()) {
         return Err(SinkError::unusable(format!(
-            "cannot add a column to the Iceberg table: two columns or partition fields would have the name {name:?}; \
-             rename the field"
+            "cannot add a column to the Iceberg table: two columns or partition fields would have the name {}; \
+             rename the field",
+            quoted(name)
         )));
     }
     if let Some(id) = schema.get_mut("schema-id") {

@@ -30,8 +30,11 @@ use crate::{
 /// - You have set `staging_prefix`, which such credentials would not cover.
 /// - `header.X-Iceberg-Access-Delegation` is set. An empty value turns the request off.
 ///
-/// If the catalog rejects the request, the sink logs a warning and uses the environment's credentials. Remote signing is not
-/// implemented. The tests simulate overrides, table tokens and vended credentials with a proxy.
+/// If the catalog refuses the request, the sink logs a warning, uses the environment's credentials, and tries again
+/// every five minutes. Throttling is no refusal, and after a first success only status 403 is one. Expired credentials
+/// are renewed.
+///
+/// Remote signing is not implemented. The tests simulate overrides, table tokens and vended credentials with a proxy.
 ///
 /// # Table properties
 ///

@@ -116,12 +116,14 @@ impl Access {
             self.vended.iter().filter(|each| inside.starts_with(&each.prefix)).max_by_key(|each| each.prefix.len());
         let mut catalog = self.catalog.clone();
         catalog.extend(vended.into_iter().flat_map(|vended| vended.config.clone()));
+        let is_temporary = catalog.contains_key("s3.session-token") && !has_own_key(&self.user, &self.explicit);
         let options = options(catalog, &self.user, &self.explicit)?;
         let mut cached = self.cache.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((.., storage)) = cached.iter().find(|(at, with, _)| at == directory && *with == options) {
             return Ok(storage.clone());
         }
         let storage = open(directory, &options)?;
+        let storage = if is_temporary { storage.vended()? } else { storage };
         cached.retain(|(at, ..)| at != directory);
         cached.insert(0, (directory.to_owned(), options, storage.clone()));
         cached.truncate(CACHED_CLIENTS);

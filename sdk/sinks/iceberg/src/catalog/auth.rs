@@ -9,6 +9,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::{
+    failure::Failure,
     http::{self, Response},
     sigv4::Signer,
 };
@@ -59,7 +60,7 @@ impl Auth {
             Self::Client(oauth) => {
                 let token = oauth.token(None).await?;
                 let response = http::send(request().bearer_auth(&token), signer, certainty).await?;
-                if !response.is_unauthenticated() {
+                if !response.has_failed(Failure::is_unauthenticated) {
                     return Ok(response);
                 }
                 http::send(request().bearer_auth(oauth.token(Some(&token)).await?), signer, certainty).await

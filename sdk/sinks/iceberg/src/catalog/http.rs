@@ -1,4 +1,4 @@
-//! HTTP requests, and the classification of their failures.
+//! HTTP requests and their responses.
 
 use std::time::Duration;
 
@@ -9,9 +9,8 @@ use reqwest::{
     header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
 };
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
-use super::sigv4::Signer;
+use super::{failure::Failure, sigv4::Signer};
 use crate::Properties;
 
 /// Asks the catalog for storage credentials.
@@ -19,7 +18,6 @@ pub(super) const DELEGATION: &str = "x-iceberg-access-delegation";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RETRY_AFTER_SECONDS: u64 = 60;
-const MAX_MESSAGE_CHARS: usize = 500;
 
 /// The error omits the text, which may contain a password.
 pub(crate) fn parse_url(text: &str) -> Result<Url, SinkError> {
@@ -68,6 +66,8 @@ pub(super) fn client(url: &Url, properties: &Properties) -> Result<Client, SinkE
 /// A complete response with any status.
 pub(super) struct Response {
     pub(super) status: u16,
+    /// `None` for a success.
+    failure: Option<Failure>,
     request: String,
     certainty: Certainty,
     retry_after: Option<Duration>,
@@ -100,8 +100,11 @@ pub(super) async fn send(
     let status = response.status().as_u16();
     let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     let retry_after = seconds.map(|seconds| Duration::from_secs(MAX_RETRY_AFTER_SECONDS.min(seconds)));
+    let aws_type = response.headers().get("x-amzn-errortype").and_then(|value| value.to_str().ok()).map(str::to_owned);
+    let is_success = response.status().is_success();
     let body = response.bytes().await.map_err(failed)?;
-    Ok(Response { status, request: description, certainty, retry_after, body })
+    let failure = (!is_success).then(|| Failure::new(status, aws_type.as_deref(), &body));
+    Ok(Response { status, failure, request: description, certainty, retry_after, body })
 }
 
 fn describe(method: &Method, url: &Url) -> String {
@@ -109,28 +112,26 @@ fn describe(method: &Method, url: &Url) -> String {
 }
 
 impl Response {
-    /// The REST specification uses 419 for an expired token.
-    pub(super) fn is_unauthenticated(&self) -> bool {
-        matches!(self.status, 401 | 419)
+    pub(super) fn has_failed(&self, is_of_kind: impl FnOnce(&Failure) -> bool) -> bool {
+        self.failure.as_ref().is_some_and(is_of_kind)
     }
 
     /// Converts an unsuccessful status to an error.
     pub(super) fn check(&self) -> Result<(), SinkError> {
-        let message = || format!("{} returned status {}: {:?}", self.request, self.status, self.message());
-        let remedy = match self.status {
-            200..300 => return Ok(()),
-            408 | 425 | 429 | 500 | 502.. => {
-                let cause = Cause::new(message());
-                return Err(SinkError::Retry { after: self.retry_after, certainty: self.certainty, cause });
-            }
-            401 | 419 => "check the token or the OAuth credentials",
-            403 => {
-                "grant the credentials permission for this request; an AWS catalog also needs sigv4() with its service and region"
-            }
-            300..=399 | 404 | 405 => "check the warehouse and the catalog URL, which excludes /v1",
-            _ => "check the sink's settings and the catalog's log",
-        };
-        Err(SinkError::unusable(format!("{}; {remedy}", message())))
+        let Some(failure) = &self.failure else { return Ok(()) };
+        Err(match failure.remedy() {
+            Some(remedy) => SinkError::unusable(format!("{}; {remedy}", self.describe())),
+            None => self.temporary(),
+        })
+    }
+
+    /// This failure as a temporary error. A commit may have taken effect, whatever the response says.
+    pub(super) fn temporary(&self) -> SinkError {
+        SinkError::Retry { after: self.retry_after, certainty: self.certainty, cause: Cause::new(self.describe()) }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!("{} returned {}", self.request, self.failure.as_ref().map(Failure::describe).unwrap_or_default())
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, SinkError> {
@@ -141,12 +142,5 @@ impl Response {
                 self.request
             ))
         })
-    }
-
-    fn message(&self) -> String {
-        let json: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let text = String::from_utf8_lossy(&self.body);
-        let message = json.pointer("/error/message").and_then(Value::as_str).unwrap_or(&text);
-        message.chars().take(MAX_MESSAGE_CHARS).collect()
     }
 }

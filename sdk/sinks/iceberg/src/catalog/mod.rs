@@ -1,22 +1,33 @@
 //! A REST catalog client for one table. It never retries or rebases a commit: the commit protocol does.
 
 mod auth;
+mod failure;
 mod http;
 mod sigv4;
+mod vending;
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{
+    mem,
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Instant,
+};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ratified_lake::format::Attempt;
-use ratified_runtime::{Certainty, SinkError};
+use ratified_runtime::{Cause, Certainty, SinkError};
 use reqwest::{Client, RequestBuilder, Url};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use self::{
     auth::Auth,
+    failure::Failure,
     http::{DELEGATION, Response},
     sigv4::Signer,
+    vending::Vending,
 };
 pub(crate) use self::{http::parse_url, sigv4::is_property as is_sigv4_property};
 use crate::{
@@ -33,8 +44,9 @@ pub(crate) struct Catalog {
     client: Client,
     auth: Auth,
     signer: Option<Signer>,
-    /// Whether loads may request vended credentials: no property sets that header, and the catalog has not rejected it.
-    may_delegate: AtomicBool,
+    vending: Mutex<Vending>,
+    /// Whether a load has found the table.
+    was_found: AtomicBool,
     namespace: Vec<String>,
     name: String,
     namespaces_url: String,
@@ -111,28 +123,40 @@ impl Catalog {
         let tables_url = format!("{namespaces_url}/{}/tables", levels.join(separator));
         let table_url = format!("{tables_url}/{}", escape(&name));
         let config = defaults.into_iter().chain(overrides).collect();
-        let may_delegate = AtomicBool::new(!has_header);
-        Ok(Self { client, auth, signer, may_delegate, namespace, name, namespaces_url, tables_url, table_url, config })
+        let vending = Mutex::new(if has_header { Vending::Configured } else { Vending::Untried });
+        let was_found = AtomicBool::new(false);
+        Ok(Self {
+            client,
+            auth,
+            signer,
+            vending,
+            was_found,
+            namespace,
+            name,
+            namespaces_url,
+            tables_url,
+            table_url,
+            config,
+        })
     }
 
     /// `None` if the table does not exist.
     pub(crate) async fn load(&self, snapshots: Snapshots, wants_vended: bool) -> Result<Option<Loaded>, SinkError> {
         let query = [("snapshots", if matches!(snapshots, Snapshots::All) { "all" } else { "refs" })];
         let plain = || self.client.get(&self.table_url).query(&query).header("cache-control", "no-cache");
-        let delegates = wants_vended && self.may_delegate.load(Relaxed);
-        let request = || if delegates { plain().header(DELEGATION, "vended-credentials") } else { plain() };
-        let mut response = self.send(request, Certainty::Determinate).await?;
-        // A catalog that cannot vend, or not to this principal, may fail the whole request.
-        if delegates && matches!(response.status, 400 | 403 | 406 | 422 | 501) {
-            response = self.send(plain, Certainty::Determinate).await?;
-            if response.status == 200 && self.may_delegate.swap(false, Relaxed) {
-                tracing::warn!(table = ?self.name, "the catalog refuses to vend credentials; using the environment's");
-            }
-        }
-        if response.status == 404 {
-            return Ok(None);
+        let delegates = wants_vended && self.vending().is_requested(Instant::now());
+        let response = if delegates {
+            self.send_delegating(plain).await?
+        } else {
+            self.send(plain, Certainty::Determinate).await?
+        };
+        if response.status == 404 && !response.has_failed(Failure::names_passing_trouble) {
+            // A gateway returns its own 404 while it has no route to the catalog.
+            let is_unrouted = self.was_found.load(Relaxed) && response.has_failed(|failure| !failure.is_json);
+            return if is_unrouted { Err(response.temporary()) } else { Ok(None) };
         }
         let LoadResponse { mut metadata, metadata_location, mut config, storage_credentials } = response.json()?;
+        self.was_found.store(true, Relaxed);
         metadata.file = metadata_location;
         metadata.normalize();
         let token = config.remove("token");
@@ -144,6 +168,38 @@ impl Catalog {
         }))
     }
 
+    /// Sends a load with a request for credentials, and without it if the catalog refuses them.
+    async fn send_delegating(&self, plain: impl Fn() -> RequestBuilder) -> Result<Response, SinkError> {
+        let first = self.send(|| plain().header(DELEGATION, "vended-credentials"), Certainty::Determinate).await?;
+        if first.status == 200 {
+            *self.vending() = Vending::Accepted;
+        }
+        // A catalog that cannot vend, or not to this principal, may fail the whole request.
+        if !matches!(first.status, 400 | 403 | 406 | 422 | 501) || first.has_failed(Failure::names_passing_trouble) {
+            return Ok(first);
+        }
+        let second = self.send(plain, Certainty::Determinate).await?;
+        if second.status != 200 {
+            return Ok(second);
+        }
+        if self.vending().is_outage(first.status) {
+            return Err(first.temporary());
+        }
+        let earlier = mem::replace(&mut *self.vending(), Vending::RefusedAt(Instant::now()));
+        if !matches!(earlier, Vending::RefusedAt(_)) {
+            let error = Cause::new(first.describe());
+            tracing::warn!(
+                table = ?self.name, %error,
+                "the catalog refuses to vend credentials; using the environment's"
+            );
+        }
+        Ok(second)
+    }
+
+    fn vending(&self) -> MutexGuard<'_, Vending> {
+        self.vending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Creates the table and any missing namespace, unless another process does so first.
     pub(crate) async fn create(&self, mut definition: Map<String, Value>) -> Result<(), SinkError> {
         definition.insert("name".to_owned(), json!(self.name));
@@ -153,7 +209,16 @@ impl Catalog {
             self.create_namespace().await?;
             response = self.post(&self.tables_url, &definition).await?;
         }
-        if response.status == 409 { Ok(()) } else { response.check() }
+        if response.status != 409 {
+            return response.check();
+        }
+        // A conflict with another request does not show that the table exists.
+        if response.has_failed(Failure::names_passing_trouble)
+            && self.load(Snapshots::Referenced, false).await?.is_none()
+        {
+            return Err(response.temporary());
+        }
+        Ok(())
     }
 
     async fn create_namespace(&self) -> Result<(), SinkError> {
@@ -182,11 +247,14 @@ impl Catalog {
             response = Some(http::send(request, self.signer.as_ref(), Certainty::Indeterminate).await?);
         }
         // The table's token may have expired while the files were copied.
-        let response = match response.filter(|response| !response.is_unauthenticated()) {
+        let response = match response.filter(|response| !response.has_failed(Failure::is_unauthenticated)) {
             Some(response) => response,
             None => self.post(&self.table_url, &body).await?,
         };
-        if response.status == 409 { Ok(Attempt::Conflict) } else { response.check().map(|()| Attempt::Applied) }
+        if response.has_failed(Failure::is_conflict) {
+            return Ok(Attempt::Conflict);
+        }
+        response.check().map(|()| Attempt::Applied)
     }
 
     async fn post(&self, url: &str, body: &Value) -> Result<Response, SinkError> {

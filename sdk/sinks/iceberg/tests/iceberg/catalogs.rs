@@ -3,11 +3,14 @@
 use std::{
     collections::BTreeMap,
     process::Command,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use ratified_iceberg::{IcebergSink, IcebergTable};
-use ratified_runtime::{Committed, SinkCommitter as _, TwoPhaseSink as _};
+use ratified_runtime::{Committed, SinkCommitter as _, SinkWriter as _, TwoPhaseSink as _};
 use ratified_servers::{
     IcebergCatalog, SeaweedFs,
     proxy::{self, HttpProxy, Response},
@@ -18,7 +21,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
-    suite::{Row, append, assert_stops, commit, row, stage},
+    suite::{Row, append, assert_stops, commit, new_txn, row, stage},
     tables::Remote,
 };
 
@@ -77,6 +80,7 @@ async fn unusual_catalogs_get_each_commit_once() {
     Box::pin(the_uri_override_and_the_table_token_are_used(&catalog)).await;
     Box::pin(a_rejected_request_for_vended_credentials_falls_back(&catalog)).await;
     Box::pin(botocore_computes_the_same_signatures(&catalog)).await;
+    Box::pin(a_throttled_commit_may_have_taken_effect(&catalog)).await;
 }
 
 async fn a_dropped_head_stops_the_sink(catalog: &IcebergCatalog) {
@@ -154,6 +158,28 @@ async fn a_rejected_request_for_vended_credentials_falls_back(catalog: &IcebergC
     append(&sink(table().property("header.X-Iceberg-Access-Delegation", "")), vec![row(5)]).await;
     assert_eq!(remote.files().await.len(), 5);
     assert_eq!(*rejections.lock().unwrap(), 1);
+}
+
+async fn a_throttled_commit_may_have_taken_effect(catalog: &IcebergCatalog) {
+    let (upstream, commits) = (catalog.address(), AtomicUsize::new(0));
+    let proxy = HttpProxy::start(move |request| {
+        if !request.text().contains("add-snapshot") {
+            return request.send(upstream);
+        }
+        if commits.fetch_add(1, Relaxed) > 0 {
+            request.send(upstream)?;
+        }
+        let mut response = Response::new(400, JSON, "{}");
+        response.headers.insert("x-amzn-errortype".to_owned(), "ThrottlingException".to_owned());
+        Ok(response)
+    });
+    let remote = Remote::new(catalog, "throttled");
+    let sink = sink(IcebergTable::rest(proxy.url(), remote.full_name()));
+    let staged = stage(&sink, vec![row(1)]).await.unwrap();
+    let first = commit(&sink, &staged).await;
+    assert!(matches!(first, Err(ratified_runtime::SinkError::Retry { .. })), "{first:?}");
+    assert_eq!(commit(&sink, &staged).await.unwrap(), Committed::Already);
+    assert_eq!(remote.files().await.len(), 1);
 }
 
 async fn botocore_computes_the_same_signatures(catalog: &IcebergCatalog) {
@@ -236,4 +262,39 @@ async fn vended_credentials_work_with_a_separate_staging_location() {
     assert_eq!(lines, ["1,l1", "2,l0", "3,l1"]);
     let stored = tool.call("stored_files", json!([]));
     assert!(stored.as_array().unwrap().iter().all(|path| path.as_str().unwrap().ends_with(".avro")), "{stored}");
+}
+
+/// The store accepts only the newest session token.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_outlasts_its_vended_credentials() {
+    let (catalog, store) = (IcebergCatalog::apache(), SeaweedFs::start());
+    store.make_bucket("lake");
+    let (address, newest) = (store.address(), Arc::new(AtomicUsize::new(0)));
+    let accepted = Arc::clone(&newest);
+    let s3 = HttpProxy::start(move |mut request| {
+        if request.headers.remove("x-amz-security-token") != Some(accepted.load(Relaxed).to_string()) {
+            return Ok(Response::new(400, "application/xml", "<Error><Code>ExpiredToken</Code></Error>"));
+        }
+        request.headers.remove("authorization");
+        request.send(address)
+    });
+    let (endpoint, vended) = (s3.url(), Arc::clone(&newest));
+    let vend = move |_: &Request, body: &mut Value| {
+        body["config"] = json!({
+            "s3.endpoint": endpoint, "s3.region": "us-east-1", "s3.access-key-id": "a", "s3.secret-access-key": "s",
+            "s3.session-token": vended.load(Relaxed).to_string(),
+        });
+    };
+    let proxy = proxy(&catalog, |_| None, vend);
+    let table = || IcebergTable::rest(proxy.url(), "shop.t").location("s3://lake/t");
+    let renewing = sink(table());
+    let (mut writer, txn) = (renewing.writer().await.unwrap(), new_txn());
+    let mut handle = writer.begin(&txn).await.unwrap();
+    writer.write(&txn, &mut handle, vec![row(1)]).await.unwrap();
+    newest.store(1, Relaxed);
+    writer.pre_commit(&txn, &mut handle).await.unwrap();
+    assert_eq!(commit(&renewing, &(txn, handle)).await.unwrap(), Committed::Now);
+
+    let own = [("s3.access-key-id", "own"), ("s3.secret-access-key", "s"), ("s3.session-token", "0")];
+    assert_stops(stage(&sink(table().properties(own)), vec![row(2)]).await, "renew the credentials");
 }

@@ -1,4 +1,4 @@
-//! Authentication and error handling, against a scripted catalog.
+//! Authentication and settings, against a scripted catalog.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +8,7 @@ use axum::{
 };
 use ratified_iceberg::IcebergTable;
 use ratified_lake::format::TableFormat;
-use ratified_runtime::{ErrorScope, SinkError};
+use ratified_runtime::SinkError;
 use serde_json::{Value, json};
 
 /// Returns these responses in order. Records each request's URI, authorization and body.
@@ -19,7 +19,7 @@ async fn serve(responses: Vec<(u16, Value)>) -> (String, Arc<Mutex<Vec<String>>>
         let mut seen = seen.lock().unwrap();
         let (status, response) = &responses[seen.len()];
         seen.push(format!("{uri} {}{body}", headers.get("authorization").map_or("", |value| value.to_str().unwrap())));
-        (StatusCode::from_u16(*status).unwrap(), [("retry-after", "7")], response.to_string())
+        (StatusCode::from_u16(*status).unwrap(), response.to_string())
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -53,17 +53,6 @@ async fn an_oauth_token_is_renewed_when_it_expires_or_is_rejected() {
     assert_eq!(tokens, "abbccd");
     let form = "/ grant_type=client_credentials&client_id=job&client_secret=p%3A%26&scope=catalog";
     assert_eq!(*grants.lock().unwrap(), [form; 4]);
-}
-
-#[tokio::test]
-async fn only_outages_are_temporary() {
-    for status in [302, 400, 401, 403, 404, 429, 500, 501, 503] {
-        let (url, _) = serve(vec![(status, json!({"error": {"message": "the reason"}}))]).await;
-        let error = IcebergTable::rest(url, "a.b").load().await.err().unwrap();
-        let retries = matches!(error, SinkError::Retry { after: Some(delay), .. } if delay.as_secs() == 7);
-        assert_eq!((retries, error.scope()), ([429, 500, 503].contains(&status), ErrorScope::Sink), "{error}");
-        assert!(error.to_string().contains("the reason"), "{error}");
-    }
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 mod catalogs;
 mod cleaners;
 mod client;
+mod errors;
 mod properties;
 #[path = "../../../lake/tests/suite/mod.rs"]
 mod suite;
