@@ -1,7 +1,9 @@
 //! A value is stored as it was meant, or its record is a dead letter. Python reads every output.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a failure here is a failed test")]
 
+mod binary;
 mod costs;
+mod limits;
 mod new_fields;
 mod parquet_input;
 mod readers;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Runs a script in `dir`, and returns what it prints.
-fn python(dir: &TempDir, script: &str) -> String {
+pub(crate) fn python(dir: &TempDir, script: &str) -> String {
     let output = Command::new(ratified_servers::python()).current_dir(dir).args(["-c", script]).output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
