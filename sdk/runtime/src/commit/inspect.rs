@@ -11,7 +11,7 @@ use super::{
     authority::{HeadLog, Outcomes, client_item},
     claims::{
         Chain, ClaimValue, CommitValue, Evidence, Foreign, Key, Ledger, Lineage, Liveness, Notes, RecordStore, Records,
-        Write, WriterClaim, rivals, store_error,
+        Write, WriterClaim, lost_predecessor, rivals, store_error,
     },
     decide::Progress,
     error::RuntimeError,
@@ -406,7 +406,7 @@ impl Inspector {
                 holders.map(|(place, records)| (*place, records.evidence(txn))).unzip();
             match evidence.into_iter().min() {
                 Some(Evidence::Published) => published.is_done = true,
-                Some(Evidence::Started) if has_predecessor(&published, &lists, &visible) => {}
+                Some(Evidence::Started) if lost_predecessor(&published.payload, &lists, &visible).is_none() => {}
                 Some(Evidence::Started) if has_output => {
                     return Ok(Err(format!("it failed over during commit {txn}, and lacks the commit before it")));
                 }
@@ -457,18 +457,6 @@ impl Inspector {
             Err(error) => Err(RuntimeError::Sink { call: "sink.commit", error }),
         }
     }
-}
-
-/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules that out.
-fn has_predecessor(commit: &Published, lists: &[Records], visible: &[TxnId]) -> bool {
-    let lineage =
-        Envelope::from_payload(&commit.payload).and_then(|envelope| Lineage::of(&envelope)).unwrap_or_default();
-    let Some(previous) = lineage.previous else { return true };
-    // A predecessor that was written to another destination says nothing about this one.
-    let was_elsewhere = !previous.places.iter().any(|place| commit.write.places.contains(place));
-    was_elsewhere
-        || visible.contains(&previous.txn)
-        || lists.iter().any(|records| records.evidence(previous.txn) == Evidence::Published)
 }
 
 impl Inspection {

@@ -198,13 +198,25 @@ impl<'a> Chain<'a> {
         let Some(previous) = self.claim.ledger().published.clone() else { return Ok(Evidence::Published) };
         match self.records.evidence(&previous, lists) {
             Evidence::Missing => Err(self.missing(&previous, lists)),
-            Evidence::Started if direct_record(self.records, previous.txn).await?.is_none() => Ok(Evidence::Started),
+            Evidence::Started if direct_record(self.records, previous.txn).await?.is_none() => {
+                self.check_commit_before(previous.txn, lists).await.map(|()| Evidence::Started)
+            }
             // A direct commit writes its record before the decision, and cannot be repeated.
             Evidence::Started => match self.verify(&previous, lists).await {
                 Err(RuntimeError::Sink { error, .. }) => Err(Loss::DestinationBehind.error(error)),
                 verified => verified.map(|()| Evidence::Started),
             },
             Evidence::Published => self.verify(&previous, lists).await.map(|()| Evidence::Published),
+        }
+    }
+
+    /// Fails if the destination has the record of an unfinished commit, but has lost the commit before it.
+    async fn check_commit_before(&self, txn: TxnId, lists: &[Records]) -> Result<(), RuntimeError> {
+        let Some(CommitValue { payload, .. }) = self.records.commit(txn).await? else { return Ok(()) };
+        let visible = self.records.visible(self.session).await?.unwrap_or_default();
+        match lost_predecessor(&payload, lists, &visible) {
+            Some(lost) if !self.session.accepted_losses.covers(lost.txn) => Err(self.missing(&lost, lists)),
+            _ => Ok(()),
         }
     }
 
@@ -223,6 +235,8 @@ impl<'a> Chain<'a> {
         let committed = self.session.committer.commit(&txn, &handle).await;
         let _ = committed.map_err(|error| Loss::Unpublishable.error(error))?;
         self.verify(&previous, &[]).await?;
+        // As in step 3, a proxy may have hidden a failover since the last check.
+        self.check_commit_before(previous.txn, &self.records.list().await?).await?;
         self.records.put(Key::Done(previous.txn), &[]).await?;
         // The next commit follows without another `verify_committed`, and would hide a failover just before `done`.
         self.confirm_all_parts(&txn, &handle).await
@@ -279,6 +293,19 @@ impl<'a> Chain<'a> {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The predecessor of the commit with this payload, if the destination lacks it.
+///
+/// A failover between a writer's check and its commit can leave that commit without its predecessor. Only `done` rules that out.
+pub(crate) fn lost_predecessor(payload: &Payload, lists: &[Records], visible: &[TxnId]) -> Option<Write> {
+    let lineage = Lineage::of(&Envelope::from_payload(payload).ok()?).ok()?;
+    let previous = lineage.previous?;
+    // A predecessor that was written to another destination says nothing about this one.
+    let was_elsewhere = !previous.places.iter().any(|place| lineage.places.contains(place));
+    let is_present = visible.contains(&previous.txn)
+        || lists.iter().any(|records| records.evidence(previous.txn) == Evidence::Published);
+    (!was_elsewhere && !is_present).then_some(previous)
 }
 
 /// The check of an idle job. An outage is left for the next commit to report.

@@ -57,7 +57,9 @@
 //! record, and `verify_committed` covers a replica that has that record without the data.
 //!
 //! A `commit` record without `done` means that the destination was copied in the middle of that commit, so the runtime repeats
-//! it. Missing records in a place that never had them are a move, not a loss. A commit that lists no places is adopted.
+//! it. That record may have been written just after a failover, so the commit before it is checked too.
+//!
+//! Missing records in a place that never had them are a move, not a loss. A commit that lists no places is adopted.
 
 mod chain;
 mod claim;
@@ -73,7 +75,7 @@ mod store;
 
 pub use self::lineage::{Action, EarlierDestination};
 pub(crate) use self::{
-    chain::{Chain, WATCH_PERIOD, watch},
+    chain::{Chain, WATCH_PERIOD, lost_predecessor, watch},
     claim::WriterClaim,
     engine::{catch_up, finisher, replay},
     ledger::Ledger,
