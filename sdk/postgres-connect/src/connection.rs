@@ -15,15 +15,38 @@ use crate::{
     address::{DEFAULT_PORT, address},
     diagnosis::describe,
     hosts::{Candidate, candidates},
+    rules::COCKROACH_DB,
 };
 
-/// Connects, and spawns the task that runs the connection and logs the server's warnings. Aborting it closes the socket.
+/// An open connection.
+#[derive(Debug)]
+pub struct Connected {
+    /// The driver's client.
+    pub client: Client,
+    /// Runs the connection, and logs the server's warnings. Aborting it closes the socket.
+    pub task: JoinHandle<()>,
+    /// Why this server cannot be used, if it only speaks PostgreSQL's protocol.
+    pub unsupported: Option<&'static str>,
+}
+
+impl Connected {
+    fn new<S, T>((client, connection): (Client, Connection<S, T>)) -> Self
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let unsupported = connection.parameter("crdb_version").map(|_| COCKROACH_DB);
+        Self { client, task: tokio::spawn(watch(connection)), unsupported }
+    }
+}
+
+/// Connects to the first host that responds.
 ///
 /// The driver's `connect_timeout` covers only the TCP handshake. Here it also covers the login, for every host but the last.
 ///
 /// # Errors
 /// The driver's error for the last host. See [`SetupError`](crate::SetupError).
-pub async fn connect(config: &Config, tls: Option<rustls::ClientConfig>) -> Result<(Client, JoinHandle<()>), Error> {
+pub async fn connect(config: &Config, tls: Option<rustls::ClientConfig>) -> Result<Connected, Error> {
     let mut last_error = None;
     for candidate in candidates(config) {
         if let Some(limit) = candidate.login_timeout {
@@ -44,11 +67,7 @@ pub async fn connect(config: &Config, tls: Option<rustls::ClientConfig>) -> Resu
 }
 
 /// Gives each address of the host this much time, as libpq does.
-async fn try_host(
-    candidate: &Candidate,
-    tls: Option<&rustls::ClientConfig>,
-    limit: Duration,
-) -> Option<(Client, JoinHandle<()>)> {
+async fn try_host(candidate: &Candidate, tls: Option<&rustls::ClientConfig>, limit: Duration) -> Option<Connected> {
     let started = Instant::now();
     let server = address(&candidate.config);
     for config in timeout(limit, resolve(&candidate.config)).await.unwrap_or_default() {
@@ -77,13 +96,11 @@ async fn resolve(config: &Config) -> Vec<Config> {
     resolved
 }
 
-async fn open(config: &Config, tls: Option<rustls::ClientConfig>) -> Result<(Client, JoinHandle<()>), Error> {
-    let Some(tls) = tls else {
-        let (client, connection) = config.connect(NoTls).await?;
-        return Ok((client, tokio::spawn(watch(connection))));
-    };
-    let (client, connection) = config.connect(MakeRustlsConnect::new(tls)).await?;
-    Ok((client, tokio::spawn(watch(connection))))
+async fn open(config: &Config, tls: Option<rustls::ClientConfig>) -> Result<Connected, Error> {
+    match tls {
+        Some(tls) => config.connect(MakeRustlsConnect::new(tls)).await.map(Connected::new),
+        None => config.connect(NoTls).await.map(Connected::new),
+    }
 }
 
 /// Asks the server, over a new connection, to cancel the client's running statement.

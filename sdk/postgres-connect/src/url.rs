@@ -1,6 +1,6 @@
 //! Translates connection strings as libpq and hosted providers write them into the subset that the driver parses.
 
-use std::{error::Error, path::PathBuf};
+use std::{error::Error, path::PathBuf, time::Duration};
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio_postgres::{
@@ -44,7 +44,7 @@ const IGNORED: [&str; 13] = [
     "uselibpqcompat",
 ];
 /// Does not quote the string, which may contain a password.
-const SYNTAX: &str = "expected postgresql://user:password@host:port/database?key=value or key=value pairs; \
+const SYNTAX: &str = "expected postgresql://user@host:5432/database?key=value or key=value pairs; \
      percent-encode special characters in a URL";
 
 #[derive(Default)]
@@ -178,6 +178,10 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Pa
     let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let query: Vec<_> = parameters.0.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))).collect();
     let mut config: Config = format!("postgresql://{address}?{}", query.join("&")).parse()?;
+    // libpq counts milliseconds, but the driver reads the number as seconds.
+    if let Some(millis) = config.get_tcp_user_timeout().map(Duration::as_secs) {
+        config.tcp_user_timeout(Duration::from_millis(millis));
+    }
     // An authority protects nothing if a server can choose plain text instead.
     if tls_files.roots.is_some() && !has_ssl_mode && !uses_only_unix_sockets(&config) {
         config.ssl_mode(SslMode::Require);
@@ -378,5 +382,11 @@ mod tests {
             let error = crate::diagnosis::with_causes(&*parse(text, |_| None).unwrap_err());
             assert!(error.contains(expected) && !error.contains("secret"), "{error}");
         }
+    }
+
+    #[test]
+    fn tcp_user_timeout_counts_milliseconds() {
+        assert_eq!(config("host=db tcp_user_timeout=1500").get_tcp_user_timeout(), Some(&Duration::from_millis(1500)));
+        assert_eq!(config("host=db tcp_user_timeout=0").get_tcp_user_timeout(), None);
     }
 }

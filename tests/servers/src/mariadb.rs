@@ -17,6 +17,7 @@ pub struct MariaDb {
     child: Option<Child>,
     port: u16,
     dir: TempDir,
+    options: Vec<String>,
 }
 
 fn mysql_program(name: &str) -> Option<PathBuf> {
@@ -29,8 +30,8 @@ impl MariaDb {
     /// # Panics
     /// When it is not installed, or does not start.
     pub fn start() -> Self {
-        let mut server =
-            Self { child: None, port: reserved_port(), dir: TempDir::with_prefix("ratified-mariadb-").unwrap() };
+        let dir = TempDir::with_prefix("ratified-mariadb-").unwrap();
+        let mut server = Self { child: None, port: reserved_port(), dir, options: Vec::new() };
         let (program, option) = match mysql_program("mysqld") {
             Some(program) => (program, "--initialize-insecure"),
             None => ("mariadb-install-db".into(), "--auth-root-authentication-method=normal"),
@@ -63,7 +64,7 @@ impl MariaDb {
         command.args(["--bind-address=127.0.0.1", &format!("--port={}", self.port), "--socket=socket"]);
         // The server ignores `user` unless root starts it. Debian's configuration has this character set.
         command.args(["--user=root", "--loose-mysqlx=OFF", "--character-set-server=utf8mb4"]);
-        self.child = Some(command.spawn().unwrap());
+        self.child = Some(command.args(&self.options).spawn().unwrap());
         wait_for("MariaDB to start", || {
             assert!(self.child.as_mut().unwrap().try_wait().unwrap().is_none(), "{}", self.log());
             self.try_sql("DO 0").ok()
@@ -76,6 +77,18 @@ impl MariaDb {
             let _ = child.kill();
             let _ = child.wait();
         }
+    }
+
+    /// Kills it, and starts it with these options.
+    pub fn restart_with(&mut self, options: &[&str]) {
+        self.kill();
+        self.options = options.iter().map(|option| (*option).to_owned()).collect();
+        self.start_again();
+    }
+
+    /// Where it listens.
+    pub fn address(&self) -> std::net::SocketAddr {
+        ([127, 0, 0, 1], self.port).into()
     }
 
     /// The URL of a database.

@@ -30,6 +30,14 @@ impl SqlServer {
         }
     }
 
+    /// Where it listens.
+    pub fn address(&self) -> std::net::SocketAddr {
+        match self {
+            Self::Postgres(server) => server.address(),
+            Self::MariaDb(server) => server.address(),
+        }
+    }
+
     /// The URL of a schema.
     pub fn url(&self, schema: &str) -> String {
         self.url_template().replace("SCHEMA", schema)

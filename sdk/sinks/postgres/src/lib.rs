@@ -35,6 +35,7 @@
 pub mod cdc;
 mod database;
 mod decision_row;
+mod hypertable;
 mod sink;
 mod source;
 

@@ -22,6 +22,8 @@ use crate::{
 
 /// One holds the handler's transaction, while another writes heartbeats or reads a large spool.
 const MIN_CONNECTIONS: usize = 2;
+const STANDBY: &str =
+    "the server is a standby or is read-only. A running job continues once its address leads to the primary";
 
 pub(crate) struct Control<D: Driver> {
     pub(crate) pool: D,
@@ -135,15 +137,33 @@ impl<D: Driver> Control<D> {
             }
             self.failed(failure)
         })?;
+        if self.has_connected.load(Relaxed) {
+            return Ok(connection);
+        }
+        Box::pin(self.check_product(connection)).await?;
         self.has_connected.store(true, Relaxed);
-        Ok(connection)
+        Box::pin(Connection::acquire(&self.pool)).await.map_err(|failure| self.failed(failure))
+    }
+
+    /// Rejects a server that only speaks the database's protocol, before any other statement reaches it.
+    async fn check_product(&self, mut connection: Connection<D>) -> Result<(), SinkError> {
+        let version = connection.run(D::Dialect::VERSION).await.map_err(|failure| self.failed(failure))?.0.concat();
+        connection.release();
+        match D::Dialect::UNSUPPORTED.iter().find(|(product, _)| version.contains(product)) {
+            Some((_, why)) => Err(self.failed(Failure::new(Kind::Permanent, why))),
+            None => Ok(()),
+        }
     }
 
     /// Runs statements in a transaction of their own. A write takes one request, so a frozen process cannot hold its locks.
+    ///
+    /// During a failover, the writer's address may lead to a standby. Its old marker would look like lost output.
     pub(crate) async fn run(&self, sql: &str) -> Result<Reply, SinkError> {
         let mut connection = self.connect().await?;
-        let reply = connection.run(format!("{}; {sql}; COMMIT", D::Dialect::begin_control())).await;
-        let reply = reply.map_err(|failure| self.failed(failure))?;
+        let request = format!("{}; {}; {sql}; COMMIT", D::Dialect::begin_control(), D::Dialect::REQUIRE_PRIMARY);
+        let reply = connection.run(request).await.map_err(|failure| {
+            self.failed(if failure.is_conflict { Failure::new(Kind::Temporary, STANDBY) } else { failure })
+        })?;
         connection.release();
         Ok(reply)
     }

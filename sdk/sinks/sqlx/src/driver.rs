@@ -107,7 +107,8 @@ pub struct ServerError {
     pub message: String,
     /// Required for MySQL: the error's number.
     pub number: u16,
-    /// For PostgreSQL: the routine. Without it, the sink recognizes a missing partition only by its English message.
+    /// For PostgreSQL: the routine. Without it, the sink recognizes a missing partition only by its English message, and
+    /// retries an internal error of the server as if a gateway had reported an outage.
     pub routine: Option<String>,
     /// For PostgreSQL: the field `Where`.
     pub context: Option<String>,

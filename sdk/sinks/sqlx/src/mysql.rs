@@ -11,6 +11,10 @@ use crate::{
 };
 
 const TEXT_PART_BYTES: usize = 1 << 20;
+const TIDB: &str = "the server is TiDB, which cannot name the session that holds a lock, so an earlier writer cannot be \
+    ended; use MySQL or MariaDB";
+const VITESS: &str = "the server is Vitess, whose transactions and locks do not span shards, so the position may not commit \
+    with the rows; use MySQL or MariaDB";
 const SUBQUERY_HAS_SEVERAL_ROWS: u16 = 1242;
 
 fn quoted(name: &str) -> String {
@@ -46,6 +50,12 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name VARBINARY(700), part INT, v
     const ALL_CONTROL: &'static str = "SELECT MIN(TABLE_SCHEMA), 'ratified_sqlx_markers', '' FROM information_schema.TABLES \
         WHERE TABLE_NAME IN ('ratified_sqlx_markers', 'ratified_sqlx_state') GROUP BY HEX(TABLE_SCHEMA) HAVING COUNT(*) = 2";
     const SERVER_ID: &'static str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir /*!50700 , @@server_uuid */)";
+    const VERSION: &'static str = "SELECT @@version, @@version_comment";
+    const UNSUPPORTED: &'static [(&'static str, &'static str)] =
+        &[("TiDB", TIDB), ("Vitess", VITESS), ("PlanetScale", VITESS)];
+    /// A replica of Aurora sets only the second variable. Since MariaDB 12, the first is a word.
+    const REQUIRE_PRIMARY: &'static str = "SELECT 1 FROM DUAL WHERE 0 = (SELECT 1 UNION ALL SELECT 2 FROM DUAL \
+        WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF') OR CONCAT(@@innodb_read_only) NOT IN ('0', 'OFF'))";
     const ROLE: &'static str = "SELECT CONCAT('SET ROLE ', COALESCE(/*!80000 CURRENT_ROLE(), */ \
         /*M! CONCAT('`', REPLACE(CURRENT_ROLE(), '`', '``'), '`'), */ 'NONE'))";
     const STALE_READS: Option<&'static str> = Some(

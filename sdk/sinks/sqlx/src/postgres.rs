@@ -3,6 +3,7 @@
 //! The handler's transaction reads no row of a control table. At SERIALIZABLE, a read takes a predicate lock on a page or on the
 //! whole table, and unrelated jobs would abort each other. The checks therefore commit first, in the same request.
 
+use ratified_postgres_connect::{COCKROACH_DB, SetupError, is_gateway_error};
 use ratified_runtime::author::sql_tables::staged_queries;
 
 use crate::{
@@ -58,6 +59,9 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
         AND EXISTS (SELECT FROM pg_class WHERE relnamespace = n.oid AND relname = 'ratified_sqlx_state')";
     const SERVER_ID: &'static str =
         "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text";
+    const VERSION: &'static str = "SELECT version()";
+    const UNSUPPORTED: &'static [(&'static str, &'static str)] = &[("CockroachDB", COCKROACH_DB)];
+    const REQUIRE_PRIMARY: &'static str = "SELECT FROM generate_series(1, 1 / (NOT pg_is_in_recovery())::int)";
     const ROLE: &'static str =
         "SELECT format('SET SESSION AUTHORIZATION %I; SET role = %L', session_user, current_setting('role'))";
     /// At REPEATABLE READ, locking a changed row fails, and the job retries.
@@ -165,7 +169,8 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
     fn hidden_rows(name: &str) -> Option<String> {
         Some(format!(
             "SELECT 'hidden' FROM to_regclass({}) t WHERE row_security_active(t) AND (pg_relation_size(t) > 0 \
-             OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0))",
+             OR EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) \
+             OR EXISTS (SELECT FROM pg_inherits WHERE inhparent = t AND pg_relation_size(inhrelid) > 0))",
             text::<Self>(name)
         ))
     }
@@ -240,8 +245,11 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
             ("25P01" | "3B001", _) => Kind::Ended,
             ("25006", _) => Kind::ReadOnly,
             (_, "28") => Kind::Login,
-            // PgBouncer reports its outages with this code too, but without a routine.
+            // PgBouncer reports its own errors with this code too, but without a routine.
             ("08P01", _) if error.routine.is_some() || error.message.contains("bind message") => Kind::Permanent,
+            _ if code == "08P01" || is_gateway_error(code, error.routine.as_deref()) => {
+                SetupError::find(&error.message).map_or(Kind::Temporary, |_| Kind::Login)
+            }
             // A migration has changed the columns of a prepared statement.
             ("0A000", _) if is_from("RevalidateCachedQuery", "cached plan") => Kind::Temporary,
             ("25P03" | "25P04" | "55006" | "55P03", _) | (_, "08" | "40" | "53" | "57" | "58") => Kind::Temporary,
@@ -285,7 +293,19 @@ CREATE TABLE IF NOT EXISTS ratified_sqlx_state (name text, part int, value bytea
 
 #[cfg(test)]
 mod tests {
+    use ratified_servers::gateway::POSTGRES_RESPONSES;
+
     use super::*;
+
+    #[test]
+    fn a_gateway_reports_an_outage_unless_the_setup_is_wrong() {
+        for (provider, code, message, is_outage) in POSTGRES_RESPONSES {
+            let expected = if *is_outage { Kind::Temporary } else { Kind::Login };
+            assert_eq!(Postgres::classify(&ServerError::new(*code, *message)), expected, "{provider}: {message}");
+        }
+        let internal = ServerError { routine: Some("heap_fetch".into()), ..ServerError::new("XX000", "a bad page") };
+        assert_eq!(Postgres::classify(&internal), Kind::Permanent);
+    }
 
     #[test]
     fn only_bytes_that_need_no_escape_are_plain_text() {

@@ -186,6 +186,13 @@ pub trait Statements: 'static {
     /// Whether that id survives a migration. Otherwise a new id only counts if the table is empty.
     const HAS_STABLE_IDS: bool;
 
+    /// A query for the server's product and version.
+    const VERSION: &'static str;
+    /// Words in that result which show an imitation of this database, each with the error.
+    const UNSUPPORTED: &'static [(&'static str, &'static str)];
+    /// A statement without a result that fails with a [conflict](Self::is_conflict) on a standby.
+    const REQUIRE_PRIMARY: &'static str;
+
     /// Begins a durable transaction for the control tables.
     fn begin_control() -> String;
     /// Begins the handler's transaction.

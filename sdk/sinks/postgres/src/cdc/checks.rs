@@ -8,7 +8,7 @@ use super::{
     catalog::{Attribute, Catalog, Table},
     settings::Settings,
 };
-use crate::database::identifier;
+use crate::{database::identifier, hypertable};
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Server {
@@ -134,6 +134,12 @@ pub(super) fn check_tables(catalog: &Catalog, settings: &Settings) -> Result<(),
         ));
     }
     for table in catalog.tables.iter().filter(|table| !table.is_partitioned) {
+        if hypertable::is_chunk(&table.schema, &table.name) && !catalog.takes_new_tables {
+            return Err(format!(
+                "table {table} is a chunk of a hypertable, whose later chunks would not be published; remove the hypertable \
+                 from the publication, and read it with PostgresSource"
+            ));
+        }
         if !table.is_logged {
             return Err(format!(
                 "partition {table} is unlogged or foreign, so its changes are not in the WAL; detach it, or run ALTER \

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, convert::Infallible, sync::Arc, time::Duration};
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::escaped};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -70,7 +70,7 @@ impl Memory {
                 sleep(POLL).await;
                 match notes.poll(&mut connection).await {
                     Ok(requests) => drop(sender.send_replace(requests)),
-                    Err(error) => tracing::debug!(%error, "cannot read the mirror's requests"),
+                    Err(error) => tracing::debug!(error = %escaped(&error), "cannot read the mirror's requests"),
                 }
             }
         };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ratified_runtime::{Cause, author::traced};
+use ratified_runtime::{Cause, author::escaped, author::traced};
 use tokio::{sync::Notify, task::JoinHandle, time::sleep};
 use tokio_postgres::error::SqlState;
 
@@ -74,10 +74,10 @@ async fn run(settings: Settings, signals: Arc<Signals>) {
         match Session::connect(&settings.publication.database, &application(&settings.slot)).await {
             Ok(session) => {
                 let Err(error) = watch(&session, &settings.slot, &signals).await;
-                tracing::debug!(%error, "cannot read the replication slot");
+                tracing::debug!(error = %escaped(&error), "cannot read the replication slot");
             }
             Err(error) if error.is(&SqlState::CANNOT_CONNECT_NOW) => signals.shutdown.notify_waiters(),
-            Err(error) => tracing::debug!(%error, "cannot read the replication slot"),
+            Err(error) => tracing::debug!(error = %escaped(&error), "cannot read the replication slot"),
         }
         sleep(PERIOD).await;
     }

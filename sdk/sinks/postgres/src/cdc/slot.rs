@@ -2,7 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::escaped};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::{error::SqlState, types::Type};
@@ -214,7 +214,7 @@ pub(super) async fn advance(session: &Session, settings: &Settings, lsn: Lsn) {
             .map_err(Failure::into_cause)
     };
     if let Err(error) = advanced.await {
-        tracing::warn!(%error, "the replication slot was not advanced");
+        tracing::warn!(error = %escaped(&error), "the replication slot was not advanced");
     }
 }
 

@@ -9,6 +9,7 @@ use std::{
 use async_trait::async_trait;
 use ratified_runtime::{
     Cause,
+    author::escaped,
     job::{
         DeadLetter, JobError, JobSource, LagProbe, OwnFiles, Read, Relocate, Relocation, Replay, Runner, Source,
         SourceCapabilities, SourceProgress,
@@ -336,7 +337,7 @@ impl CdcSource {
         if stream.is_inside || !(redo.is_some() || (error.is_temporary() && stream.can_reconnect(self.position.lsn))) {
             return Err(error);
         }
-        tracing::warn!(%error, "reconnecting to the source");
+        tracing::warn!(error = %escaped(&error), "reconnecting to the source");
         self.phase = Phase::Disconnected;
         Ok(Read::Idle)
     }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{Cause, ClientName};
+use ratified_runtime::{Cause, ClientName, author::escaped};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{error::SqlState, types::Type};
@@ -58,7 +58,7 @@ pub(super) async fn evict(settings: &Settings, control: &Control, committed: Opt
         let rows = match control.session.query_typed("take over the slot", &sql, &[(slot, Type::NAME)]).await {
             Ok(rows) => rows,
             Err(error) if error.is(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                tracing::warn!(%error, slot, "cannot end the job's earlier connection; use one role for all copies");
+                tracing::warn!(error = %escaped(&error), slot, "cannot end the job's earlier connection; use one role for all copies");
                 break;
             }
             Err(error) => return Err(error.into_cause()),

@@ -9,7 +9,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use ratified_runtime::Cause;
+use ratified_runtime::{Cause, author::escaped};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -59,7 +59,7 @@ async fn keep_polling(database: Database, pid: i32, attempted: Attempted) -> Res
     loop {
         if let Err(error) = poll(&database, pid, &mut guard_task, &attempted).await {
             attempted.send_replace(true);
-            tracing::warn!(%error, "cannot check whether the copy blocks another session");
+            tracing::warn!(error = %escaped(&error), "cannot check whether the copy blocks another session");
             sleep(retry_delay(&database)).await;
         }
     }
@@ -89,7 +89,7 @@ async fn guard(database: Database, pid: i32, attempted: Attempted) -> Result<(),
         let result = run_guard(&database, pid).await;
         attempted.send_replace(true);
         let Err(error) = result else { break };
-        tracing::warn!(%error, "if this host vanishes, the source may keep the locks of the copy");
+        tracing::warn!(error = %escaped(&error), "if this host vanishes, the source may keep the locks of the copy");
         if error.certainty().is_none() {
             break;
         }

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use ratified_postgres_connect::{SetupError, describe};
+use ratified_postgres_connect::{SetupError, describe, is_gateway_error};
 use tokio_postgres::{
     Error,
     error::{DbError, SqlState},
@@ -105,20 +105,11 @@ impl Failure {
             Why::Closed(_) | Why::Timeout { .. } => Some(Certainty::Indeterminate),
             Why::Moved | Why::Temporary(_) => Some(Certainty::Determinate),
             Why::Permanent(_) => None,
-            // Two sessions that change one catalog row at once get an internal error.
-            Why::Server(error)
-                if error.as_db_error().is_some_and(|db_error| db_error.message().starts_with("tuple concurrently")) =>
-            {
-                Some(Certainty::Determinate)
-            }
-            // A missing replica identity needs an ALTER TABLE, so a retry cannot succeed.
-            Why::Server(error)
-                if error.as_db_error().and_then(|db_error| db_error.routine()) == Some("CheckCmdReplicaIdentity") =>
-            {
-                None
-            }
-            // Without an SQLSTATE, the connection has failed or is misconfigured.
-            Why::Server(error) => error.code().map_or_else(|| of_driver(error), of_state),
+            Why::Server(error) => match error.as_db_error() {
+                Some(response) => of_response(response.code(), response.routine(), response.message()),
+                // The connection has failed or is misconfigured.
+                None => of_driver(error),
+            },
         }
     }
 
@@ -182,8 +173,25 @@ fn of_driver(error: &Error) -> Option<Certainty> {
     Some(Certainty::Indeterminate)
 }
 
+/// Classifies an error that the server, or a gateway in front of it, has sent.
+pub(crate) fn of_response(state: &SqlState, routine: Option<&str>, message: &str) -> Option<Certainty> {
+    if is_gateway_error(state.code(), routine) {
+        // The gateway may have lost the server after it had forwarded the request.
+        return SetupError::find(message).is_none().then_some(Certainty::Indeterminate);
+    }
+    // Two sessions that change one catalog row at once get an internal error.
+    if message.starts_with("tuple concurrently") {
+        return Some(Certainty::Determinate);
+    }
+    // A missing replica identity needs an ALTER TABLE, so a retry cannot succeed.
+    if routine == Some("CheckCmdReplicaIdentity") {
+        return None;
+    }
+    of_state(state)
+}
+
 /// PostgreSQL, Appendix A: the class of an SQLSTATE is its first two characters.
-pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
+fn of_state(state: &SqlState) -> Option<Certainty> {
     if *state == SqlState::DATABASE_DROPPED {
         return None;
     }
@@ -206,7 +214,17 @@ pub(crate) fn of_state(state: &SqlState) -> Option<Certainty> {
 
 #[cfg(test)]
 mod tests {
+    use ratified_servers::gateway::POSTGRES_RESPONSES;
+
     use super::*;
+
+    #[test]
+    fn a_gateway_reports_an_outage_unless_the_setup_is_wrong() {
+        for (provider, code, message, is_outage) in POSTGRES_RESPONSES {
+            let is_retried = of_response(&SqlState::from_code(code), None, message).is_some();
+            assert_eq!(is_retried && SetupError::find(message).is_none(), *is_outage, "{provider}: {message}");
+        }
+    }
 
     #[test]
     fn sql_states_are_classified_by_whether_they_are_temporary_and_may_have_taken_effect() {
@@ -230,7 +248,7 @@ mod tests {
             (SqlState::UNDEFINED_TABLE, None),
             (SqlState::INVALID_PASSWORD, None),
         ] {
-            assert_eq!(of_state(&state), expected, "{}", state.code());
+            assert_eq!(of_response(&state, Some("exec_simple_query"), ""), expected, "{}", state.code());
         }
     }
 }

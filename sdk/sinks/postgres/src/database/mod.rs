@@ -30,7 +30,7 @@ pub(crate) use self::{
 };
 #[cfg(feature = "cdc")]
 pub(crate) use self::{
-    failure::of_state,
+    failure::of_response,
     session::is_working,
     silence::{WARN_AFTER, warn_of_silence},
 };
@@ -122,7 +122,8 @@ impl Database {
     /// | `user`, `password`, `passfile`, `dbname`, `options` | Default to libpq's variables |
     /// | `sslmode`, `sslrootcert`, `sslcert`, `sslkey`, `channel_binding` | Default to libpq's variables |
     /// | `connect_timeout`, `target_session_attrs` | Default to libpq's variables |
-    /// | `hostaddr`, `keepalives*`, `tcp_user_timeout`, `load_balance_hosts` | Supported |
+    /// | `hostaddr`, `keepalives*`, `load_balance_hosts` | Supported |
+    /// | `tcp_user_timeout` | In milliseconds, as in libpq |
     /// | `sslnegotiation`, `ssl_min_protocol_version` | Supported |
     /// | `ssl=true` | Means `sslmode=verify-full` |
     /// | `schema`, `currentSchema` | Set the search path |

@@ -13,6 +13,7 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::future::{BoxFuture, join3, maybe_done};
+use ratified_postgres_connect::Connected;
 use tokio::{
     task::{AbortHandle, JoinHandle},
     time::timeout,
@@ -64,7 +65,8 @@ impl Session {
             let connecting = pin!(ratified_postgres_connect::connect(&config, tls));
             let connected = timeout(database.timeout, warn_if_slow(&address, "connect", connecting)).await;
             match connected {
-                Ok(Ok((client, connection))) => {
+                Ok(Ok(Connected { unsupported: Some(why), .. })) => Err(Failure::permanent(doing, why)),
+                Ok(Ok(Connected { client, task: connection, .. })) => {
                     database.password.iter().for_each(RotatingPassword::note_login);
                     Ok(Self {
                         client: Arc::new(client),

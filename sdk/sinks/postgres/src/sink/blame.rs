@@ -4,7 +4,7 @@ use ratified_runtime::{ErrorScope, SinkError};
 use tokio_postgres::error::DbError;
 
 use super::{config::Settings, targets::Target};
-use crate::database::Failure;
+use crate::{database::Failure, hypertable};
 
 /// A failure to stage rows.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl Fault {
                 message.replace(&format!("COPY {name}, line {line}"), &format!("table {}", target.table))
             });
         let is_of_the_values = column.is_some() || error.code().code() == "23514";
-        let violated_key = error.constraint().filter(|_| error.code().code() == "23505").map(str::to_owned);
+        let violated_key = constraint(error).filter(|_| error.code().code() == "23505").map(str::to_owned);
         let mut fault = Self { violated_key, ..Self::of(failure, [target]) };
         fault.is_repeatable = is_of_the_values && fault.doubted_tables.is_empty() && !target.behaviour.has_triggers;
         Self { error: SinkError::rejected(message).with_scope(fault.error.scope()), column: column.cloned(), ..fault }
@@ -113,7 +113,7 @@ impl Fault {
 fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
     let code = error.code().code();
     let is_about_data = code.starts_with("22") || code.starts_with("23");
-    let named = targets.iter().filter(|target| error.table().is_some_and(|table| target.is_named(table)));
+    let named = targets.iter().filter(|target| is_about(error, target));
     // A table has further targets for deletes and for partial rows.
     let owner = named.max_by_key(|target| target.filled.len());
     let is_in_value = copy_line(error).is_some_and(|(_, rest)| rest.starts_with(", column "));
@@ -134,7 +134,9 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
         (_, Some(target)) if is_about_data || code == "54000" => scope_of_constraint(error, target),
         // A trigger failed to write to another table, such as an audit log whose sequence trails its rows.
         ("23502" | "23505", None)
-            if error.table().is_some() && !targets.iter().any(|target| target.behaviour.has_children) =>
+            if error.table().is_some()
+                && chunk(error).is_none()
+                && targets.iter().all(|target| target.behaviour.children.is_empty()) =>
         {
             Some(ErrorScope::Sink)
         }
@@ -148,6 +150,26 @@ fn scope_of(error: &DbError, targets: &[&Target]) -> Option<ErrorScope> {
     }
 }
 
+/// Whether the error names the target, one of its partitions or one of its chunks.
+fn is_about(error: &DbError, target: &Target) -> bool {
+    let Some(chunk) = chunk(error) else { return error.table().is_some_and(|table| target.is_named(table)) };
+    // The chunk may be newer than the target's description. Only a trigger could have reached another hypertable.
+    let id = hypertable::hypertable_id(chunk);
+    let is_sibling = |child: &String| child == chunk || (id.is_some() && hypertable::hypertable_id(child) == id);
+    !target.behaviour.has_triggers || target.behaviour.children.iter().any(is_sibling)
+}
+
+/// The chunk of a hypertable that the error names.
+fn chunk(error: &DbError) -> Option<&str> {
+    error.table().filter(|table| hypertable::is_chunk(error.schema().unwrap_or_default(), table))
+}
+
+/// The violated constraint, under the name that it has in the user's table.
+fn constraint(error: &DbError) -> Option<&str> {
+    let name = error.constraint()?;
+    Some(chunk(error).map_or(name, |chunk| hypertable::parent_constraint(chunk, name)))
+}
+
 /// Whether a plain `RAISE` came from a trigger's own test of the row, rather than from a function that it calls.
 fn is_validation(error: &DbError, targets: &[&Target]) -> bool {
     let is_direct = error.where_().is_some_and(|context| context.matches("PL/pgSQL").count() == 1);
@@ -156,7 +178,7 @@ fn is_validation(error: &DbError, targets: &[&Target]) -> bool {
 
 fn scope_of_constraint(error: &DbError, target: &Target) -> Option<ErrorScope> {
     let is_among = |name: &str, names: &[String]| names.iter().any(|other| other == name);
-    let is_unrelated = error.constraint().is_some_and(|name| is_among(name, &target.behaviour.unrelated_constraints));
+    let is_unrelated = constraint(error).is_some_and(|name| is_among(name, &target.behaviour.unrelated_constraints));
     match error.code().code() {
         // A trigger or a generation expression may derive the column from the record.
         _ if error.column().is_some_and(|column| !is_among(column, &target.filled)) => None,

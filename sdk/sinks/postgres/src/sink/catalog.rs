@@ -40,8 +40,8 @@ pub(super) struct Behaviour {
     /// The quoted names of constraints that are deferrable, but not deferred.
     pub(super) initially_immediate: Vec<String>,
     pub(super) has_defaults: bool,
-    /// Other tables inherit from it, so a trigger may route rows to them.
-    pub(super) has_children: bool,
+    /// The names of some tables that inherit from it. A trigger or TimescaleDB may route rows to them.
+    pub(super) children: Vec<String>,
     pub(super) has_row_security: bool,
     /// COPY ignores them.
     pub(super) has_insert_rules: bool,
@@ -82,7 +82,7 @@ impl Behaviour {
             has_deferrable: row.try_get("has_deferrable")?,
             initially_immediate: row.try_get("initially_immediate")?,
             has_defaults: row.try_get("has_defaults")?,
-            has_children: row.try_get("has_children")?,
+            children: row.try_get("children")?,
             has_row_security: row.try_get("has_row_security")?,
             has_insert_rules: row.try_get("has_insert_rules")?,
             has_other_checks: row.try_get("has_other_checks")?,

@@ -21,6 +21,8 @@ WITH family AS (
         lower(prosrc) AS source, regexp_split_to_array(lower(prosrc), '\W+') AS words
     FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
     WHERE tgrelid IN (TABLE family) AND NOT tgisinternal AND tgenabled <> 'D'
+        -- TimescaleDB's own triggers neither change nor skip a row.
+        AND NOT (lanname = 'c' AND tgname IN ('ts_insert_blocker', 'ts_cagg_invalidation_trigger'))
         AND (tgtype & 4 > 0 AND 'INSERT' = ANY ($3::text[]) OR tgtype & 8 > 0 AND 'DELETE' = ANY ($3)
              OR tgtype & 16 > 0 AND 'UPDATE' = ANY ($3))
 ), deferrables AS (
@@ -78,7 +80,8 @@ SELECT
          AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_constraint c ON (classid, objid) = ('pg_constraint'::regclass, c.oid)
                          WHERE conrelid = t.oid AND refclassid = 'pg_proc'::regclass)
     ) AS violation,
-    EXISTS (SELECT FROM pg_inherits WHERE inhparent IN (TABLE family) AND inhrelid NOT IN (TABLE family)) AS has_children,
+    ARRAY(SELECT relname::text FROM pg_inherits JOIN pg_class ON oid = inhrelid
+          WHERE inhparent IN (TABLE family) AND inhrelid NOT IN (TABLE family) LIMIT 100) AS children,
     EXISTS (SELECT FROM pg_rewrite WHERE ev_class = $1::text::regclass AND ev_type = '3') AS has_insert_rules,
     row_security_active($1::text::regclass) AS has_row_security,
     EXISTS (SELECT FROM constraints WHERE kind = 'c' AND reads_unfilled)

@@ -431,6 +431,8 @@ impl<R> PostgresSinkBuilder<R> {
     /// [`UnknownFields::Add`] needs the role to own the table. A checkpoint that finds new fields adds their columns and
     /// fails with a temporary error, after which `Job::named` writes it again.
     ///
+    /// A record with more than 500 new fields is rejected, and adds none.
+    ///
     /// Other drivers need a restart. A new column's type comes from all records of that checkpoint. `ALTER TABLE` waits up to
     /// `Database::timeout` for other transactions on the table, and new queries wait behind it.
     #[must_use]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId};
+use ratified_runtime::{ClientName, CommitOrder, MAX_VISIBLE, SinkError, TxnContext, TxnId, author::escaped};
 use tokio_postgres::{Row, types::Type};
 use uuid::Uuid;
 
@@ -168,7 +168,7 @@ impl Pruner {
         self.removed = markers.as_ref().ok().map(|newest| (txn.client.clone(), *newest));
         if let Err(error) = markers.and(identity::prune(session, settings, txn).await) {
             // A commit has succeeded, and a later one tries again.
-            tracing::warn!(client = %txn.client, %error, "old markers could not be removed");
+            tracing::warn!(client = %txn.client, error = %escaped(&error), "old markers could not be removed");
         }
     }
 }

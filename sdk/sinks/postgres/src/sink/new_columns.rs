@@ -10,37 +10,67 @@ use super::{
     columns::{Column, list},
     config::Settings,
     connect::{COMMITTER, connect},
+    encode::Problem,
     table::MAX_COLUMNS,
 };
 use crate::database::{checked_name, identifier};
 
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
 
+/// PostgreSQL never reuses the number of a dropped column, so one stray record must not use them up.
+const MAX_NEW_COLUMNS: usize = 500;
+
 /// The fields of the open transaction that have a value but no column.
 #[derive(Debug, Default)]
-pub(super) struct NewFields(Vec<(String, Shape)>);
+pub(super) struct NewFields {
+    fields: Vec<(String, Shape)>,
+    /// How many of them earlier records have brought.
+    earlier: usize,
+}
 
 impl NewFields {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.fields.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn start_record(&mut self) {
+        self.earlier = self.fields.len();
+    }
+
+    /// Drops the fields that only the current record has, because it is rejected.
+    pub(super) fn forget_record(&mut self) {
+        self.fields.truncate(self.earlier);
     }
 
     /// The error says why the field cannot become a column.
-    pub(super) fn note(&mut self, name: &str, shape: Shape, columns: usize) -> Result<(), String> {
-        if let Some((_, earlier)) = self.0.iter_mut().find(|(known, _)| known == name) {
+    pub(super) fn note(&mut self, name: &str, shape: Shape, columns: usize) -> Result<(), Problem> {
+        if let Some((_, earlier)) = self.fields.iter_mut().find(|(known, _)| known == name) {
             earlier.merge(Self::flat(shape));
-        } else if shape != Shape::Null {
-            let name = checked_name("column", name).map_err(|error| format!("{error}; rename or drop the field"))?;
-            if SYSTEM_COLUMNS.contains(&name.as_str()) {
-                return Err(format!("field {name:?} is named like a system column; rename or drop the field"));
-            }
-            if columns + self.0.len() >= MAX_COLUMNS {
-                return Err(format!(
-                    "a column for field {name:?} would exceed {MAX_COLUMNS} columns; nest such fields in one jsonb column"
-                ));
-            }
-            self.0.push((name, Self::flat(shape)));
+            return Ok(());
         }
+        if shape == Shape::Null {
+            return Ok(());
+        }
+        let unfit = |why: String| Problem::Mismatch(format!("{why}; rename or drop the field"));
+        let name = checked_name("column", name).map_err(|error| unfit(error.to_string()))?;
+        if SYSTEM_COLUMNS.contains(&name.as_str()) {
+            return Err(unfit(format!("field {name:?} is named like a system column")));
+        }
+        if self.fields.len() - self.earlier >= MAX_NEW_COLUMNS {
+            return Err(Problem::Invalid(format!(
+                "the record has more than {MAX_NEW_COLUMNS} new fields, such as {name:?}; create their columns first, or \
+                 nest them in one jsonb column"
+            )));
+        }
+        if columns + self.fields.len() >= MAX_COLUMNS {
+            // The job stops, so no record of this checkpoint needs its columns.
+            *self = Self::default();
+            return Err(Problem::Mismatch(format!(
+                "a column for field {name:?} would exceed {MAX_COLUMNS} columns; nest such fields in one jsonb column"
+            )));
+        }
+        self.fields.push((name, Self::flat(shape)));
         Ok(())
     }
 
@@ -57,7 +87,7 @@ impl NewFields {
                 Err(error) => return error,
                 Ok(table) => added.push(format!(
                     "table {table} has new columns for the fields {}",
-                    list(fields.0.iter().map(|(name, _)| format!("{name:?}")))
+                    list(fields.fields.iter().map(|(name, _)| format!("{name:?}")))
                 )),
             }
         }
@@ -69,7 +99,7 @@ impl NewFields {
         let session = connect(settings, COMMITTER).await.map_err(must_abort)?.session;
         let existing = Column::read_all(&session, table).await.map_err(must_abort)?;
         // `IF NOT EXISTS` alone would take the lock even after another worker has added the column.
-        let missing = self.0.iter().filter(|(name, _)| existing.iter().all(|column| column.name != *name));
+        let missing = self.fields.iter().filter(|(name, _)| existing.iter().all(|column| column.name != *name));
         let clauses = list(
             missing.map(|(name, shape)| format!("ADD COLUMN IF NOT EXISTS {} {}", identifier(name), sql_type(shape))),
         );

@@ -67,7 +67,8 @@ async fn system_id(settings: Arc<Settings>) -> Result<Option<String>, SinkError>
 /// Whether a table with a key for its writes, or one without, has rows. For a role that may not read it, its size decides.
 pub(super) async fn has_rows(settings: Arc<Settings>, is_keyed: bool) -> Result<bool, SinkError> {
     const SIZE: &str = "SELECT has_table_privilege(t, 'SELECT') AND NOT row_security_active(t), pg_relation_size(t) > 0 OR \
-         EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) FROM to_regclass($1) t WHERE t IS NOT NULL";
+         EXISTS (SELECT FROM pg_partition_tree(t) WHERE pg_relation_size(relid) > 0) OR \
+         EXISTS (SELECT FROM pg_inherits WHERE inhparent = t AND pg_relation_size(inhrelid) > 0) FROM to_regclass($1) t WHERE t IS NOT NULL";
     let Connected { session, .. } = connect(&settings, COMMITTER).await?;
     for name in settings.tables.iter().filter(|table| table.is_keyed() == is_keyed).map(Table::quoted) {
         let doing = format!("check whether table {name} is empty");

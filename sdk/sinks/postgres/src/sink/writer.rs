@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use async_trait::async_trait;
 use ratified_runtime::{
     Certainty, CommitOrder, ErrorScope, SinkError, SinkWriter, TxnContext, WriterCapabilities,
+    author::escaped,
     author::{Current, Stage},
 };
 use tokio::time::Instant;
@@ -199,7 +200,7 @@ impl<R: Send + 'static> PostgresWriter<R> {
                     // Dead letters are few, so their speed does not matter.
                     if settings.guards_tables {
                         settings.fallback_warning.call_once(|| {
-                            tracing::warn!(%cause, "rows pass through staging tables, which is slow; setting Staging::Ledger keeps them and ends this warning");
+                            tracing::warn!(cause = %escaped(&cause), "rows pass through staging tables, which is slow; setting Staging::Ledger keeps them and ends this warning");
                         });
                     }
                     Arc::make_mut(&mut settings).staging = Staging::Ledger;

@@ -25,6 +25,7 @@ use self::{
 use crate::database::{Database, Failure, PostgresError, checked_name};
 use ratified_runtime::{
     Cause,
+    author::escaped,
     job::{DeadLetter, JobError, JobSource, LagProbe, Read, Relocate, Relocation, Runner, Source, SourceCapabilities},
 };
 
@@ -247,7 +248,7 @@ impl<R> PostgresSource<R> {
         let was_open = self.connection.is_some();
         match self.poll_once(limit).await {
             Err(Trouble::Database(failure)) if was_open => {
-                tracing::warn!(%failure, "PostgreSQL source is reconnecting");
+                tracing::warn!(failure = %escaped(&failure), "PostgreSQL source is reconnecting");
                 self.poll_once(limit).await
             }
             polled => polled,

@@ -12,6 +12,7 @@ mod keyed;
 mod operations;
 mod outages;
 mod placeholder;
+mod providers;
 mod read_only;
 mod remedies;
 mod routed;

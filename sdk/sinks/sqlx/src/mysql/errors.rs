@@ -38,6 +38,10 @@ pub(super) fn classify(number: u16, state: &str, message: &str) -> Kind {
         (2002 | 2003 | 2005 | 2006 | 2013 | 2055, _) => Kind::Temporary,
         // ProxySQL has no backend that is online and current.
         (9001 | 9002 | 9004 | 9005, _) => Kind::Temporary,
+        // RDS Proxy has no free connection to the database.
+        (9501, _) => Kind::Temporary,
+        // Aurora has aborted the transaction to scale, patch or restart the server.
+        (1105, _) if message.contains("last transaction was aborted") => Kind::Temporary,
         // A value with characters that its column lacks. Without a value, two columns do not match.
         (1267, _) if message.contains("COERCIBLE") => Kind::Record,
         // Invalid values, a SIGNAL and a CHECK.
@@ -52,24 +56,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_errors_of_a_failover_are_outages_with_or_without_a_state() {
+    fn passing_trouble_is_temporary_and_a_wrong_schema_blames_no_record() {
         for number in [1040, 1047, 1053, 1290, 1836, 1927, 2003, 2013, 3032, 3100, 3101, 3169, 3781, 3796, 9001, 9002] {
             assert_eq!(["HY000", ""].map(|state| classify(number, state, "")), [Kind::Temporary; 2], "{number}");
         }
-    }
-
-    #[test]
-    fn a_fault_of_the_schema_or_the_configuration_blames_no_record() {
-        for (number, state, message) in [
-            (167, "22003", "Out of range value for column 'id'"),
-            (1267, "HY000", "Illegal mix of collations (utf8mb4_bin,IMPLICIT) and (latin1_bin,IMPLICIT)"),
-            (1290, "HY000", "running with the --secure-file-priv option"),
-            (1364, "HY000", "Field 'unit' doesn't have a default value"),
-            (1526, "HY000", "Table has no partition for value 5"),
-            (3098, "HY000", "The table does not comply with the requirements by an external plugin"),
-            (9006, "Y0000", "connection is locked to hostgroup 1"),
+        for (number, state, message, expected) in [
+            (9501, "HY000", "Timed-out waiting to acquire database connection", Kind::Temporary),
+            (
+                1105,
+                "HY000",
+                "The last transaction was aborted due to Zero Downtime Patch. Please retry.",
+                Kind::Temporary,
+            ),
+            (1105, "HY000", "Unknown error", Kind::Permanent),
+            (1045, "28000", "Access denied for user 'job'", Kind::Login),
+            (167, "22003", "Out of range value for column 'id'", Kind::Permanent),
+            (
+                1267,
+                "HY000",
+                "Illegal mix of collations (utf8mb4_bin,IMPLICIT) and (latin1_bin,IMPLICIT)",
+                Kind::Permanent,
+            ),
+            (1290, "HY000", "running with the --secure-file-priv option", Kind::Permanent),
+            (1364, "HY000", "Field 'unit' doesn't have a default value", Kind::Permanent),
+            (1526, "HY000", "Table has no partition for value 5", Kind::Permanent),
+            (3098, "HY000", "The table does not comply with the requirements by an external plugin", Kind::Permanent),
+            (9006, "Y0000", "connection is locked to hostgroup 1", Kind::Permanent),
         ] {
-            assert_eq!(classify(number, state, message), Kind::Permanent, "{number}");
+            assert_eq!(classify(number, state, message), expected, "{number}");
         }
         assert_eq!(classify(9001, "45000", "the application's own number"), Kind::Record);
     }

@@ -27,6 +27,7 @@ on_every_driver!(no_option:
     no_record_inherits_the_state_of_another,
     skip_and_redrive_work_for_a_handler_that_leaves_state,
     a_page_whose_records_affect_each_other_stops_until_it_is_split,
+    a_source_that_ignores_the_size_of_a_read_stops_until_pages_commit_whole,
     a_write_through_the_pool_stops_the_job_but_a_read_does_not,
     a_serialization_failure_without_its_error_is_no_dead_letter,
     check_handler_runs_after_commit_and_names_a_kept_statement,
@@ -233,6 +234,39 @@ async fn a_page_whose_records_affect_each_other_stops_until_it_is_split<DB: Db>(
     bank.sql("ALTER TABLE observed DROP CONSTRAINT early");
     job(sink().transaction_per_page(true)).run().await.unwrap();
     assert_eq!(bank.sql(ONLY_THE_FIRST), "10|10|1|0");
+}
+
+/// Returns four payments at once, however few the job asks for.
+struct Greedy(i64);
+
+#[async_trait::async_trait]
+impl ratified::job::Source for Greedy {
+    type Record = Payment;
+    type Position = i64;
+
+    async fn seek(&mut self, position: Option<&i64>) -> Result<(), Cause> {
+        self.0 = position.copied().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn read(&mut self, _: usize) -> Result<ratified::job::Read<Payment>, Cause> {
+        let records = payments(self.0..4);
+        self.0 = 4;
+        Ok(if records.is_empty() { ratified::job::Read::End } else { ratified::job::Read::Records(records) })
+    }
+
+    fn position(&self) -> i64 {
+        self.0
+    }
+}
+
+async fn a_source_that_ignores_the_size_of_a_read_stops_until_pages_commit_whole<DB: Db>(bank: Bank<DB>) {
+    let source = || ratified::job::CustomSource::new(Greedy(0));
+    let job = |sink| Job::named("greedy").source(source()).sink(sink).state_in_destination();
+    expect_stop(job(booking(&bank.pool).transaction_per_input(true)), "call transaction_per_page(true)").await;
+    assert_eq!(bank.totals(), [0; 3]);
+    job(booking(&bank.pool).transaction_per_page(true)).run().await.unwrap();
+    assert_eq!(bank.totals(), [4; 3]);
 }
 
 async fn a_write_through_the_pool_stops_the_job_but_a_read_does_not<DB: Db>(bank: Bank<DB>) {

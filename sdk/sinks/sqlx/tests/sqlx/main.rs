@@ -47,6 +47,7 @@ mod handlers;
 mod kafka;
 mod migrations;
 mod outbox;
+mod providers;
 mod rebuilds;
 mod replacing;
 mod sharing;

@@ -8,6 +8,7 @@ mod login;
 mod tcp;
 
 use std::{
+    borrow::Cow,
     fmt::Display,
     str::FromStr,
     sync::{Arc, atomic::AtomicBool},
@@ -26,7 +27,7 @@ use tokio_postgres::error::SqlState;
 pub(super) use self::feedback::Feedback;
 use crate::{
     Database,
-    database::{WARN_AFTER, is_working, of_state, warn_of_silence},
+    database::{WARN_AFTER, is_working, of_response, warn_of_silence},
 };
 
 const READ_BYTES: usize = 256 * 1024;
@@ -47,20 +48,23 @@ struct ServerError {
     text: String,
 }
 
+/// A field of an error or a notice.
+fn field(body: &[u8], code: u8) -> Option<Cow<'_, str>> {
+    body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
+}
+
 /// The severity, SQLSTATE and text of an error or a notice.
 fn fields(body: &[u8]) -> (String, SqlState, String) {
-    let field = |code: u8| {
-        body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy)
-    };
-    let state = SqlState::from_code(&field(b'C').unwrap_or_default());
-    let text = b"MDHW".iter().filter_map(|code| field(*code)).collect::<Vec<_>>().join("; ");
-    (field(b'V').unwrap_or_default().into_owned(), state, text)
+    let state = SqlState::from_code(&field(body, b'C').unwrap_or_default());
+    let text = b"MDHW".iter().filter_map(|code| field(body, *code)).collect::<Vec<_>>().join("; ");
+    (field(body, b'V').unwrap_or_default().into_owned(), state, text)
 }
 
 fn server_error(body: &[u8]) -> Cause {
     let (_, state, text) = fields(body);
+    let is_temporary = of_response(&state, field(body, b'R').as_deref(), &text).is_some();
     // An invalidated slot stays invalid.
-    let is_permanent = of_state(&state).is_none() || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    let is_permanent = !is_temporary || state == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let error = ServerError { state, text };
     if is_permanent { Cause::new(error) } else { Cause::temporary(error) }
 }

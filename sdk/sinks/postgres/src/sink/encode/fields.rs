@@ -47,6 +47,7 @@ impl Fields {
         std::mem::swap(&mut self.order, &mut self.previous);
         self.order.clear();
         self.row.clear();
+        self.new_fields.start_record();
         (self.is_delete, self.may_vary, self.is_untyped) = (is_delete, false, false);
     }
 
@@ -90,9 +91,7 @@ impl Fields {
         let name = String::from_utf8_lossy(name);
         let problem = match self.unknown_fields {
             UnknownFields::Ignore => return Ok(()),
-            UnknownFields::Add => {
-                return self.new_fields.note(&name, Shape::of(value), self.columns.len()).map_err(Problem::Mismatch);
-            }
+            UnknownFields::Add => return self.new_fields.note(&name, Shape::of(value), self.columns.len()),
             UnknownFields::Reject => Problem::Invalid,
             _ => Problem::Mismatch,
         };

@@ -13,7 +13,8 @@ use std::{any::Any, sync::Arc};
 use ratified_runtime::{Cause, ErrorScope, RecordSize, SinkError, author::json_content, job::DeadLetter};
 use serde::Serialize;
 
-use self::{fields::Fields, layouts::Layouts, value::Problem};
+pub(super) use self::value::Problem;
+use self::{fields::Fields, layouts::Layouts};
 use super::{
     blame::Fault,
     columns::Column,
@@ -191,6 +192,7 @@ impl<R: 'static> Encoder<R> {
                 if is_delete { self.keep_key(table)? } else { table }
             }
             Format::ByName(serialize) => serialize(record, row, &mut self.current.fields)
+                .inspect_err(|_| self.current.fields.new_fields.forget_record())
                 .and_then(|()| match (record as &dyn Any).downcast_ref::<DeadLetter>() {
                     Some(letter) => self.current.fields.add_job(letter.job()),
                     None => Ok(()),

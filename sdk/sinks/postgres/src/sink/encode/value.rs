@@ -26,7 +26,7 @@ use crate::sink::{columns::Kind, text};
 const JULIAN_DAY_OF_1970: u64 = 2_440_588;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Problem {
+pub(in crate::sink) enum Problem {
     /// The record's content is invalid.
     #[error("{0}")]
     Invalid(String),

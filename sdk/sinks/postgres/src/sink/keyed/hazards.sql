@@ -31,7 +31,10 @@ WHERE ev_enabled::text IN (TABLE firing)
 UNION ALL
 SELECT format('table %s inherits from it, and its unique index does not cover those rows; use declarative partitioning',
     inhrelid::regclass)
-FROM pg_inherits JOIN target ON inhparent = oid WHERE relkind = 'r' AND NOT $5
+FROM pg_inherits JOIN target ON inhparent = target.oid JOIN pg_class child ON child.oid = inhrelid
+-- A hypertable's unique index does cover its chunks.
+WHERE target.relkind = 'r' AND NOT $5
+    AND relnamespace::regnamespace::text <> '_timescaledb_internal' AND relname !~ '^_hyper_[0-9]+_[0-9]+_chunk$'
 UNION ALL
 SELECT format('publication %I publishes %s, which has no replica identity; run ALTER TABLE ... REPLICA IDENTITY',
     pubname, c.oid::regclass)

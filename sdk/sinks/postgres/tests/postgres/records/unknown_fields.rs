@@ -57,3 +57,21 @@ async fn a_column_that_cannot_be_added_stops_the_job_with_the_remedy() {
     assert_eq!(shop.load(sink(), &[json!({"only_new": 1})], 1).await, Ok(0));
     assert_eq!(shop.rows(), "(,1)");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_with_too_many_new_fields_adds_no_column() {
+    let wide = |prefix: &str, count: usize| {
+        serde_json::Value::from_iter((0..count).map(|number| (format!("{prefix}{number}"), json!(true))))
+    };
+    let count = "SELECT count(*) FROM pg_attribute WHERE attrelid = 't'::regclass AND attnum > 0";
+    let mut shop = Shop::start().await;
+    shop.create("CREATE TABLE t (id int)");
+    let records = [json!({"id": 1, "a": 1}), wide("b", 5000), wide("c", 501), wide("d", 500)];
+    assert_eq!(shop.load(shop.table().unknown_fields(UnknownFields::Add), &records, 4).await, Ok(2));
+    assert_eq!(shop.server.sql(count), "502");
+
+    shop.create("CREATE TABLE t (id int)");
+    let records = ["a", "b", "c", "d"].map(|prefix| wide(prefix, 450));
+    assert_fails(shop.load(shop.table().unknown_fields(UnknownFields::Add), &records, 4).await, "exceed 1600 columns");
+    assert_eq!(shop.server.sql(count), "1");
+}
