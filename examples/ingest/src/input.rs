@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Result, anyhow, bail};
 use ratified::{
+    author::escaped,
     job::{BatchFormat, FilePosition, FileSource, FileSourceError, JobError, OnRewrite, Read, Source, TextEncoding},
     prelude::*,
 };
@@ -304,34 +305,38 @@ pub(crate) fn explain(error: &anyhow::Error) -> String {
         Some(JobError::TooManyRejected { rejected, records, cause, .. }) => {
             let problem = if rejected == records { "no record was readable" } else { "too few records were readable" };
             return with_flags(&format!(
-                "{problem}: {rejected} of {records} were rejected, most often with: {cause}\nFix the input and run the same \
-                 command again, or set them aside with --no-reject-limit"
+                "{problem}: {rejected} of {records} were rejected, most often with: {}\nFix the input and run the same \
+                 command again, or set them aside with --no-reject-limit",
+                escaped(cause)
             ));
         }
         Some(JobError::Source(cause)) => cause.as_error().downcast_ref(),
         _ => None,
     };
+    // A job's error has several lines, which are escaped already. Any other may have a raw file name.
+    let texts = error.chain().map(|error| if error.is::<RunError>() { error.to_string() } else { escaped(error) });
+    let error = Vec::from_iter(texts).join(": ");
     let message = match cause {
-        Some(FileSourceError::Changed { .. }) => format!("{error:#}\nTo load it as another file, give it a new name"),
+        Some(FileSourceError::Changed { .. }) => format!("{error}\nTo load it as another file, give it a new name"),
         Some(FileSourceError::Grown { .. } | FileSourceError::StillWritten { .. }) => {
-            format!("{error:#}\nflag: --require-line-end")
+            format!("{error}\nflag: --require-line-end")
         }
         Some(FileSourceError::StrayQuote { .. }) => {
-            format!("{error:#}\nflags: --escape '\\', --max-record-lines 1, --no-quoting")
+            format!("{error}\nflags: --escape '\\', --max-record-lines 1, --no-quoting")
         }
         Some(FileSourceError::Header { .. }) => {
             format!(
-                "{error:#}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"
+                "{error}\nflags: --skip-lines N, --delimiter CHAR, --no-header, --columns NAMES. With --skip-lines 0, line 1 is the header"
             )
         }
         Some(FileSourceError::Encoding { .. } | FileSourceError::NotText { .. }) => {
-            format!("{error:#}\nflag: --encoding NAME")
+            format!("{error}\nflag: --encoding NAME")
         }
         Some(FileSourceError::Replaced { .. } | FileSourceError::Redelivered { .. }) => {
-            format!("{error:#}\nflags: --on-rewrite read-again, --on-rewrite resume")
+            format!("{error}\nflags: --on-rewrite read-again, --on-rewrite resume")
         }
-        Some(FileSourceError::Copied { .. }) => format!("{error:#}\nflag: --on-rewrite read-again"),
-        _ => format!("{error:#}"),
+        Some(FileSourceError::Copied { .. }) => format!("{error}\nflag: --on-rewrite read-again"),
+        _ => error,
     };
     with_flags(&message)
 }

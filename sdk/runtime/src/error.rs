@@ -2,7 +2,7 @@
 
 use std::{any::Any, error::Error, fmt, sync::Arc, time::Duration};
 
-use ratified_protocol::{Code, Problem};
+use ratified_protocol::{Code, Escaped, Problem};
 use thiserror::Error;
 
 use crate::{
@@ -297,7 +297,8 @@ impl fmt::Display for Cause {
             }
             source = error.source();
         }
-        f.write_str(&redacted(text, MAX_SHOWN_BYTES))?;
+        // The text may quote a record.
+        write!(f, "{}", Escaped(&redacted(text, MAX_SHOWN_BYTES)))?;
         if let Some(Hint(hint)) = self.attached() {
             write!(f, ". {hint}")?;
         }

@@ -51,6 +51,7 @@ mod ids;
 pub mod job;
 pub mod participant;
 pub mod pending;
+mod plural;
 mod redact;
 pub mod runtime;
 mod sink;

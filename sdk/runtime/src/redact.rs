@@ -5,6 +5,8 @@
 
 use std::fmt::Display;
 
+use ratified_protocol::Escaped;
+
 use crate::beginning::beginning;
 
 /// The limit for a dead letter's reason and for a job's last stop.
@@ -38,6 +40,11 @@ const SECRET_NAMES: &[&str] = &[
 /// Then cuts the text to `max_bytes`. A second call changes nothing.
 pub(crate) fn redacted(error: impl Display, max_bytes: usize) -> String {
     shortened(masked(&error.to_string(), is_prose), max_bytes)
+}
+
+/// A value for a log line or a terminal, with its line ends and other control characters escaped.
+pub fn escaped(value: impl Display) -> String {
+    Escaped(&value.to_string()).to_string()
 }
 
 /// Masks a cursor. The result is part of a dead letter's position and so of its id, which must be the same in every release.

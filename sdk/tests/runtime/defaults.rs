@@ -129,6 +129,23 @@ async fn only_the_dead_letter_has_the_rejected_value() {
 }
 
 #[tokio::test]
+async fn a_value_in_an_error_cannot_forge_a_line_of_the_log() {
+    let (site, (log, _guard)) = (Site::new(), Log::capture());
+    let has_failed = std::sync::atomic::AtomicBool::new(false);
+    let pages = PagedSource::new(move |cursor: Option<u64>| {
+        let is_first = !has_failed.swap(true, std::sync::atomic::Ordering::Relaxed);
+        async move {
+            if is_first {
+                return Err(Cause::temporary("bad \u{1b}[2J\nforged"));
+            }
+            Ok(Page::new(items(cursor.unwrap_or(0)..2), 2))
+        }
+    });
+    load(&site, pages).run().await.unwrap();
+    assert!(log.text().contains(r"bad \u{1b}[2J\nforged"), "{}", log.text());
+}
+
+#[tokio::test]
 async fn pages_that_include_their_cursor_stop_a_job_that_has_no_ids() {
     let source = || {
         PagedSource::new(|cursor: Option<u64>| async move {

@@ -148,6 +148,10 @@ impl ToColumns {
 impl BatchFormat for ToColumns {
     type Batch = RecordBatch;
 
+    fn width(&self) -> usize {
+        self.0.decided().map_or(1, |columns| columns.by_name.len())
+    }
+
     fn convert_csv(&self, rows: &CsvRows<'_>) -> Result<RecordBatch, BatchError> {
         let columns = self.columns()?;
         for (index, name) in rows.columns() {

@@ -11,6 +11,7 @@ mod delimiters;
 mod deliveries;
 mod inputs;
 mod json_numbers;
+mod limits;
 mod parquet_input;
 mod partitions;
 mod producers;

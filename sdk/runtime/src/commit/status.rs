@@ -9,6 +9,7 @@ use ratified_protocol::TxnId;
 use tokio::sync::watch;
 
 use super::{error::RuntimeError, metrics};
+use crate::redact::escaped;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Status(Arc<Shared>);
@@ -93,7 +94,7 @@ impl Status {
 /// The caller gets the error too. It may recover from fencing or an outage, and then reports that itself.
 fn log_stop(error: &RuntimeError) {
     if error.is_temporary() || matches!(error, RuntimeError::Fenced { .. } | RuntimeError::Contended { .. }) {
-        tracing::info!(error = %error.without_stop_advice(), "the sink runtime stopped");
+        tracing::info!(error = %escaped(error.without_stop_advice()), "the sink runtime stopped");
     } else {
         tracing::error!(%error, "the sink runtime stopped");
     }

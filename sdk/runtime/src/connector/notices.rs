@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use crate::redact::escaped;
+
 const MAX_KEPT: usize = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -26,7 +28,7 @@ impl Notices {
         if logged_at.get(&text).is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }
-        tracing::warn!("{text}");
+        tracing::warn!("{}", escaped(&text));
         if logged_at.len() < MAX_KEPT || logged_at.contains_key(&text) {
             logged_at.insert(text, Instant::now());
         }

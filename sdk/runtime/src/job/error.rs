@@ -26,10 +26,10 @@ use crate::{
 #[non_exhaustive]
 pub enum JobError {
     /// The source failed.
-    #[error("the source failed: {}", escaped(.0))]
+    #[error("the source failed: {0}")]
     Source(Cause),
     /// The transform or the dead-letter handler returned an error. [`Cause::position`] names the input.
-    #[error("the transform failed: {}{}", escaped(.0), input(.0))]
+    #[error("the transform failed: {}{}", .0, input(.0))]
     Transform(Cause),
     /// The source position cannot be encoded or decoded.
     #[error(transparent)]
@@ -109,7 +109,7 @@ pub enum JobError {
     #[error(
         "a timer failed, or its output was rejected: {}. Nothing of that call was committed; fix the timer or the \
          destination",
-        escaped(.0)
+        .0
     )]
     Timer(Cause),
 }
@@ -163,10 +163,6 @@ pub(super) fn outage(destination: &str, cause: &str) -> String {
     } else {
         format!("cannot write to {destination}: {cause}")
     }
-}
-
-fn escaped(cause: &Cause) -> String {
-    Escaped(&cause.to_string()).to_string()
 }
 
 fn input(cause: &Cause) -> String {

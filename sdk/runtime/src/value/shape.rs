@@ -138,8 +138,30 @@ impl Serializer for Probe {
     }
 }
 
+/// The shapes of runs of elements, each with its length. A merge costs as much as both shapes, so only equal runs are merged.
+/// Objects with distinct keys would otherwise take quadratic time.
 #[derive(Default)]
-struct Elements(Shape);
+struct Elements(Vec<(usize, Shape)>);
+
+impl Elements {
+    fn push(&mut self, mut shape: Shape) {
+        let mut length = 1;
+        while let Some((_, mut earlier)) = self.0.pop_if(|(earlier_length, _)| *earlier_length == length) {
+            earlier.merge(shape);
+            shape = earlier;
+            length *= 2;
+        }
+        self.0.push((length, shape));
+    }
+
+    fn into_shape(self) -> Shape {
+        let mut all = Shape::Null;
+        for (_, shape) in self.0 {
+            all.merge(shape);
+        }
+        Shape::List(Box::new(all))
+    }
+}
 
 macro_rules! sequences {
     ($($kind:ident::$method:ident),*) => {$(
@@ -148,12 +170,12 @@ macro_rules! sequences {
             type Error = Error;
 
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-                self.0.merge(Shape::of(value));
+                self.push(Shape::of(value));
                 Ok(())
             }
 
             fn end(self) -> Result<Shape, Error> {
-                Ok(Shape::List(Box::new(self.0)))
+                Ok(self.into_shape())
             }
         }
     )*};

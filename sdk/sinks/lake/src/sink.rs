@@ -156,7 +156,7 @@ impl<F: TableFormat, R> LakeSink<F, R> {
     ///   own type.
     /// - An array or object that is empty or holds only nulls reveals no type. Its record is a dead letter until the column
     ///   exists or is declared.
-    /// - A record or batch is rejected if it would add more than 100 undeclared columns, counting nested ones, or a
+    /// - A record or batch is rejected if it would add more than 500 undeclared columns, counting nested ones, or a
     ///   name of more than 255 characters. A rejected record adds no column.
     /// - The job stops if a name differs from a column's only in case.
     /// - The job stops if the table would exceed 1,000 columns, counting nested ones, or 16 levels of nesting.

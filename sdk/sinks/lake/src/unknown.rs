@@ -11,7 +11,7 @@ use crate::{columns::Declared, format::NewColumn, shown::quoted};
 /// A map whose keys are data would otherwise add columns without end.
 const MAX_COLUMNS: usize = 1000;
 /// A column stays for good, so one stray record must not use them up.
-const MAX_NEW_COLUMNS: usize = 100;
+const MAX_NEW_COLUMNS: usize = 500;
 /// The limit of AWS Glue and Unity Catalog. Every file and every version of the schema repeats the name.
 const MAX_NAME_CHARS: usize = 255;
 /// Readers limit the depth of a schema, and one that exceeds the limit makes the table unreadable.

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::rejected_batches::python;
 
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize)]
 struct Message {
     declared: Option<Vec<u8>>,
     digest: [u8; 2],

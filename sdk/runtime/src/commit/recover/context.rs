@@ -17,6 +17,7 @@ use crate::{
     connector::{TxnContext, erased::DynSink},
     error::SinkError,
     pending::PendingStore,
+    redact::escaped,
 };
 
 pub(crate) struct OpenContext {
@@ -71,7 +72,7 @@ impl OpenContext {
             // The sink's remedy would be to delete output that the operator has chosen to keep.
             Err(RuntimeError::Sink { error: SinkError::Rejected(_), .. }) if is_published => Ok(()),
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, %why, "cannot remove a transaction; it may be published in part");
+                tracing::warn!(client = %txn.client, txn_id = %txn.txn_id, why = %escaped(&why), "cannot remove a transaction; it may be published in part");
                 Ok(())
             }
             removed => removed,

@@ -16,6 +16,7 @@ use crate::{
     },
     connector::erased::Handle,
     error::SinkError,
+    redact::escaped,
 };
 
 pub(super) struct Leftovers<'a> {
@@ -146,7 +147,7 @@ impl Leftovers<'_> {
         match self.context.session.remove_staged(self.context.limit, &owner.context(id), None).await {
             Ok(()) => self.report.aborted += 1,
             Err(RuntimeError::Sink { error: SinkError::Rejected(why), .. }) => {
-                tracing::warn!(client = %owner.client, txn_id = %id, %why, "cannot remove data staged in at-least-once mode; it may be partly published, so check it before deleting it");
+                tracing::warn!(client = %owner.client, txn_id = %id, why = %escaped(&why), "cannot remove data staged in at-least-once mode; it may be partly published, so check it before deleting it");
                 return Ok(false);
             }
             Err(error) => return Err(error),

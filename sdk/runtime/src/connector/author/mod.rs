@@ -255,6 +255,7 @@ pub use crate::{
         sync_dir, try_to_move,
     },
     error::{Certainty, ErrorScope, SinkError},
+    redact::escaped,
     span::{traced, traced_blocking},
 };
 

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     connector::author::{self, FailedSync, FileError, Newest, Partition, at},
     error::SinkError,
+    redact::escaped,
 };
 
 const STAGING_DIR: &str = ".staged";
@@ -215,7 +216,7 @@ fn for_each_part(
         });
         match listed {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !partition.is_empty() => {
-                tracing::warn!(dir = %dir.display(), partition, %error, "skipping an unreadable partition");
+                tracing::warn!(dir = %escaped(dir.display()), partition, error = %escaped(&error), "skipping an unreadable partition");
             }
             listed => listed?,
         }

@@ -39,6 +39,11 @@ pub trait BatchFormat: Send + Sync + 'static {
         Err(BatchError::Unusable("this batch format does not read JSON Lines".to_owned()))
     }
 
+    /// The number of columns that each row takes in a batch, however few fields it has. Wider batches get fewer rows.
+    fn width(&self) -> usize {
+        1
+    }
+
     /// Whether this field of a JSON object must be a number or a boolean. A folder's value is otherwise added as a string.
     fn rejects_string(&self, field: &str) -> bool {
         let _ = field;

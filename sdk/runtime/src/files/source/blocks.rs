@@ -135,6 +135,11 @@ impl Default for Blocks {
 }
 
 impl Blocks {
+    /// Limits the next read.
+    pub(super) fn limit_lines(&mut self, max: usize) {
+        self.max_lines = self.max_lines.min(max);
+    }
+
     /// Appends the records of the next ordinary lines. Returns `false` if the next line needs the general path.
     pub(super) fn read<T: Send>(
         &mut self,

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     error::Cause,
     job::{Read, SourceCapabilities, SourceProgress},
+    redact::escaped,
 };
 
 /// A batch ends early after this much input, so that long records do not multiply memory use.
@@ -17,6 +18,11 @@ const MAX_BATCH_BYTES: u64 = 1024 * 1024;
 
 pub(super) trait Reader: Send + 'static {
     fn input(&mut self) -> &mut Input;
+
+    /// The most lines of one read, for a format whose records can be much larger than their text.
+    fn max_lines(&self) -> usize {
+        usize::MAX
+    }
 }
 
 #[derive(Debug)]
@@ -127,7 +133,7 @@ impl<R: Reader> Cursor<R> {
         }
         if !input.ahead().is_empty() {
             let (path, line) = (self.path.display(), input.position().lines + 1);
-            tracing::warn!(%path, line, "the last record lacks a line end or a closing quote; leaving it for the next run");
+            tracing::warn!(path = %escaped(&path), line, "the last record lacks a line end or a closing quote; leaving it for the next run");
         }
         Ok(Read::End)
     }
@@ -174,6 +180,9 @@ pub(super) fn fill<R: Reader + ?Sized, T>(
             < MAX_BATCH_BYTES
     {
         let before = records.len();
+        if before > 0 && position.lines.abs_diff(start.lines) >= reader.max_lines() as u64 {
+            break;
+        }
         step(reader, max_records - before, &mut records)?;
         if records.len() == before {
             break;
@@ -182,7 +191,7 @@ pub(super) fn fill<R: Reader + ?Sized, T>(
         position = input.position();
         if input.may_be_cut() {
             let (path, line) = (input.path().display(), position.lines);
-            tracing::warn!(%path, line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
+            tracing::warn!(path = %escaped(&path), line, "the last line has no line end and is taken as complete; set require_line_end for files that are still being written");
         }
     }
     Ok((records, position))

@@ -19,6 +19,7 @@ use super::{
     tail::Tail,
     watched::{CHUNK_BYTES, PAUSE_FACTOR, PROGRESS_BYTES, Prefix, Stamp},
 };
+use crate::redact::escaped;
 
 /// Enough to recognize a format.
 pub(super) const START_BYTES: u64 = 16;
@@ -43,7 +44,7 @@ const CODECS: &[Codec] = &[
         name: "gzip",
         extension: "gz",
         is_signature: |start| start.starts_with(b"\x1f\x8b\x08"),
-        decoder: |file| Ok(Box::new(flate2::read::MultiGzDecoder::new(file))),
+        decoder: |file| Ok(Box::new(super::gzip::Members::new(io::BufReader::with_capacity(CHUNK_BYTES, file)))),
     },
     #[cfg(feature = "zstd")]
     Codec {
@@ -171,7 +172,7 @@ impl DecodedFile {
         match rest {
             Ok(()) => self.verified = text,
             Err(error) if self.follow && error.kind() == io::ErrorKind::UnexpectedEof => {
-                tracing::warn!(path = %self.path.display(), "waiting for the rest of a truncated file");
+                tracing::warn!(path = %escaped(self.path.display()), "waiting for the rest of a truncated file");
             }
             Err(error) => return Err(error),
         }
@@ -185,7 +186,7 @@ impl DecodedFile {
             text.extend(chunk.split_at(read).0);
             self.census.add(chunk.split_at(read).0);
             if text.length >= PROGRESS_BYTES && text.length % PROGRESS_BYTES < read as u64 {
-                tracing::info!(path = %self.path.display(), done = text.length, "verifying a compressed file");
+                tracing::info!(path = %escaped(self.path.display()), done = text.length, "verifying a compressed file");
             }
         }
         Ok(())

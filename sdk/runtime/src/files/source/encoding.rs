@@ -13,6 +13,7 @@ use super::{
     format,
     watched::{CHUNK_BYTES, PROGRESS_BYTES},
 };
+use crate::redact::escaped;
 
 /// Replaces a malformed sequence. It is not UTF-8, so its record is unreadable rather than changed.
 const MALFORMED: u8 = 0xff;
@@ -130,7 +131,7 @@ impl Census {
             input.consume(length);
             done += length as u64;
             if done >= PROGRESS_BYTES && done % PROGRESS_BYTES < length as u64 {
-                tracing::info!(path = %path.display(), done, "checking the encoding of a file");
+                tracing::info!(path = %escaped(path.display()), done, "checking the encoding of a file");
             }
         }
         Ok(census)

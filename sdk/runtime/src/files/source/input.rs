@@ -19,6 +19,7 @@ use super::{
     scratch::Scratch,
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
+use crate::redact::escaped;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const MAX_EARLY_ENDS: usize = 16 * 1024;
@@ -143,7 +144,7 @@ impl Input {
             self.take(usize::try_from(to.offset - before).unwrap_or(usize::MAX).min(self.ahead().len()));
             if before / PROGRESS_BYTES != self.taken.length / PROGRESS_BYTES {
                 let (path, done) = (self.path().display(), self.taken.length);
-                tracing::info!(%path, done, total = to.offset, "verifying the bytes before the resume position");
+                tracing::info!(path = %escaped(&path), done, total = to.offset, "verifying the bytes before the resume position");
             }
         }
         if self.taken.length < to.offset && self.is_truncated() {

@@ -15,6 +15,9 @@ use super::{
     typed::{Decode, Demand},
 };
 
+/// A short line may stand for many empty cells.
+const MAX_READ_CELLS: usize = 4 << 20;
+
 pub(super) struct JsonBatches<F> {
     pub(super) lines: TextLines,
     pub(super) columns: Vec<AddedColumn>,
@@ -25,6 +28,10 @@ impl<F: BatchFormat> Reader for JsonBatches<F> {
     fn input(&mut self) -> &mut Input {
         self.lines.input()
     }
+
+    fn max_lines(&self) -> usize {
+        (MAX_READ_CELLS / self.format.width().max(1)).max(1)
+    }
 }
 
 impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
@@ -33,6 +40,7 @@ impl<F: BatchFormat> Decode<F::Batch> for JsonBatches<F> {
         demand: Demand<'_, F::Batch>,
         out: &mut Vec<FileRecord<F::Batch>>,
     ) -> Result<(), FileSourceError> {
+        self.lines.limit_lines(self.max_lines());
         let format = &*self.format;
         let columns = JsonColumns::new(&self.columns, |name| format.rejects_string(name));
         let convert = |block: &Block<'_>| {

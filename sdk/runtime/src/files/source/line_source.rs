@@ -208,6 +208,10 @@ impl TextLines {
         Box::new(ParsedLines { lines: self, parse })
     }
 
+    pub(super) fn limit_lines(&mut self, max: usize) {
+        self.blocks.limit_lines(max);
+    }
+
     pub(super) fn read_blocks<T: Send>(
         &mut self,
         demand: Demand<'_, T>,

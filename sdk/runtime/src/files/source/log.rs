@@ -20,6 +20,7 @@ use super::{
     typed::{Decode, Decoder, Demand, Format},
     watched::Stamp,
 };
+use crate::redact::escaped;
 
 pub(super) const TRUNCATION_WARNING: &str = "the log was copied and truncated; lines written between the copy and the \
                                              truncation are lost unless they were read in time. Rotate by renaming instead";
@@ -122,7 +123,7 @@ impl<T: Send + 'static> Log<T> {
         let Some(mut found) = found else {
             if let Some(oldest) = generations.iter().find(|file| file.kinship == Kinship::Named) {
                 let (path, oldest) = (self.path.display(), oldest.path.display());
-                tracing::warn!(%path, %oldest, "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
+                tracing::warn!(path = %escaped(&path), oldest = %escaped(&oldest), "no rotated file has the lines that were read last. Starting over reads only the log itself, so load any unread rotated files separately");
             }
             return Err(error);
         };
@@ -132,7 +133,7 @@ impl<T: Send + 'static> Log<T> {
         }
         let created = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.created()).ok();
         if !found.file.input().is_compressed() && created(&self.path).is_some_and(|log| Some(log) < created(&rotated)) {
-            tracing::warn!(path = %self.path.display(), "{TRUNCATION_WARNING}");
+            tracing::warn!(path = %escaped(self.path.display()), "{TRUNCATION_WARNING}");
         }
         Ok(found)
     }

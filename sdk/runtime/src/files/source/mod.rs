@@ -16,6 +16,8 @@ mod error;
 mod facts;
 mod format;
 mod generations;
+#[cfg(feature = "gzip")]
+mod gzip;
 mod input;
 mod json;
 mod json_array;

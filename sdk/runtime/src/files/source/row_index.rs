@@ -14,6 +14,7 @@ use super::{
     rows::{RowLayout, RowSummary},
     watched::{CHUNK_BYTES, PROGRESS_BYTES, Prefix, Stamp},
 };
+use crate::redact::escaped;
 
 /// A checksum in hexadecimal digits.
 const MARK_BYTES: u64 = 8;
@@ -105,7 +106,7 @@ impl RowIndex {
             reader.consume(length);
             if prefix.length % PROGRESS_BYTES < length as u64 {
                 let total = self.stamp.length;
-                tracing::info!(path = %self.path.display(), done = prefix.length, total, "computing the file's checksum");
+                tracing::info!(path = %escaped(self.path.display()), done = prefix.length, total, "computing the file's checksum");
             }
         }
         Ok(*self.content_checksum.insert(prefix.crc32))

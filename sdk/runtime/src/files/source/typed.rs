@@ -144,6 +144,10 @@ impl<T: 'static> Reader for Decoder<T> {
     fn input(&mut self) -> &mut Input {
         (**self).input()
     }
+
+    fn max_lines(&self) -> usize {
+        (**self).max_lines()
+    }
 }
 
 /// A file whose records keep their original content, converted from a `CsvSource`, a

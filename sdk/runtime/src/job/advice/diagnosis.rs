@@ -22,6 +22,7 @@ use crate::{
         repeat::Repeatability,
         state::CommittedState,
     },
+    redact::escaped,
 };
 
 pub(in crate::job) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -134,7 +135,7 @@ pub(in crate::job) async fn diagnose(
         Ok::<_, JobError>(())
     };
     if let Ok(Err(error)) = timeout(TIMEOUT, collect).await {
-        tracing::debug!(%error, "cannot check all facts for the remedy");
+        tracing::debug!(error = %escaped(&error), "cannot check all facts for the remedy");
     }
     facts
 }

@@ -200,7 +200,7 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
             (None, vec![("To apply all its records again", Remedy::Next), (edited, Remedy::Accept)])
         }
         Replacement::Overlapping => (
-            Some("it has records that were already written, and a job cannot change those"),
+            Some("the output already has records of this file, and a job cannot change those"),
             vec![
                 (
                     "A corrected dead letter can be redriven. To continue after the records that were read",

@@ -28,6 +28,7 @@ use crate::{
         state::{CommittedState, StateCell},
         step::{DynStep, Failure, NoRefetch},
     },
+    plural::plural,
 };
 
 const BATCH: usize = 5000;
@@ -91,7 +92,11 @@ impl Operator {
                 Err(error) if !error.is_invalid_record() => return Err(JobError::Command(error.to_string())),
                 _ => {
                     let risk = self.check_overwrites().await?;
-                    format!("redrive: sends {} dead letters of {} to the sink{risk}", letters.len(), path.display())
+                    format!(
+                        "redrive: sends {} of {} to the sink{risk}",
+                        plural(letters.len(), "dead letter"),
+                        path.display()
+                    )
                 }
             },
             // Letters count as delivered once their commit is decided, and only this command can publish it.
@@ -115,7 +120,7 @@ impl Operator {
         let result = delivery.send_all(&letters, batch).await;
         let closed = delivery.sink.close().await;
         result.and(closed.map_err(JobError::from))?;
-        self.report.notes.push(format!("{} dead letters were delivered", letters.len() - delivery.failed.len()));
+        self.report.notes.push(format!("delivered {}", plural(letters.len() - delivery.failed.len(), "dead letter")));
         delivery.failed.iter().for_each(|((position, _), why)| self.undelivered(position, why));
         Ok(())
     }
@@ -198,7 +203,7 @@ impl Operator {
             self.undelivered(&letter.position, why);
         }
         if repeated > 0 {
-            self.report.notes.push(format!("{repeated} dead letters were already delivered"));
+            self.report.notes.push(format!("{} had already been delivered", plural(repeated, "dead letter")));
         }
         selected
     }
@@ -261,7 +266,7 @@ impl Delivery<'_> {
         let count = self.delivered.value.len() as u64;
         let saved =
             self.state.save(vec![&mut self.delivered], self.sink.next_sequence()).await.map_err(JobError::State)?;
-        self.sink.commit(&self.memory.checkpoint(&saved.encode(), &format!("{count} dead letters"))?).await?;
+        self.sink.commit(&self.memory.checkpoint(&saved.encode(), &plural(count, "dead letter"))?).await?;
         self.state.committed(saved, self.sink.next_sequence()).await;
         Ok(())
     }

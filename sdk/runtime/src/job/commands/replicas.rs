@@ -21,6 +21,7 @@ use crate::{
     boxed::boxed,
     commit::{Beat, Flags, Heartbeat, Inspection, Inspector, LastStop, Liveness, Replicas, Role, RuntimeError},
     job::{JobError, repeat::Repeatability},
+    redact::escaped,
 };
 
 const RELEASE_POLL: Duration = Duration::from_millis(200);
@@ -250,7 +251,7 @@ impl Operator {
             }
         };
         if let Err(error) = resolve.await {
-            tracing::debug!(%error, "cannot mark the last stop as resolved; the next copy that makes progress does");
+            tracing::debug!(error = %escaped(&error), "cannot mark the last stop as resolved; the next copy that makes progress does");
         }
     }
 

@@ -12,6 +12,7 @@ use crate::{
     connector::erased::Position,
     error::Cause,
     job::LagProbe,
+    redact::escaped,
 };
 
 const PERIOD: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ pub(super) fn start(
                     has_failed = false;
                 }
                 Err(error) if !std::mem::replace(&mut has_failed, true) => {
-                    tracing::warn!(%error, "cannot measure the lag")
+                    tracing::warn!(error = %escaped(&error), "cannot measure the lag")
                 }
                 Err(_) => {}
             }

@@ -17,7 +17,7 @@ use std::{
 use ratified_protocol::TxnId;
 use uuid::Uuid;
 
-use crate::{commit::Notes, connector::erased::Position, error::Cause, job::StateStore};
+use crate::{commit::Notes, connector::erased::Position, error::Cause, job::StateStore, redact::escaped};
 
 const VERSION: u8 = 1;
 
@@ -90,7 +90,7 @@ impl Witness {
             && !self.has_warned.swap(true, Relaxed)
         {
             tracing::warn!(
-                dir = %self.dir.display(), %error,
+                dir = %escaped(self.dir.display()), error = %escaped(&error),
                 "cannot note commits beside the input, so a restore of the destination goes unnoticed while the job is \
                  stopped; make that directory writable, or give a DirectorySource an index_dir that every host of the job has"
             );
@@ -102,7 +102,7 @@ impl Witness {
         let reached = self.seen().reached.clone();
         let Some((store, reached)) = self.store.as_ref().zip(reached) else { return };
         if let Err(error) = store.put(&self.name_in_store(), reached.encode()).await {
-            tracing::error!(%error, "cannot record the restore; restore any removed input files before the next start");
+            tracing::error!(error = %escaped(&error), "cannot record the restore; restore any removed input files before the next start");
         }
     }
 

@@ -9,6 +9,7 @@ use super::{RejectsConfig, kinds::kind_of};
 use crate::{
     commit::RuntimeError,
     job::rejection::reason,
+    redact::escaped,
     redact::{MAX_STORED_BYTES, redacted},
 };
 
@@ -56,7 +57,7 @@ impl DeadLetterLog {
             let destination = config.letter_destination.as_deref().unwrap_or("the dead-letter handler");
             let last = (!last.is_empty()).then_some(tracing::field::display(Escaped(last)));
             tracing::warn!(%job, total, last, kind = kind_of(&error), "rejected records were passed to {destination}");
-            tracing::debug!(%job, %error, "the most frequent reason");
+            tracing::debug!(%job, error = %escaped(&error), "the most frequent reason");
         }
     }
 }

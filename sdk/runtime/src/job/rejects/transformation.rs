@@ -18,6 +18,7 @@ use crate::{
         rejection::{Blamed, FailedAfter, Identity, Rejection, TIMER},
         step::{DynStep, EmittedBatch, Failure, Properties, RefetchBatch, resume_panic},
     },
+    redact::escaped,
     redact::{MAX_STORED_BYTES, redacted},
 };
 
@@ -301,7 +302,7 @@ impl RefetchBatch for Refetcher<'_> {
         match self.inputs.fetch(self.first + inputs.start..self.first + inputs.end).await {
             Ok((records, _)) => Some(records),
             Err(why) => {
-                tracing::warn!(%why, "cannot retry a failed call by itself, because the source cannot repeat its input");
+                tracing::warn!(why = %escaped(&why), "cannot retry a failed call by itself, because the source cannot repeat its input");
                 None
             }
         }

@@ -18,6 +18,7 @@ use crate::{
         definition::Definition,
         progress::{active_gauge, client_gauge},
     },
+    redact::escaped,
 };
 
 pub(in crate::job) struct Control {
@@ -133,7 +134,7 @@ impl Control {
         if let Some(stop) = self.update(|view| if view.is_stop_unsaved { view.flags.stop.clone() } else { None }) {
             match store.set_stop(&stop).await {
                 Ok(()) => self.update(|view| view.is_stop_unsaved = view.flags.stop != Some(stop)),
-                Err(error) => tracing::debug!(%error, "cannot store the job's last stop yet"),
+                Err(error) => tracing::debug!(error = %escaped(&error), "cannot store the job's last stop yet"),
             }
         }
         let mut stored = store.read().await?;

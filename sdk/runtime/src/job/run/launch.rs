@@ -20,6 +20,7 @@ use crate::{
     error::Cause,
     job::{Health, Readiness, StopHandle},
     pending::{FileStore, MemoryStore},
+    redact::escaped,
     sink::{EmbeddedCoordinator, JobSinkBuilder},
 };
 
@@ -163,7 +164,7 @@ impl Process {
             job(Context { options, is_embedded, state_dir, durable_dirs, stop: stop.clone(), readiness }).await;
         drop(running);
         if let Some(error) = result.as_ref().err().filter(|error| idles_when_fenced && error.is_fenced()) {
-            tracing::warn!(%error, "this instance is fenced and stays idle until it is stopped");
+            tracing::warn!(error = %escaped(error), "this instance is fenced and stays idle until it is stopped");
             stop.stopped().await;
         }
         result

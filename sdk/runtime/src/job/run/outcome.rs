@@ -11,6 +11,7 @@ use crate::{
         advice::{diagnosis::evident, explain, message::Message, remedy::Facts, with_job_flag},
         definition::settings::Usage,
     },
+    plural::plural,
     redact::{MAX_SHOWN_BYTES, redacted},
 };
 
@@ -82,9 +83,8 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        write!(f, "{}: {} read, {} written, ", self.name, count(self.records_in, "record"), self.records_out)?;
-        write!(f, "{}, {}", count(self.dead_letters, "dead letter"), count(self.commits, "commit"))?;
+        write!(f, "{}: {} read, {} written, ", self.name, plural(self.records_in, "record"), self.records_out)?;
+        write!(f, "{}, {}", plural(self.dead_letters, "dead letter"), plural(self.commits, "commit"))?;
         write!(f, " in {:.1} s", self.elapsed.as_secs_f64())?;
         if self.resumed {
             f.write_str("; resumed from an earlier run")?;
@@ -93,10 +93,10 @@ impl fmt::Display for Summary {
             write!(f, "; the output up to {} is in {}", Escaped(position), Escaped(destination))?;
         }
         if self.waiting_files > 0 {
-            write!(f, "; waiting for the rest of {}, run it again later", count(self.waiting_files, "file"))?;
+            write!(f, "; waiting for the rest of {}, run it again later", plural(self.waiting_files, "file"))?;
         }
         if self.restarts > 0 {
-            write!(f, "; recovered from {}", count(self.restarts, "temporary failure"))?;
+            write!(f, "; recovered from {}", plural(self.restarts, "temporary failure"))?;
         }
         if self.ended == Ended::Stopped {
             f.write_str("; stopped on request, run it again to continue")?;

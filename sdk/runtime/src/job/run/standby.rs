@@ -28,6 +28,7 @@ use crate::{
         },
         repeat::Repeatability,
     },
+    redact::escaped,
 };
 
 /// Takes turns at the job until it ends.
@@ -125,7 +126,7 @@ impl Standby<'_> {
             }
             Notice::Unreachable(error) => {
                 let destination = self.splits.job.sinks.capabilities().described().join(", ");
-                tracing::warn!(%job, ?destination, %error, "this standby cannot check the job; retrying");
+                tracing::warn!(%job, ?destination, error = %escaped(error), "this standby cannot check the job; retrying");
             }
             Notice::Paused(reason) => {
                 tracing::warn!(%job, reason = %Escaped(reason), "the job is paused until {resume}")

@@ -24,6 +24,7 @@ use crate::{
         progress::{Totals, restarts_counter},
         repeat::Repeatability,
     },
+    redact::escaped,
 };
 
 /// An attempt that has caught up after this time has made progress, even if it committed nothing.
@@ -217,7 +218,7 @@ impl Supervisor {
                 Some(delay),
             ) => {
                 let error = error.without_stop_advice();
-                tracing::warn!(%client, %error, "another worker opened this partition; reopening it unless it is revoked");
+                tracing::warn!(%client, error = %escaped(&error), "another worker opened this partition; reopening it unless it is revoked");
                 self.ownership.release();
                 self.driver.forget_history();
                 Ok(jittered(delay / 2) / 2 + delay / 2)

@@ -20,7 +20,7 @@ use super::{
     format::{self, Clock, Reference, Sequence},
     hold,
 };
-use crate::error::Cause;
+use crate::{error::Cause, redact::escaped};
 
 /// Leaves most of a commit's 64 KiB to the sink's handle and the position.
 const MAX_INLINE_BYTES: usize = 16 << 10;
@@ -250,7 +250,7 @@ impl CommittedState {
             Ok::<_, Cause>(())
         };
         if let Err(error) = removal.await {
-            tracing::warn!(%error, "cannot remove old state snapshots; retrying after the next snapshot");
+            tracing::warn!(error = %escaped(&error), "cannot remove old state snapshots; retrying after the next snapshot");
         }
     }
 

@@ -139,9 +139,9 @@ pub(crate) async fn a_rejected_record_adds_no_column<X: Fixture>(lake: &Lake<X>)
     let columns = async || lake.table().load().await.unwrap().unwrap().layout().unwrap().schema().fields().len();
     let adding = sink(lake, UnknownFields::Add);
     for (record, reason) in [
-        (fields(0..900), "more than 100 columns"),
-        (fields(0..5000), "more than 100 columns"),
-        (json!({"id": 1, "items": [fields(0..900)]}), "more than 100 columns"),
+        (fields(0..900), "more than 500 columns"),
+        (fields(0..5000), "more than 500 columns"),
+        (json!({"id": 1, "items": [fields(0..900)]}), "more than 500 columns"),
         (json!({"id": 1, "\n".repeat(900_000): 1}), "255 characters"),
     ] {
         let error = stage(&adding, vec![json!({"id": 1, "good": 1}), record]).await.unwrap_err();
@@ -158,7 +158,7 @@ pub(crate) async fn a_rejected_record_adds_no_column<X: Fixture>(lake: &Lake<X>)
     // Columns that another writer adds during the transaction do not count.
     let (mut writer, txn) = (adding.writer().await.unwrap(), new_txn());
     let mut handle = writer.begin(&txn).await.unwrap();
-    stage(&sink(lake, UnknownFields::Add), vec![fields(0..100)]).await.unwrap();
-    writer.write(&txn, &mut handle, vec![fields(0..101)]).await.unwrap();
-    assert_eq!(columns().await, 103);
+    stage(&sink(lake, UnknownFields::Add), vec![fields(0..500)]).await.unwrap();
+    writer.write(&txn, &mut handle, vec![fields(0..501)]).await.unwrap();
+    assert_eq!(columns().await, 503);
 }

@@ -105,6 +105,10 @@ impl ArrowFormat {
 impl BatchFormat for ArrowFormat {
     type Batch = RecordBatch;
 
+    fn width(&self) -> usize {
+        self.schema.flattened_fields().len()
+    }
+
     fn fields(&self) -> Vec<String> {
         let fields = self.schema.fields().iter().filter(|_| !self.has_exact_names);
         fields.map(|field| field.name().clone()).collect()

@@ -83,6 +83,10 @@ impl<F: BatchFormat> Reader for BatchReader<F> {
     fn input(&mut self) -> &mut Input {
         self.rows.input()
     }
+
+    fn max_lines(&self) -> usize {
+        self.rows.max_lines()
+    }
 }
 
 impl<F: BatchFormat> Decode<F::Batch> for BatchReader<F> {

@@ -11,11 +11,15 @@ use super::{
     quotes::QuoteEvidence,
     record::{Framed, Limits, Records},
     shape::Shape,
+    size::{self, MAX_COLUMNS},
 };
-use crate::files::source::{
-    FilePosition, FileSourceError,
-    facts::{CsvHeader, columns_checksum},
-    input::Input,
+use crate::{
+    files::source::{
+        FilePosition, FileSourceError,
+        facts::{CsvHeader, columns_checksum},
+        input::Input,
+    },
+    redact::escaped,
 };
 
 const SAMPLE_ROWS: usize = 20;
@@ -32,6 +36,8 @@ pub(super) struct Header {
     pub(super) hidden: Option<HiddenFields>,
     /// The values of the last columns, which come from the path.
     pub(super) added: Vec<String>,
+    /// The limit of one read.
+    pub(super) max_rows: usize,
     /// Set up for the rows below.
     pub(super) records: Records,
     /// Set if the rows may be misread, as when another delimiter fits the file too.
@@ -50,7 +56,7 @@ impl Header {
             return Err(unusable(input.path(), self.line, why));
         }
         let path = input.path().display();
-        tracing::warn!(%path, header_line = self.line, "continuing a file that is partly read, although {why}");
+        tracing::warn!(path = %escaped(&path), header_line = self.line, "continuing a file that is partly read, although {}", escaped(why));
         self.doubt = None;
         Ok(())
     }
@@ -67,17 +73,23 @@ pub(super) struct Candidate {
 
 impl Candidate {
     fn of(records: &Records, framed: &Framed, end: FilePosition) -> Self {
+        // One more cell shows that the row is too wide.
+        let cells = records.fields.iter().take(MAX_COLUMNS + 1);
         Self {
             line: framed.line,
             end,
             is_misquoted: framed.misquoted.is_some(),
-            cells: records.fields.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect(),
+            cells: cells.map(|cell| String::from_utf8_lossy(cell).into_owned()).collect(),
         }
     }
 
     pub(super) fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
+}
+
+fn is_full(rows: &[Candidate], limit: usize) -> bool {
+    rows.len() >= limit || size::is_sample_full(rows.iter().map(|row| row.cells.len()))
 }
 
 /// The first rows as one delimiter splits them.
@@ -265,7 +277,7 @@ impl Search<'_> {
         self.input.seek(&self.start)?;
         let (mut records, mut rows) =
             (Records::new(delimiter, self.settings.trim.unwrap_or(false), self.settings.limits), Vec::new());
-        while rows.len() < limit && self.input.position().offset - self.start.offset < MAX_SAMPLE_BYTES {
+        while !is_full(&rows, limit) && self.input.position().offset - self.start.offset < MAX_SAMPLE_BYTES {
             match records.next(self.input) {
                 Ok(Some(framed)) if framed.fault.is_some() || framed.misquoted.is_some() => {}
                 Ok(Some(framed)) => rows.push(Candidate::of(&records, &framed, self.input.position())),
@@ -320,11 +332,11 @@ impl Search<'_> {
         }
         let path = self.input.path();
         if doubt.is_none() && titles.iter().any(|title| title.filled() > 0) {
-            tracing::warn!(path = %path.display(), header_line = line, "skipping title rows; set skip_lines to override this");
+            tracing::warn!(path = %escaped(path.display()), header_line = line, "skipping title rows; set skip_lines to override this");
         }
         let cells = infer::distinct_names(&row.cells);
         if let Some((column, name)) = row.cells.iter().zip(&cells).find(|(cell, name)| cell != name) {
-            tracing::warn!(path = %path.display(), ?column, ?name, "numbering columns whose name is empty or repeated");
+            tracing::warn!(path = %escaped(path.display()), ?column, ?name, "numbering columns whose name is empty or repeated");
         }
         Ok(self
             .accept(&Candidate { cells, ..*row }, delimiter, trim)?
@@ -363,7 +375,7 @@ impl Search<'_> {
         self.input.seek(&self.start)?;
         let mut records = Records::new(delimiter, self.settings.trim.unwrap_or(trim), self.settings.limits);
         let (mut sample, limit) = (Sample::default(), if self.settings.skip_lines.is_some() { 1 } else { SAMPLE_ROWS });
-        while !sample.is_match && sample.rows.len() < limit {
+        while !sample.is_match && !is_full(&sample.rows, limit) {
             let framed = match records.next(self.input) {
                 Ok(Some(framed)) => framed,
                 Err(error @ (FileSourceError::Io { .. } | FileSourceError::Changed { .. })) => return Err(error),
@@ -412,6 +424,10 @@ impl Search<'_> {
     }
 
     fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
+        if row.cells.len() > MAX_COLUMNS {
+            let why = format!("it has more than {MAX_COLUMNS} columns; check the line ends, or split the file");
+            return Err(unusable(self.input.path(), row.line, &why));
+        }
         let (mut names, mut added) = (row.cells.clone(), Vec::new());
         for column in self.settings.path_columns.of(self.input.facts()) {
             match row.cells.iter().any(|own| self.expected.is_same(own, &column.name)) {
@@ -447,7 +463,8 @@ impl Search<'_> {
             Shape::Hidden(probe) => Some(HiddenFields::new(*probe, is_padded)),
             _ => None,
         };
-        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, records, doubt }))
+        let max_rows = size::max_rows(&columns, &added);
+        Ok(Some(Header { line: row.line, end: row.end, columns, hidden, added, max_rows, records, doubt }))
     }
 }
 

@@ -11,6 +11,7 @@ mod quotes;
 mod reader;
 mod record;
 mod shape;
+mod size;
 mod split;
 mod values;
 

@@ -85,6 +85,10 @@ impl Reader for RowReader {
     fn input(&mut self) -> &mut Input {
         &mut self.input
     }
+
+    fn max_lines(&self) -> usize {
+        self.header.as_ref().map_or(usize::MAX, |header| header.max_rows)
+    }
 }
 
 impl<T: DeserializeOwned> Decode<T> for RowReader {
@@ -140,6 +144,7 @@ impl RowReader {
         convert: impl Fn(PlainRows<'_>, &Block<'_>) -> Converted<T> + Sync,
     ) -> Result<bool, FileSourceError> {
         let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) else { return Ok(false) };
+        self.blocks.limit_lines(plain.header.max_rows);
         self.blocks.read(&mut self.input, demand, self.settings.limits.bytes, |block| convert(plain, block), out)
     }
 
@@ -170,6 +175,7 @@ impl RowReader {
         let (start, mut accepted) = (self.input.position(), Accepted::default());
         if let Some(plain) = PlainRows::new(self.header.as_ref(), &self.settings, &self.input) {
             let (run, mut cells) = (self.input.run()?, Vec::with_capacity(plain.columns().len()));
+            let max = max.min(plain.header.max_rows);
             let mut prefix = Prefix { length: start.offset, crc32: start.crc32 };
             for (line, span) in (run.first_line..).zip(run.spans(self.settings.limits.bytes)).take(max) {
                 let text = run.bytes.get(span.start..span.end).and_then(|text| str::from_utf8(text).ok());

@@ -14,10 +14,13 @@ use super::{
     rewrite::{OnRewrite, Verdict},
     successors::{Arrivals, Departed, is_compressed},
 };
-use crate::files::source::{
-    FilePosition, FileSourceError,
-    log::TRUNCATION_WARNING,
-    rotated::{self, Kinship},
+use crate::{
+    files::source::{
+        FilePosition, FileSourceError,
+        log::TRUNCATION_WARNING,
+        rotated::{self, Kinship},
+    },
+    redact::escaped,
 };
 
 #[derive(Default)]
@@ -272,7 +275,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                     continue;
                 }
                 if is_truncated {
-                    tracing::warn!(path = %path.display(), "{TRUNCATION_WARNING}");
+                    tracing::warn!(path = %escaped(path.display()), "{TRUNCATION_WARNING}");
                 }
             }
             followed.push(self.succeed(old, file, end));
@@ -319,7 +322,7 @@ impl<'a, T: Send + 'static> Draft<'a, T> {
                     Verdict::New => {
                         if lines > 0 && self.arrivals.has_generations(&old.entry) {
                             let path = path.display();
-                            tracing::warn!(%path, lines, "the rotated file is gone, with any lines that were not read yet");
+                            tracing::warn!(path = %escaped(&path), lines, "the rotated file is gone, with any lines that were not read yet");
                         } else {
                             self.files.settings.report_reread(&path, lines);
                         }

@@ -24,6 +24,7 @@ use crate::{
         json_array::Arrays,
         typed::{Decoder, Demand, Format},
     },
+    redact::escaped,
 };
 
 /// A read returns after this long among files without records, so that the job can checkpoint or stop.
@@ -73,7 +74,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
         let finished = Finished::new(index.load(&position.finished)?);
         let (survey, mut journal) = (files.survey(&finished, false)?, Journal::starting_at(position.visits));
         if survey.changed.is_empty() && is_first {
-            tracing::warn!(path = %files.settings.path.display(), "no files match");
+            tracing::warn!(path = %escaped(files.settings.path.display()), "no files match");
         }
         let others =
             survey.changed.iter().filter(|file| position.current.as_ref().is_none_or(|own| own.name != file.name));
@@ -418,7 +419,7 @@ impl<T: Send + 'static> DirectoryReader<T> {
             return Err(FileSourceError::Removed { path, position });
         }
         if is_partial {
-            tracing::warn!(path = %path.display(), lines, "a file was removed before it was read to its end");
+            tracing::warn!(path = %escaped(path.display()), lines, "a file was removed before it was read to its end");
         }
         Ok(())
     }

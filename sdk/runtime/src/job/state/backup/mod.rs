@@ -25,6 +25,7 @@ use crate::{
     connector::author::{at, sync_dir},
     disk::private_dirs,
     error::Cause,
+    redact::escaped,
 };
 
 /// A killed backup stops cleanups for this long. It also covers clocks that differ.
@@ -98,7 +99,7 @@ impl JobBackup {
         let _already_renamed = fs::remove_file(&unfinished);
         for (store, name) in self.stores.iter().flat_map(|store| holds.iter().map(move |name| (store, name))) {
             if let Err(error) = store.delete(name).await {
-                tracing::warn!(%error, name, "cannot remove the backup's hold; it expires by itself");
+                tracing::warn!(error = %escaped(&error), name, "cannot remove the backup's hold; it expires by itself");
             }
         }
         written

@@ -21,6 +21,7 @@ use super::{
     columns::{Column, Mismatch, list},
     values::{Probe, RowError},
 };
+use crate::redact::escaped;
 
 /// A variant with `#[serde(other)]` accepts any number of tags. Rows with further tags repeat the discovery.
 const MAX_BINDINGS: usize = 256;
@@ -90,7 +91,7 @@ fn report_unused(path: &Path, reported: &ReportedColumns, binding: &mut Binding,
     names.retain(|name| reported.lock().unwrap_or_else(PoisonError::into_inner).insert((*name).clone()));
     if !names.is_empty() {
         tracing::warn!(
-            path = %path.display(),
+            path = %escaped(path.display()),
             variant = binding.tags.last().map(|(_, tag)| tag.as_str()),
             columns = %list(names.into_iter()),
             "no field of the row's struct or variant reads these columns; if one should, set rename_column"
