@@ -33,7 +33,7 @@ const SERVER: &[&str] = &[
 #[rustfmt::skip]
 const RUNTIME: &[&str] = &[
     // Leaves.
-    "beginning", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "drill", "value", "backoff",
+    "beginning", "plural", "redact", "boxed", "ids", "store_identity", "span", "warnings", "error", "disk", "drill", "value", "backoff",
     // The pending ids, and the coordinator's HTTP API.
     "pending", "api",
     // The traits of sources and sinks, and the helpers and adapters that implement them.

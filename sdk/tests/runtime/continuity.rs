@@ -252,3 +252,26 @@ async fn accept_never_repeats_input_that_only_the_destination_knows() {
     site.load(4..=4).await.unwrap();
     assert_eq!(site.rows("out"), [1, 2, 3, 4]);
 }
+
+/// A commit's record that is written just after a failover does not prove that the commit before it is there.
+#[tokio::test]
+async fn a_half_finished_commit_is_completed_only_onto_its_predecessor() {
+    for has_predecessor in [true, false] {
+        let site = Site::new();
+        let paths = |dir: &str| fs::read_dir(site.path(dir)).unwrap().map(|entry| entry.unwrap().path());
+        site.load([1]).await.unwrap();
+        let first = paths("out").find(|path| path.extension().is_some_and(|extension| extension == "jsonl")).unwrap();
+        site.load([2]).await.unwrap();
+        let done = paths("out/.claims/load").find(|path| path.to_string_lossy().contains("/_done_")).unwrap();
+        fs::remove_file(done).unwrap();
+        if has_predecessor {
+            site.load([3]).await.unwrap();
+            assert_eq!(site.rows("out"), [1, 2, 3]);
+        } else {
+            fs::remove_file(first).unwrap();
+            let error = site.load([3]).await.unwrap_err().to_string();
+            assert!(error.contains("has lost output"), "{error}");
+            assert_eq!(site.rows("out"), [2]);
+        }
+    }
+}

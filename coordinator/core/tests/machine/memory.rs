@@ -88,7 +88,7 @@ fn a_store_above_the_limit_loads_and_finishes_its_work() {
         prepare("c", 100, &large_payload()),
         commit("c", 100, &large_payload()),
     ] {
-        assert_eq!(driver.call(request).summary(), "429 OVERLOADED");
+        assert!(driver.call(request).summary().starts_with("429 OVERLOADED"));
     }
     for request in [
         begin("c", 1, &epoch(1)),

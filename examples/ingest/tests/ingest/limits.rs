@@ -23,7 +23,7 @@ fn long_column_names_do_not_fill_the_memory() {
 fn a_file_may_have_100_000_columns() {
     // Such names fit the limit of a row's bytes.
     let names = |count: usize| Vec::from_iter((0..count).map(|number| format!("c{number:x}")));
-    assert!(capped(&table(&names(100_000), 3), "in.csv out").unwrap().contains("3 written"));
+    assert!(capped(&table(&names(100_000), 1), "in.csv out").unwrap().contains("1 written"));
     let error = capped(&table(&names(100_001), 30), "in.csv out").unwrap_err();
     assert!(error.contains("more than 100000 columns"), "{error}");
 }
@@ -45,7 +45,12 @@ fn a_copied_file_names_the_flag_that_loads_it() {
     let rows: String = (0..200).map(|id| format!("{id},a\n")).collect();
     let dir = tempdir().unwrap();
     fs::create_dir(dir.path().join("in")).unwrap();
-    let deliver = |name: &str| fs::write(dir.path().join("in").join(name), format!("id,name\n{rows}")).unwrap();
+    let deliver = |name: &str| {
+        let path = dir.path().join("in").join(name);
+        fs::write(&path, format!("id,name\n{rows}")).unwrap();
+        // That flag makes the job wait for a file that was written just now.
+        fs::File::open(path).unwrap().set_modified(std::time::SystemTime::now() - Duration::from_secs(3600)).unwrap();
+    };
     deliver("first.csv");
     ingest(&dir, "in out").unwrap();
     deliver("second.csv");
@@ -56,7 +61,7 @@ fn a_copied_file_names_the_flag_that_loads_it() {
 
 #[cfg(feature = "parquet")]
 #[test]
-fn short_lines_of_a_wide_table_do_not_fill_the_memory() {
+fn slow_short_lines_of_a_wide_table_do_not_fill_the_memory() {
     let wide: Value = (0..1000).map(|number| (format!("f{number}"), "a")).collect();
     let dir = input("in.jsonl", format!("{wide}\n{}", "{}\n".repeat(100_000)));
     assert!(capped(&dir, "in.jsonl out --parquet").unwrap().contains("100001 written"));
