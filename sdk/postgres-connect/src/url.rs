@@ -43,9 +43,9 @@ const IGNORED: [&str; 13] = [
     "supa",
     "uselibpqcompat",
 ];
-/// Does not quote the string, which may contain a password.
-const SYNTAX: &str = "expected postgresql://user@host:5432/database?key=value or key=value pairs; \
-     percent-encode special characters in a URL";
+/// Does not quote the string, which may contain a password. An example with a login would be masked like one.
+const SYNTAX: &str = "expected postgresql://host:5432/database, with any user and password before the host, or pairs \
+     such as host=db user=job; percent-encode special characters in a URL";
 
 #[derive(Default)]
 struct Parameters(Vec<(String, String)>);

@@ -200,7 +200,9 @@ fn changed_input(replacement: Replacement, facts: &Facts) -> Choice {
             (None, vec![("To apply all its records again", Remedy::Next), (edited, Remedy::Accept)])
         }
         Replacement::Overlapping => (
-            Some("the output already has records of this file, and a job cannot change those"),
+            Some(
+                "the output has records of this file, which only a reload of all input into an empty output can change",
+            ),
             vec![
                 (
                     "A corrected dead letter can be redriven. To continue after the records that were read",

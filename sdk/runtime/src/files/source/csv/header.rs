@@ -389,6 +389,7 @@ impl Search<'_> {
             }
             let row = Candidate::of(&records, &framed, self.input.position());
             if sample.rows.is_empty() {
+                self.check_width(&row)?;
                 let misquoted =
                     framed.misquoted.map(|_| "text follows a closing quote; check the delimiter".to_owned());
                 let why = framed.fault.map(|fault| fault.to_string()).or(misquoted);
@@ -423,11 +424,16 @@ impl Search<'_> {
         Ok(evidence.is_plain())
     }
 
-    fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
+    fn check_width(&self, row: &Candidate) -> Result<(), FileSourceError> {
         if row.cells.len() > MAX_COLUMNS {
             let why = format!("it has more than {MAX_COLUMNS} columns; check the line ends, or split the file");
             return Err(unusable(self.input.path(), row.line, &why));
         }
+        Ok(())
+    }
+
+    fn accept(&mut self, row: &Candidate, delimiter: u8, trim: bool) -> Result<Option<Header>, FileSourceError> {
+        self.check_width(row)?;
         let (mut names, mut added) = (row.cells.clone(), Vec::new());
         for column in self.settings.path_columns.of(self.input.facts()) {
             match row.cells.iter().any(|own| self.expected.is_same(own, &column.name)) {
