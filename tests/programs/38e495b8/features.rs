@@ -121,6 +121,7 @@ async fn balances() -> Result<(), BoxError> {
         .sink(sink)
         .dead_letters(SqlxSink::dead_letters(&pool, "rejects"))
         .state_in_destination()
+        .require_position(false)
         .run()
         .await?;
     Ok(())

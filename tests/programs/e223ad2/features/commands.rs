@@ -45,6 +45,7 @@ impl Program {
             .dead_letter_budget(DeadLetterBudget::unlimited())
             .retry_policy(RetryPolicy::default().max_restarts_without_progress(3))
             .state_dir(self.state_dir)
+            .require_position(false)
             .with_commands()
     }
 
