@@ -149,6 +149,7 @@ impl Shop {
             .sink(sink)
             .dead_letters(PostgresSink::table(&self.database(), "letters"))
             .coordinator(self.coordinator.base_url())
+            .require_position(false)
             .stop_on_signals(false)
             .batch_records(size)
             .checkpoint_records(size as u64);

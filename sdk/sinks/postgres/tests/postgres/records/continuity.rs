@@ -96,7 +96,7 @@ async fn a_failover_to_a_lagging_standby_stops_a_running_job() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recreated_table_stops_a_running_job_and_another_table_does_not() {
+async fn a_recreated_table_stops_a_running_job_and_a_declared_new_table_does_not() {
     let shop = Shop::start().await;
     let (server, url) = (&shop.server, shop.server.url());
     server.sql(&format!("CREATE TABLE input (id int); CREATE TABLE later (id int); {}", create_tables()));
@@ -111,7 +111,8 @@ async fn a_recreated_table_stops_a_running_job_and_another_table_does_not() {
     assert_eq!(ids(server), ["{1,2}"; 4].join("|"));
 
     server.sql("DROP TABLE prepared; INSERT INTO input VALUES (3)");
-    let summary = job(&shop, &url, "prepared", "later", false).run().await.unwrap().to_string();
+    let moved = job(&shop, &url, "prepared", "later", false).allow_new_targets(true);
+    let summary = moved.run().await.unwrap().to_string();
     assert!(summary.contains("id = 2") && summary.contains("table prepared in "), "{summary}");
     assert_eq!(server.sql("TABLE later"), "3");
 }
