@@ -57,7 +57,7 @@ struct State {
     parameter: Option<&'static str>,
 }
 
-/// Forwards connections to a server, unless it is told to refuse.
+/// Forwards connections to a server, or responds with a configured error.
 pub struct Gateway {
     relay: Relay,
     state: Arc<Mutex<State>>,
